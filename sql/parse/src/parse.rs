@@ -1,9 +1,9 @@
-//! SQL text → statements, or a refusal with a position.
+//! Parses SQL text into statements, or returns an error with a position.
 //!
-//! The text is cut into tokens once and split at semicolons. What `sqlparser` knows well (queries, INSERT, UPDATE, DELETE)
-//! goes to it; commands whose PostgreSQL form it does not know in full (DDL, COPY, SET, VACUUM, transaction control, ...) are parsed here with its token
-//! reader. Statements that this product refuses are recognised by their first words, before any grammar looks at them, so
-//! that the refusal names them whether or not `sqlparser` could read them.
+//! The text is tokenized once and split at semicolons. `sqlparser` parses queries, INSERT, UPDATE and DELETE, through
+//! the `adapter` module. Commands whose PostgreSQL syntax it does not fully know (DDL, COPY, SET, VACUUM, transaction
+//! control, ...) are parsed here with its token reader. Unsupported statements are recognized by their first words
+//! before they are parsed, so that the error names them whether or not `sqlparser` could parse them.
 //!
 //! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
 
@@ -79,12 +79,12 @@ use self::adapter::words::{first_word, is_word};
 use self::adapter::{Stage, as_of, compat, grammar_error, run_passes, strings, token_checks};
 use crate::error::Error;
 
-/// What is said when a statement stops too early.
+/// The error message for a statement that ends too early.
 const END_OF_INPUT: &str = "syntax error at end of input";
 /// The location of a text's first character.
 const START: Location = Location { line: 1, column: 1 };
 
-/// Maps the parser's line and column to a character position, and says at which positions a statement reads the past.
+/// Maps the parser's line and column to a character position, and holds the statement's AS OF SYSTEM TIME clauses.
 #[derive(Debug)]
 pub struct Positions {
     /// Characters before each line.
@@ -103,7 +103,7 @@ impl Default for &Positions {
 }
 
 impl Positions {
-    /// For what stands in no statement's text.
+    /// For syntax that is not part of a statement's text.
     pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new(), definition: None };
 
     pub fn new(text: &str) -> Positions {
@@ -145,18 +145,18 @@ pub struct Parsed {
     pub statement: Arc<Statement>,
     /// For the positions of errors found later.
     pub positions: Arc<Positions>,
-    /// For those who watch.
+    /// The statement's text and fingerprint, for monitoring.
     pub source: Arc<Source>,
 }
 
 impl Parsed {
-    /// A statement that stands within another.
+    /// A statement that is nested in another.
     pub fn inner(statement: Arc<Statement>, positions: Arc<Positions>) -> Parsed {
         Parsed { statement, positions, source: Arc::default() }
     }
 }
 
-/// Parses all statements of `text`; empty ones are left out.
+/// Parses all statements of `text`; empty ones are skipped.
 ///
 /// # Errors
 /// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting, 53200.
@@ -223,7 +223,7 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
         .collect()
 }
 
-/// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
+/// Gives an error at the end of a statement its position: at the semicolon, or else after the last character.
 fn locate_end_of_input(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) -> Error {
     if error.message != END_OF_INPUT {
         return error;
@@ -256,11 +256,11 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     }
 }
 
-/// Why the reading of a statement stopped.
+/// The reason why parsing a statement failed.
 pub(crate) enum ParseError {
-    /// The grammar did not fit.
+    /// A syntax error from the library.
     Grammar(ParserError),
-    /// A refusal of our own, complete.
+    /// A complete error of our own.
     Rejected(Error),
 }
 
@@ -286,7 +286,7 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
     if let Some(word) = token_checks::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
-    // Statements that hold another one are cut up; only they need their tokens twice.
+    // Only statements that contain another one are split, and so need a copy of their tokens.
     let kept =
         if matches!(first_word(&tokens), Keyword::EXPLAIN | Keyword::PREPARE) { tokens.clone() } else { Vec::new() };
     let dialect = QuorateDialect::new(tokens.len());
@@ -320,7 +320,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A refusal that points at the next token.
+    /// A syntax error that points at the next token.
     pub(crate) fn unexpected<T>(&self) -> Result<T, ParseError> {
         Err(ParseError::Rejected(unexpected(self.parser.peek_token_ref(), self.positions)))
     }
@@ -350,7 +350,7 @@ impl Reader<'_> {
         Ok(items)
     }
 
-    /// Goes on at the beginning of other tokens, and gives back all that it had.
+    /// Continues at the start of `tokens`, and returns all previous tokens.
     fn replace_tokens(&mut self, tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         let parser = self.dialect.parser(tokens);
         std::mem::replace(&mut self.parser, parser).into_tokens()
@@ -439,7 +439,7 @@ fn at(error: Error, token: Option<&TokenWithSpan>, positions: &Positions) -> Err
     }
 }
 
-/// PostgreSQL's words for a token that does not fit.
+/// PostgreSQL's error for an unexpected token.
 fn unexpected(found: &TokenWithSpan, positions: &Positions) -> Error {
     match &found.token {
         Token::EOF => Error::syntax(END_OF_INPUT),
@@ -495,7 +495,7 @@ mod tests {
         assert!(parse(&chain(token_checks::MAX_OPERATORS)).is_ok());
         assert_eq!(error(&chain(token_checks::MAX_OPERATORS + 1)).0, "54001");
         assert_eq!(error(&chain(1_000_000)).0, "54001");
-        // What the library reads several times at each level: some with an error at the end, which it tries to get around.
+        // Forms that the library parses several times at each level. Some end in an error, which makes it backtrack.
         for level in [
             "((select * from _) s cross join t)",
             "(((select * from _)) s cross join t)",

@@ -1,5 +1,5 @@
 //! The planner, the system tables ([`virtual_tables`]), and the pushdown plans that replicas run during a scan
-//! ([`program`]). The [`planner`] runs its stages:
+//! ([`pushdown_plan`]). The [`planner`] runs its stages:
 //!
 //! ```text
 //! syntax tree ─bind→ logical ─optimize→ physical, within a plan ─print→ EXPLAIN

@@ -1,6 +1,6 @@
 //! The binder's output: expressions, queries and statements whose names and types are resolved.
 //!
-//! These types say what a statement means, and not how to run it: they have no access path, join method or cost.
+//! These types describe what a statement means, and not how to run it: they have no access path, join method or cost.
 //! Expressions and queries contain each other, so they are one layer. Physical plans use the same expressions.
 
 pub mod conditions;

@@ -58,7 +58,7 @@ pub(crate) struct Optimizer<'b, 'a> {
     columns: Vec<ColumnInfo>,
     subqueries: Vec<LogicalSubquery>,
     ctes: HashMap<CteId, ctes::PlannedCte>,
-    /// The column behind each argument.
+    /// The column of each argument.
     arguments: Vec<usize>,
     /// The last number given to a plan, a subplan or a materialization.
     last_id: usize,

@@ -46,21 +46,21 @@ pub struct Plan {
     pub(crate) parameter_domains: ParameterDomains,
     /// The columns of its result; `None` if it has none.
     pub columns: Option<Arc<[Column]>>,
-    /// The InitPlans, in the order of their slots.
+    /// The InitPlans. Expressions refer to their results by index.
     pub init_plans: Vec<PlannedInitPlan>,
     /// Its uncorrelated materialized CTEs. Each runs when a reference first needs its rows.
     pub ctes: Vec<Cte>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
-    /// `tables` lacks the partitions that it inserts into. Its transaction hears of each when a row reaches it.
+    /// `tables` lacks the partitions that it inserts into. Its transaction is notified of each when a row reaches it.
     pub defers_partitions: bool,
-    /// Sequences that it is known to draw from.
+    /// Sequences that it is known to use.
     pub sequences: Vec<Arc<Sequence>>,
     /// The name resolution that it relies on.
     pub names: NameLookups,
     /// The catalog's stamp with which it was made.
     pub stamp: u64,
-    /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
+    /// Whether its result shows the contents of the catalog, so that the catalog must be current.
     pub shows_catalog: bool,
     /// Its date and time literals follow the settings of each run, since it was not planned with fixed ones.
     pub reads_literals_at_run: bool,
@@ -71,7 +71,7 @@ pub struct Plan {
     /// Set if it has data-modifying CTEs, or checks new rows with subqueries on their own table: the storage ids under
     /// which its parts must not see each other's writes.
     pub shared_storage: Option<Vec<u32>>,
-    /// The privileges that it takes.
+    /// The privileges that it requires.
     pub required_privileges: Vec<RequiredPrivilege>,
     /// The statistics that the optimizer chose it with.
     pub(crate) statistics: Vec<UsedStatistics>,
@@ -83,7 +83,7 @@ impl Plan {
         declared_types(self.parameters.iter().cloned().map(Some), &self.parameter_domains)
     }
 
-    /// Whether the plan holds under `catalog` and `path`: its names mean the same objects, and those are unchanged.
+    /// Whether the plan is valid under `catalog` and `path`: its names mean the same objects, and those are unchanged.
     pub fn is_valid_for(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let is_unchanged = || {
             // Its effects include the triggers of the tables that referential actions change.

@@ -127,11 +127,12 @@ fn writes_only_scanned_partitions(body: &Body) -> bool {
 }
 
 impl Plan {
-    /// Plans a statement. `as_of_snapshots` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can only
-    /// describe the statement. Date and time literals are read with `literal_format`, or else by the session at each run.
+    /// Plans a statement. `as_of_snapshots` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can
+    /// only describe the statement. Date and time literals are read with `literal_format`, or else by the session at
+    /// each run.
     ///
     /// # Errors
-    /// Whatever is wrong with its names, types and clauses, with positions.
+    /// Any error in its names, types and clauses, with its position.
     pub fn new(
         parsed: &Parsed,
         catalog: &Arc<Catalog>,

@@ -1,11 +1,13 @@
-//! Programs of scans: what is done with rows where they are read, before anything of them travels.
+//! Pushdown plans: the work that a replica does on the rows of a scan before it sends them.
 //!
-//! A program filters rows, keeps the columns wanted, and perhaps groups them and begins the work of their aggregates. The gateway makes it of a plan
-//! (`exec`), as bytes that only this module reads; an element runs it over the rows of one page ([`Runner`]), without a session, a catalog or a clock:
-//! expressions that would need one of them do not travel ([`portable`]); a search may bring a time zone. The gateway reads what comes out with [`rows`] and [`groups`]. Expressions
-//! and aggregates are the same code at both ends, so values and errors are the same wherever a row is met.
+//! A pushdown plan filters rows, projects them, and may group them and compute partial aggregates. The gateway encodes
+//! it from a physical plan, as bytes that only this module reads. An element runs it over the rows of one page
+//! ([`Runner`]) without a session, a catalog or a clock, so expressions that need one are not pushed down (see
+//! `physical::pushdown_expr`); only a predicate read may include a time zone. The gateway decodes the output with
+//! [`rows`] and [`groups`]. Both ends run the same code for expressions and aggregates, so values and errors do not
+//! depend on where a row is processed.
 //!
-//! A row that fails a program fails the scan, with the error that the gateway would have reported.
+//! An error on one row fails the scan, with the error that the gateway would have reported.
 
 mod columns;
 mod grouping;
@@ -33,7 +35,7 @@ use crate::types::Type;
 use crate::value::{NamedZone, Row, TimeZone, Value};
 use wire::{Raw, malformed, put, take};
 
-/// Larger programs are not sent: they go with every page.
+/// Larger pushdown plans are not used, because a plan is sent with the request for every page.
 pub const PLAN_BYTES_MAX: usize = 64 << 10;
 
 /// The locales by their numbers in a pushdown plan. Only a grid at feature level 4 has the last two.
@@ -44,7 +46,7 @@ const LOCALES: [(Ctype, Stemmers); 4] = [
     (Ctype::Ascii, Stemmers::Postgres18),
 ];
 
-/// A program as it travels.
+/// A pushdown plan in its wire format.
 #[derive(Serialize, Deserialize)]
 struct PushdownPlan {
     /// The columns of the stored row, and what those that a row lacks read as.
@@ -53,11 +55,11 @@ struct PushdownPlan {
     stored_ordinals: Vec<usize>,
     filter: Option<PushdownExpr>,
     output: Output,
-    /// Ends the page once so many rows have come out.
+    /// Ends the page once this many rows have been returned.
     limit: Option<u64>,
 }
 
-/// A time zone as it travels.
+/// A time zone in its wire format.
 #[derive(Serialize, Deserialize)]
 struct Zone {
     name: String,
@@ -79,10 +81,10 @@ impl Zone {
     }
 }
 
-/// What comes out of a program.
+/// The output of a pushdown plan.
 #[derive(Serialize, Deserialize)]
 enum Output {
-    /// Rows: the columns at these places, behind the row's key if that is wanted.
+    /// The columns at these ordinals, preceded by the row's key if `keyed`.
     Rows { projection: Vec<usize>, keyed: bool },
     /// Groups: their keys, and the states of their aggregates.
     Groups { keys: Vec<PushdownExpr>, calls: Vec<Call> },
@@ -90,7 +92,7 @@ enum Output {
     TopN { projection: Vec<usize>, keys: Vec<(PushdownExpr, bool, bool)>, count: usize },
 }
 
-/// What a program is made of.
+/// The parts from which a pushdown plan is encoded.
 #[derive(Clone, Copy, Debug)]
 pub struct PushdownSpec<'a> {
     pub codec: &'a RowCodec,
@@ -98,7 +100,8 @@ pub struct PushdownSpec<'a> {
     pub filter: &'a [Expr],
     pub output: OutputSpec<'a>,
     pub limit: Option<u64>,
-    /// Travels behind the rest. Only for conditions of searches: an instance of feature level 1 would not look there.
+    /// Encoded after the rest. Only for the conditions of predicate reads: an instance of feature level 1 would ignore
+    /// it.
     pub time_zone: Option<&'a TimeZone>,
     /// Follows the time zone. Binaries below feature level 3 neither read nor send it, so its absence identifies them.
     pub ctype: Ctype,
@@ -106,7 +109,7 @@ pub struct PushdownSpec<'a> {
     pub stemmers: Stemmers,
 }
 
-/// What is to come out of it.
+/// The output that a pushdown plan is to return.
 #[derive(Clone, Copy, Debug)]
 pub enum OutputSpec<'a> {
     Rows { projection: &'a [usize], keyed: bool },
@@ -114,7 +117,7 @@ pub enum OutputSpec<'a> {
     TopN { projection: &'a [usize], output: &'a [Expr], order: &'a [SortKey], count: usize },
 }
 
-/// The program as bytes; `None` if it cannot travel.
+/// Encodes a pushdown plan; `None` if it cannot be pushed down.
 pub fn encode(spec: &PushdownSpec<'_>, eval_const: ConstEvaluator<'_>) -> Option<Bytes> {
     let session_inputs = if spec.time_zone.is_some() { SessionInputs::TimeZone } else { SessionInputs::Nothing };
     let mut filter = Vec::with_capacity(spec.filter.len());
@@ -160,7 +163,7 @@ pub fn encode(spec: &PushdownSpec<'_>, eval_const: ConstEvaluator<'_>) -> Option
     (bytes.len() <= PLAN_BYTES_MAX).then(|| bytes.into())
 }
 
-/// Rows with their keys, as a program with keys gives them; the rows are still encoded.
+/// Splits the output of a keyed pushdown plan into keys and rows. The rows are still encoded.
 ///
 /// # Errors
 /// XX000 for other bytes.
@@ -175,7 +178,7 @@ pub fn keyed_rows(output: &Bytes) -> Result<Vec<(Bytes, Bytes)>, Error> {
     Ok(rows)
 }
 
-/// The output of a program with keys that gives these rows.
+/// Encodes these rows as the output of a keyed pushdown plan.
 ///
 /// # Errors
 /// XX000 if there is too much of it.
@@ -188,12 +191,12 @@ pub fn from_keyed_rows(rows: &[(Bytes, Bytes)]) -> Result<Bytes, Error> {
     Ok(out.into())
 }
 
-/// The rows of a program's output, of this width; at other places than those that came is NULL.
+/// Decodes the output of a pushdown plan into rows of this width. Columns outside `projection` are NULL.
 pub fn rows(output: &[u8], width: usize, projection: &[usize], keyed: bool) -> Result<Vec<Row>, Error> {
     let mut rest = output;
     let mut rows = Vec::new();
     if !keyed && projection.is_empty() {
-        // Nothing of the rows was wanted but their number.
+        // Only the number of rows was requested.
         let count: u64 = take(&mut rest)?;
         return Ok(vec![vec![Value::Null; width]; usize::try_from(count).map_err(malformed)?]);
     }
@@ -215,13 +218,13 @@ pub fn rows(output: &[u8], width: usize, projection: &[usize], keyed: bool) -> R
     Ok(rows)
 }
 
-/// One group of a program's output: its keys, and what each aggregate has saved.
+/// One group of a pushdown plan's output: its keys, and the partial state of each aggregate.
 pub struct PartialGroup {
     pub key: Row,
     pub states: Vec<Row>,
 }
 
-/// The groups of a program's output, in the order of their first rows.
+/// The groups of a pushdown plan's output, in the order of their first rows.
 pub fn groups(output: &[u8], keys: usize, calls: &[AggregateCall]) -> Result<Vec<PartialGroup>, Error> {
     let widths: Vec<usize> = calls.iter().map(|call| call.function.state_types().len()).collect();
     let mut rest = output;

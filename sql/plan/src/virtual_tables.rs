@@ -1,4 +1,4 @@
-//! Tables of the system that are worked out from the catalog and the session: `pg_catalog` and `information_schema`.
+//! System tables, which are computed from the catalog and the session: `pg_catalog` and `information_schema`.
 //!
 //! Every table is a [`Definition`]. Its columns are those of PostgreSQL 15, with types that exist here: `xid` is `oid`,
 //! `aclitem[]` is `text[]`, and `pg_node_tree` is `text`. Tables about things that cannot exist here, such as foreign
@@ -79,7 +79,7 @@ pub struct Definition {
     rows: Option<Builder>,
 }
 
-/// Gets a flag for each column, and leaves NULL in those that are not wanted.
+/// Gets a flag for each column, and leaves NULL in those that are not required.
 type MakeRows = fn(&TableContext<'_>, &[bool]) -> Result<Vec<Row>, Error>;
 
 #[derive(Clone, Copy)]
@@ -123,7 +123,7 @@ impl std::fmt::Debug for VirtualTable {
     }
 }
 
-/// What the rows are worked out from.
+/// The inputs from which the rows are computed.
 pub struct TableContext<'a> {
     /// The tables.
     pub catalog: &'a Catalog,
@@ -144,7 +144,7 @@ pub struct TableContext<'a> {
     pub gateways: &'a dyn Gateways,
 }
 
-/// Asks all gateways of the database.
+/// Collects data from all gateways of the database.
 pub trait Gateways {
     fn sessions(&self) -> Result<Vec<SessionActivity>, Error>;
     /// The settings of ALTER DATABASE and ALTER ROLE.
@@ -307,7 +307,7 @@ impl VirtualTable {
     /// The table of this name; without a schema, those of `pg_catalog`.
     pub fn find(schema: Option<&str>, name: &str) -> Option<VirtualTable> {
         let schema = schema.unwrap_or("pg_catalog");
-        // What cannot be one costs as little as possible: every statement asks for each of its tables.
+        // Rejects other names cheaply, because every statement calls this for each of its tables.
         if schema == PUBLIC || !(schema != "pg_catalog" || name.starts_with("pg_") || name.starts_with("quorate_")) {
             return None;
         }

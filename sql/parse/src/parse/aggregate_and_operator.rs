@@ -84,7 +84,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The rest of CREATE AGGREGATE, in the present syntax or in the old one with BASETYPE.
+    /// The rest of CREATE AGGREGATE, in the current syntax or in the old one with BASETYPE.
     pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<CreateAggregate, ParseError> {
         let name = self.function_name()?;
         let is_old = self.parser.peek_nth_token_ref(2).token == Token::Eq;

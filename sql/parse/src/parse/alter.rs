@@ -15,7 +15,7 @@ const REFUSED: &[&str] =
     &["ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "NO", "NOT", "OF", "RESET", "SET"];
 
 impl Reader<'_> {
-    /// What follows ALTER and the kind.
+    /// Parses the rest of the statement after ALTER and the kind of relation.
     pub(super) fn alter(&mut self, kind: RelationKind) -> Result<Change, ParseError> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         let only = self.word("ONLY");

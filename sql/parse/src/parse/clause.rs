@@ -11,7 +11,8 @@ fn first(refused: &[(bool, &str, &str)]) -> Result<(), Error> {
     }
 }
 
-/// Refuses the clauses of a query that are not PostgreSQL's or not there yet. Subqueries are checked when they are planned.
+/// Refuses the clauses of a query that PostgreSQL does not have, or that are not supported. Subqueries are checked when
+/// they are planned.
 ///
 /// # Errors
 /// 0A000 with the clause's name.

@@ -5,7 +5,7 @@ use sqlparser::ast;
 use super::fold;
 use crate::error::{Error, SqlState};
 
-/// Whether the collation with this name is no ICU collation. `default` sorts by bytes unless the database has one.
+/// Whether the collation with this name is not an ICU collation. `default` sorts by bytes unless the database has one.
 pub fn is_byte_order(name: &str) -> bool {
     ["default", "C", "POSIX", "ucs_basic", "C.utf8"].iter().any(|known| known.eq_ignore_ascii_case(name))
 }

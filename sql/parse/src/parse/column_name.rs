@@ -1,4 +1,4 @@
-//! The names that PostgreSQL makes up for expressions: of output columns without an alias, and of the columns of indexes.
+//! The names that PostgreSQL generates for expressions: for output columns without an alias, and for index columns.
 
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
@@ -50,7 +50,7 @@ fn strong_name(expr: &ast::Expr) -> Option<String> {
     }
 }
 
-/// The name of a query's first column, if the query's text says it.
+/// The name of a query's first column, if the query's text determines it.
 fn first_name(body: &SetExpr) -> Option<String> {
     match body {
         SetExpr::Select(select) => match select.projection.first() {
@@ -81,7 +81,7 @@ fn weak_name(expr: &ast::Expr) -> Option<String> {
     }
 }
 
-/// What a cast calls its result: an array as its elements.
+/// The column name of a cast. An array type gives the name of its element type.
 fn type_name(data_type: &ast::DataType) -> Option<String> {
     match super::type_references::type_or_reference(data_type).ok()? {
         Type::Array(element) => Some(element.internal_name()),

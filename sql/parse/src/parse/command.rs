@@ -18,7 +18,7 @@ use crate::value::{Interval, TimeZone, USECS_PER_SEC};
 const ROW_CHANGES: [&str; 4] = ["INSERT", "UPDATE", "DELETE", "MERGE"];
 
 impl Reader<'_> {
-    /// One statement, at whose beginning the reader stands; `tokens` is all of it if it begins with EXPLAIN or PREPARE.
+    /// Parses one statement from its beginning. `tokens` is the whole statement if it begins with EXPLAIN or PREPARE.
     pub(super) fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, ParseError> {
         let first = match &self.parser.peek_token_ref().token {
             Token::Word(word) if word.quote_style.is_none() => word.value.to_uppercase(),
@@ -364,7 +364,7 @@ impl Reader<'_> {
 
     /// The statement that follows in the same text.
     pub(super) fn inner_statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, ParseError> {
-        // Neither can contain the other, and reading on would recurse without a limit.
+        // Neither can contain the other, and parsing on would recurse without a limit.
         if self.peek_word("EXPLAIN") || self.peek_word("PREPARE") {
             return self.unexpected();
         }

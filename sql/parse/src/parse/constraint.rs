@@ -171,7 +171,7 @@ impl Reader<'_> {
         self.word("CONSTRAINT").then(|| self.identifier()).transpose()
     }
 
-    /// What a constraint says; `column` is the one at which it is written.
+    /// The rule of a constraint. `column` is the column whose definition contains it.
     pub(super) fn rule(&mut self, column: Option<Names>) -> Result<Option<Rule>, ParseError> {
         let at_column = column.is_some();
         let columns = |reader: &mut Self| column.map_or_else(|| reader.names_in_parentheses(), Ok);
@@ -202,7 +202,8 @@ impl Reader<'_> {
         }))
     }
 
-    /// A column of a primary key. An order may be written, and changes nothing: rows are read either way.
+    /// A column of a primary key. A sort order is accepted and has no effect, since rows can be read in either
+    /// direction.
     fn key_column(&mut self) -> Result<(String, Option<u32>), ParseError> {
         let position = self.position();
         match self.index_element()?.indexed {

@@ -75,9 +75,9 @@ pub struct SetDefault {
 pub enum Role {
     /// Everybody's.
     All,
-    /// Those of the user who says it.
+    /// The current user's settings.
     Current,
-    /// Those of this user.
+    /// The settings of this user.
     Named(String),
 }
 

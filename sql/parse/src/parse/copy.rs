@@ -11,14 +11,14 @@ use crate::error::{Error, SqlState};
 use crate::format::Charset;
 use crate::format::copy::{CopyOptions, CopyVerbosity};
 
-/// What COPY reads from or writes to.
+/// The source or target of COPY.
 #[derive(Clone, Debug)]
 pub enum CopyRelation {
     /// A table, with the columns that were named (none: all).
     Table {
         /// The table.
         name: TableName,
-        /// Columns with their places in the text.
+        /// Columns with their positions in the text.
         columns: Vec<(String, Option<u32>)>,
     },
     /// The result of a query.
@@ -28,11 +28,11 @@ pub enum CopyRelation {
 /// COPY.
 #[derive(Clone, Debug)]
 pub struct Copy {
-    /// What is copied.
+    /// The table or query to copy.
     pub relation: CopyRelation,
     /// FROM STDIN (`true`) or TO STDOUT.
     pub from: bool,
-    /// How the data looks.
+    /// The format of the data.
     pub options: CopyOptions,
     /// WHERE, with FROM only.
     pub filter: Option<ast::Expr>,

@@ -63,7 +63,7 @@ impl CreateTable {
     }
 }
 
-/// Removes INTO from the first SELECT of a query, the only place where it may stand.
+/// Removes INTO from the first SELECT of a query, the only one that may have it.
 fn take_into(mut body: &mut SetExpr) -> Option<ast::SelectInto> {
     loop {
         body = match body {

@@ -9,7 +9,8 @@ use super::{ParseError, Reader};
 use crate::error::{Error, SqlState};
 
 impl Reader<'_> {
-    /// DECLARE, its first word already read: `NAME [BINARY] [INSENSITIVE] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`.
+    /// DECLARE, its first word already read:
+    /// `NAME [BINARY] [INSENSITIVE] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`.
     pub(super) fn declare(&mut self) -> Result<Statement, ParseError> {
         let name = self.identifier()?;
         loop {

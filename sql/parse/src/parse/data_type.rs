@@ -67,7 +67,8 @@ fn by_text(written: &str) -> Result<Type, Error> {
     Type::from_name(bare, &modifiers).map(|ty| if is_unsized_bit { ty.base() } else { ty })
 }
 
-/// A name in lower case, its quoted parts as they are. Quotes stay where they matter: `"char"` is not `char`, and no type has capitals.
+/// A name in lower case, with its quoted parts unchanged. Quotes stay where they matter: `"char"` is not `char`, and no
+/// type name has capitals.
 fn without_quotes(written: &str) -> String {
     let part = |(at, part): (usize, &str)| match at % 2 {
         0 => part.to_lowercase(),

@@ -46,7 +46,7 @@ pub struct CreateDatabase {
     pub options: DatabaseOptions,
 }
 
-/// The options that ALTER DATABASE can change too; `None` where nothing was said.
+/// The options that ALTER DATABASE can change too; `None` for those that are not given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseOptions {
     /// -1 for no limit.
@@ -248,9 +248,9 @@ impl Reader<'_> {
         match provider.as_deref() {
             Some("icu") => {
                 create.icu_locale = create.icu_locale.or_else(|| locale.clone());
-                // A language tag is no name for the other two.
+                // A language tag is not a valid name for the other two.
                 locale = locale.filter(|name| language_of(name).is_ok());
-                // ICU classifies all of Unicode, whatever LC_CTYPE says.
+                // ICU classifies all of Unicode, regardless of LC_CTYPE.
                 if create.ctype.as_ref().or(locale.as_ref()).is_some_and(|name| name == "C" || name == "POSIX") {
                     create.ctype = Some("C.UTF-8".to_owned());
                 }

@@ -1,4 +1,5 @@
-//! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
+//! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps
+//! ([`super::stored`]).
 
 mod comment;
 mod hints;
@@ -34,7 +35,7 @@ use super::privileges::{Grant, OwnerTarget};
 use super::roles::RoleName;
 use crate::types::Type;
 
-/// Names, each with its place in the text.
+/// Names, each with its position in the text.
 pub type Names = Vec<(String, Option<u32>)>;
 
 /// A statement that changes the catalog.
@@ -42,7 +43,7 @@ pub type Names = Vec<(String, Option<u32>)>;
 pub struct Ddl {
     /// Its command tag, such as `CREATE TABLE`.
     pub tag: &'static str,
-    /// CONCURRENTLY: it may not stand in a block.
+    /// CONCURRENTLY, which is not allowed in a transaction block.
     pub concurrently: bool,
     pub change: Change,
 }
@@ -165,13 +166,13 @@ pub enum CommentTarget {
     Publication(String),
 }
 
-/// What shares the names of a schema.
+/// The kinds of objects that share a schema's namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RelationKind {
     Table,
     Index,
     Sequence,
-    /// The catalog lists both kinds of views as tables; only DDL tells them apart.
+    /// The catalog lists both kinds of views as tables; only DDL distinguishes them.
     View,
     MaterializedView,
 }
@@ -193,7 +194,7 @@ pub struct CreateTable {
     pub name: TableName,
     pub if_not_exists: bool,
     pub columns: Vec<ColumnDefinition>,
-    /// Those written at columns too.
+    /// Includes the column constraints.
     pub constraints: Vec<ConstraintDefinition>,
     pub distribute_by: Option<DistributeBy>,
     pub partition_by: Option<PartitionBy>,
@@ -261,7 +262,7 @@ pub enum DistributeBy {
     /// Beside the rows that a foreign key refers to: the one named, or the only one.
     Reference(Option<String>),
     Duplicate,
-    /// Whole in this slot, which may be out of range.
+    /// The whole table is in this slot, which may be out of range.
     Home(u32),
 }
 
@@ -335,7 +336,7 @@ pub enum Rule {
     NotNull(String),
 }
 
-/// When a constraint has to hold. Stored in the catalog.
+/// When a constraint is checked. Stored in the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Timing {
     #[default]
@@ -353,11 +354,11 @@ pub struct ForeignKeyDefinition {
     pub match_full: bool,
     pub on_update: Action,
     pub on_delete: Action,
-    /// What ON DELETE SET sets; none for all columns.
+    /// The columns that ON DELETE SET assigns; empty for all.
     pub set_on_delete: Names,
 }
 
-/// What becomes of children whose parent's key goes. Stored in the catalog.
+/// The referential action for child rows whose parent key is deleted or changed. Stored in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// NO ACTION.
@@ -388,14 +389,14 @@ pub struct IndexElement {
     pub nulls_first: bool,
 }
 
-/// What a part of an index's key is made of; `C` names a column. Stored in the catalog.
+/// The column or expression in one part of an index key. `C` names a column. Stored in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Indexed<C> {
     Column(C),
     Expression(String),
 }
 
-/// `None` where nothing was said; `Some(None)` for NO MINVALUE, a bare RESTART, OWNED BY NONE and the like.
+/// `None` for an option that is not given; `Some(None)` for NO MINVALUE, a bare RESTART, OWNED BY NONE and the like.
 #[derive(Clone, Debug, Default)]
 pub struct SequenceOptions {
     pub ty: Option<Type>,

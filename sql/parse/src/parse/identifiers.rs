@@ -2,7 +2,7 @@
 
 use sqlparser::ast;
 
-/// An identifier as the catalog spells it: lower case unless quoted, cut at 63 bytes.
+/// An identifier as the catalog spells it: lower case unless quoted, truncated to 63 bytes.
 pub fn fold(ident: &ast::Ident) -> String {
     let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
     if name.len() > MAX_NAME_BYTES {
@@ -15,7 +15,7 @@ pub fn fold(ident: &ast::Ident) -> String {
     name
 }
 
-/// The longest name in bytes; longer ones are cut, as PostgreSQL does.
+/// The longest name in bytes; longer ones are truncated, as PostgreSQL does.
 pub const MAX_NAME_BYTES: usize = 63;
 
 /// The parts of a relation's name within a string, as `regclass` reads it: `public."A.b"` has two.

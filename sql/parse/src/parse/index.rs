@@ -13,7 +13,7 @@ use crate::error::{Error, SqlState};
 const CLASS_OPTIONS: &[&str] = &["false_positive_rate", "n_distinct_per_range", "siglen", "values_per_range"];
 
 impl Reader<'_> {
-    /// `[GLOBAL] [UNIQUE] INDEX …`, behind CREATE.
+    /// `[GLOBAL] [UNIQUE] INDEX …`, after CREATE.
     pub(super) fn create_index(&mut self) -> Result<Ddl, ParseError> {
         let (global, unique) = (self.word("GLOBAL"), self.word("UNIQUE"));
         self.expect_word("INDEX")?;

@@ -16,7 +16,7 @@ pub struct Insert {
     pub arbiter: Option<IndexDefinition>,
 }
 
-/// Where these words first stand outside all parentheses.
+/// The index of the first occurrence of these words outside parentheses.
 fn find(tokens: &[TokenWithSpan], words: &[&str]) -> Option<usize> {
     let mut depth = 0;
     tokens.windows(words.len()).position(|here| {

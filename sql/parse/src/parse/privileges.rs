@@ -86,7 +86,7 @@ impl BitOr for Privileges {
     }
 }
 
-/// What privileges are held on. Stored in the catalog.
+/// The kinds of objects that have privileges. Stored in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectKind {
     Table,
@@ -96,7 +96,7 @@ pub enum ObjectKind {
     Database,
     Type,
     Extension,
-    /// In default privileges it stands for procedures too.
+    /// In default privileges it includes procedures.
     Function,
     Procedure,
     Publication,
@@ -118,7 +118,7 @@ impl ObjectKind {
         }
     }
 
-    /// What ALL stands for.
+    /// The privileges that ALL means.
     pub fn privileges(self) -> Privileges {
         use Privileges as P;
         match self {
@@ -138,7 +138,7 @@ impl ObjectKind {
         if self == ObjectKind::Table { self.privileges() | Privileges::MAINTAIN } else { self.privileges() }
     }
 
-    /// Those that were written for it, `None` for ALL. Errors: 0LP01.
+    /// Checks the privileges that were written for this kind of object; `None` means ALL. Errors: 0LP01.
     pub fn validate_privileges(self, written: Option<Privileges>) -> Result<Privileges, Error> {
         let written = written.unwrap_or(self.privileges());
         written.without(self.valid_privileges()).names().next().map_or(Ok(written), |(name, _)| {
@@ -181,7 +181,7 @@ pub enum Objects {
     Nothing,
 }
 
-/// What gets another owner.
+/// The object whose owner changes.
 #[derive(Clone, Debug)]
 pub enum OwnerTarget {
     Relation {
@@ -209,7 +209,7 @@ impl Reader<'_> {
         Ok(ddl(if is_grant { "GRANT" } else { "REVOKE" }, Change::Grant(grant)))
     }
 
-    /// What follows ALTER DEFAULT PRIVILEGES.
+    /// Parses the rest of ALTER DEFAULT PRIVILEGES.
     pub(super) fn default_privileges(&mut self) -> Result<Statement, ParseError> {
         let (mut of, mut schemas) = (vec![RoleName::Current], Vec::new());
         loop {
@@ -238,7 +238,7 @@ impl Reader<'_> {
         Ok(ddl("ALTER DEFAULT PRIVILEGES", Change::Grant(grant)))
     }
 
-    /// What follows REASSIGN.
+    /// Parses the rest of REASSIGN.
     pub(super) fn reassign_owned(&mut self) -> Result<Statement, ParseError> {
         ["OWNED", "BY"].iter().try_for_each(|word| self.expect_word(word))?;
         let from = self.list(Self::role_name)?;
@@ -246,7 +246,7 @@ impl Reader<'_> {
         Ok(ddl("REASSIGN OWNED", Change::Owner(OwnerTarget::By(from), self.role_name()?)))
     }
 
-    /// What follows DROP OWNED BY.
+    /// Parses the rest of DROP OWNED BY.
     pub(super) fn drop_owned(&mut self) -> Result<Statement, ParseError> {
         Ok(ddl("DROP OWNED", Change::DropOwned { roles: self.list(Self::role_name)?, cascade: self.cascade() }))
     }

@@ -1,4 +1,4 @@
-//! CREATE, ALTER and DROP ROLE, and membership. A password becomes its verifier here, and goes no further.
+//! CREATE, ALTER and DROP ROLE, and membership. A password becomes its verifier here, and is not passed on.
 
 use sqlparser::tokenizer::Token;
 
@@ -6,7 +6,7 @@ use super::adapter::strings::text_of;
 use super::{ParseError, Reader, Statement};
 use crate::error::{Error, SqlState};
 
-/// What a password is checked by: `SCRAM-SHA-256$iterations:salt$stored key:server key`. No log shows it.
+/// A password verifier: `SCRAM-SHA-256$iterations:salt$stored key:server key`. It is never logged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Verifier {
     /// Of PBKDF2.
@@ -87,7 +87,7 @@ pub enum RoleChange {
     },
 }
 
-/// `None` where nothing was said.
+/// The options of a role; `None` for those that are not given.
 #[derive(Clone, Debug, Default)]
 pub struct RoleOptions {
     pub superuser: Option<bool>,
@@ -121,7 +121,7 @@ impl Reader<'_> {
         })
     }
 
-    /// What follows CREATE.
+    /// Parses the rest of the statement after CREATE.
     pub(super) fn create_role(&mut self) -> Result<Statement, ParseError> {
         let is_user = self.peek_word("USER");
         self.parser.next_token();
@@ -133,7 +133,7 @@ impl Reader<'_> {
         Ok(statement("CREATE ROLE", RoleChange::Create(name, options)))
     }
 
-    /// What follows the name in ALTER ROLE.
+    /// Parses the rest of ALTER ROLE after the name.
     pub(super) fn alter_role(&mut self, name: RoleName) -> Result<Statement, ParseError> {
         if self.peek_word("RENAME") {
             return Err(Error::unsupported(
@@ -145,14 +145,14 @@ impl Reader<'_> {
         Ok(statement("ALTER ROLE", RoleChange::Alter(name, self.role_options(false)?)))
     }
 
-    /// What follows DROP.
+    /// Parses the rest of the statement after DROP.
     pub(super) fn drop_role(&mut self) -> Result<Statement, ParseError> {
         self.parser.next_token();
         let (if_exists, names) = (self.words(&["IF", "EXISTS"]), self.list(Self::identifier)?);
         Ok(statement("DROP ROLE", RoleChange::Drop { names, if_exists }))
     }
 
-    /// What follows GRANT or REVOKE, of roles.
+    /// Parses the rest of a GRANT or REVOKE of roles.
     pub(super) fn membership(&mut self, is_grant: bool) -> Result<Statement, ParseError> {
         let only_option = !is_grant && self.words(&["ADMIN", "OPTION", "FOR"]);
         let roles = self.list(Self::identifier)?;

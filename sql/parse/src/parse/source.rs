@@ -1,4 +1,5 @@
-//! A statement as its client wrote it, for those who watch: its text, and what it has in common with others that differ only in their constants.
+//! A statement as its client wrote it, for monitoring: its text, and a fingerprint that it shares with statements that
+//! differ only in their constants.
 
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -9,7 +10,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use super::adapter::dialect::QuorateDialect;
 
-/// So much of a text is kept, as by PostgreSQL.
+/// This many bytes of a text are kept, as in PostgreSQL.
 const SHOWN_BYTES_MAX: usize = 1024;
 
 /// See the module's text. That of a statement within another is empty.
@@ -17,7 +18,8 @@ const SHOWN_BYTES_MAX: usize = 1024;
 pub struct Source {
     text: Box<str>,
     is_truncated: bool,
-    /// The same for statements that differ only in constants, comments, blanks and the case of key words; within one process.
+    /// Equal for statements that differ only in constants, comments, whitespace and the case of keywords. Comparable
+    /// only within one process.
     pub fingerprint: u64,
     /// The statement calls `pg_export_snapshot`, for which the session has to act before anything is read.
     pub exports_snapshot: bool,
@@ -70,7 +72,7 @@ impl Source {
     /// The same in one line, with parameters for its constants and without comments: nothing of any row is in it.
     pub fn normalised(&self) -> String {
         let mut tokens = Vec::new();
-        // A constant that is cut off ends the text.
+        // A constant that is truncated ends the text.
         drop(Tokenizer::new(&QuorateDialect::new(0), &self.text).tokenize_with_location_into_buf(&mut tokens));
         let given = tokens.iter().filter_map(|token| match &token.token {
             Token::Placeholder(name) => name.get(1..)?.parse::<u16>().ok(),
@@ -91,7 +93,7 @@ impl Source {
     }
 }
 
-/// Finds the bytes of positions that are asked for in ascending order, in time that grows with the text.
+/// Converts ascending character positions to byte offsets, in time linear in the text.
 pub(super) struct TextSlicer<'a> {
     rest: &'a str,
     /// The position of its first character.

@@ -1,6 +1,7 @@
 //! The statements that exist here, in the form in which the planner takes them.
 //!
-//! Queries and row changes keep the library's syntax tree; everything else has a form of its own, with nothing in it that is refused.
+//! Queries and DML keep the library's syntax tree. Every other statement has a type of its own, which cannot represent
+//! unsupported syntax.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub struct TableName {
     pub schema: Option<String>,
     /// The table.
     pub name: String,
-    /// Where it stands in the text.
+    /// Its position in the text.
     pub position: Option<u32>,
 }
 
@@ -36,9 +37,9 @@ pub enum Statement {
     Delete(Box<ast::Delete>),
     /// MERGE.
     Merge(Box<super::Merge>),
-    /// One of those four behind WITH.
+    /// One of those four after a WITH clause.
     With(Box<ast::With>, Arc<Statement>),
-    /// Whatever changes the catalog.
+    /// A statement that changes the catalog.
     Ddl(Box<Ddl>),
     /// SET CONSTRAINTS.
     SetConstraints {
@@ -97,7 +98,7 @@ pub enum Statement {
         name: String,
         /// Parameter types that were given.
         types: Vec<Type>,
-        /// What to prepare.
+        /// The statement to prepare.
         statement: Arc<Statement>,
     },
     /// EXECUTE.
@@ -140,7 +141,7 @@ pub enum Statement {
     },
     /// A setting for later sessions.
     SetDefault(Box<SetDefault>),
-    /// Whatever changes the roles.
+    /// A statement that changes roles.
     Role(Box<RoleStatement>),
     /// CREATE, DROP or ALTER DATABASE, except for OWNER TO and settings.
     Database(Box<DatabaseStatement>),
@@ -177,7 +178,7 @@ impl Statement {
         name_in(argument?)
     }
 
-    /// Whether it may change what queries under way are about to read.
+    /// Whether it may change data that queries in progress have yet to read.
     pub fn may_write(&self) -> bool {
         if let Statement::Explain(explain) = self {
             return explain.options.analyze && explain.statement.may_write();
@@ -222,14 +223,14 @@ impl DeepCopy for Statement {
     }
 }
 
-/// DECLARE: a cursor that goes forward.
+/// DECLARE: a forward-only cursor.
 #[derive(Clone, Debug)]
 pub struct Declare {
     /// The cursor's name.
     pub name: String,
     /// WITH HOLD: it outlives its transaction.
     pub hold: bool,
-    /// What it is for.
+    /// The cursor's query.
     pub query: Arc<Statement>,
 }
 
@@ -244,7 +245,7 @@ pub struct Fetch {
     pub moves: bool,
 }
 
-/// Options of BEGIN and SET TRANSACTION; `None` where nothing was said.
+/// Options of BEGIN and SET TRANSACTION; `None` for those that are not given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionModes {
     /// The level's name as SHOW prints it.

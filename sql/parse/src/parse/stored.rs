@@ -3,7 +3,8 @@
 //!
 //! A relation in stored text never depends on the search path: a name without a schema is in `public`.
 //!
-//! Every such text was parsed before it was stored. One that cannot be parsed names nothing here; binding it reports the damage.
+//! Every such text was parsed before it was stored. One that cannot be parsed is treated here as naming nothing, and
+//! binding it reports the corruption.
 
 use std::collections::HashSet;
 
@@ -19,7 +20,7 @@ use crate::types::Type;
 /// The schema of a relation that stored text names without one.
 const IMPLIED_SCHEMA: &str = "public";
 
-/// The text that is kept of an expression.
+/// The stored text of an expression.
 pub fn text(mut expr: ast::Expr) -> String {
     syntax::rewrite_expressions(&mut expr, &mut respell);
     syntax::rewrite(&mut expr, &mut |node| match node {
@@ -58,8 +59,8 @@ fn respell(expr: &mut ast::Expr) {
     }
 }
 
-/// Writes constants without an E. Of plain ones the library takes two quotes in a row for one that is escaped already, so such get one, and so do
-/// control characters.
+/// Writes constants without an E prefix. In a plain constant the library takes two adjacent quotes for one that is
+/// already escaped, so such constants get the prefix, as do those with control characters.
 fn requote_string(literal: &mut ast::ValueWithSpan) {
     if let ast::Value::EscapedStringLiteral(text) | ast::Value::SingleQuotedString(text) = &mut literal.value {
         let text = std::mem::take(text);
@@ -138,7 +139,7 @@ fn with_columns_replaced(
     replacement: &mut dyn FnMut(&str) -> Option<ast::Expr>,
 ) -> String {
     let Ok(mut expr) = parse_expression(stored) else { return stored.to_owned() };
-    // The library represents a field's name as an expression, which only its place tells from a column.
+    // The library represents a field's name as an expression, which only its position distinguishes from a column.
     let (mut fields, mut has_changed) = (HashSet::new(), false);
     syntax::rewrite(&mut expr, &mut |node| {
         let RewriteEvent::BeforeOperands(part) = node else { return };
@@ -333,7 +334,7 @@ fn cast_argument(argument: &mut FunctionArg, ty: String) {
     }
 }
 
-/// What the column of an index over it is called.
+/// The name of an index column over this expression.
 pub fn column_name(stored: &str) -> String {
     parse_expression(stored).ok().and_then(|expr| super::column_name(&expr)).unwrap_or_else(|| "expr".to_owned())
 }
@@ -368,7 +369,7 @@ pub fn relation_in(literal: &str) -> (String, String) {
     (parts.pop().unwrap_or_else(|| IMPLIED_SCHEMA.to_owned()), name)
 }
 
-/// The default that draws from a sequence.
+/// The default expression that calls `nextval` for a sequence.
 pub fn next_value_of(schema: &str, sequence: &str) -> String {
     format!("nextval('{}'::regclass)", relation_literal(schema, sequence).replace('\'', "''"))
 }

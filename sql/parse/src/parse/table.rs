@@ -137,7 +137,7 @@ impl TableName {
     }
 
     /// # Errors
-    /// 0A000 for a name in another database, 42601 for what is no name.
+    /// 0A000 for a name in another database, 42601 for an invalid name.
     pub fn new(name: &ast::ObjectName, positions: &Positions) -> Result<TableName, Error> {
         let parts: Option<Vec<&ast::Ident>> = name.0.iter().map(|part| part.as_ident()).collect();
         let parts = parts.ok_or_else(|| Error::syntax(format!("{name} is not a valid table name")))?;

@@ -31,7 +31,7 @@ pub fn name_of(ty: &Type) -> Option<(Option<&str>, &str)> {
     }
 }
 
-/// The modifier of a reference by name, such as the 3 of `vector(3)`. It takes the place of the array type's OID.
+/// The modifier of a reference by name, such as the 3 of `vector(3)`. It is stored instead of the array type's OID.
 pub fn modifier_of(ty: &Type) -> Option<u32> {
     match ty.element().unwrap_or(ty) {
         Type::User(user) if user.oid == 0 => Some(user.array_oid).filter(|modifier| *modifier > 0),

@@ -39,7 +39,7 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["ALTER", "SYSTEM"], "ALTER SYSTEM", "Change the configuration file of the instance."),
 ];
 
-/// The refusal of a statement that begins with `tokens`, if it is one of those above.
+/// The error for a statement that begins with `tokens`, if it is one of those above.
 pub(super) fn by_first_words(tokens: &[TokenWithSpan]) -> Option<Error> {
     let words: Vec<&str> = tokens
         .iter()

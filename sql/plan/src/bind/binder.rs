@@ -1,7 +1,7 @@
-//! Names and types: what all parts of the planner share while one statement is bound.
+//! The binder's state while it binds one statement, and the resolution of columns, parameters and casts.
 //!
-//! PostgreSQL's rules: string literals and untyped parameters are `unknown` until an operator, a function or a column gives them a
-//! type; a parameter keeps the first type it gets.
+//! PostgreSQL's rules: string literals and untyped parameters are `unknown` until an operator, a function or a column
+//! gives them a type; a parameter keeps the first type it gets.
 
 use std::sync::Arc;
 
@@ -43,15 +43,15 @@ use crate::storage::HistoricalSnapshot;
 use crate::types::{Category, Type};
 use crate::value::Value;
 
-/// How deep expressions may be nested: more than what the parser lets through, a chain of operators included.
+/// The maximum nesting of expressions. It exceeds the parser's limit, including a chain of operators.
 const MAX_DEPTH: usize = 1_200;
 /// From this depth on, each step checks that its result could be copied. Nested forms such as BETWEEN double it.
 const MEASURED_DEPTH: usize = 8;
 /// At lower depths, one in this many steps checks the statement's limits.
 const STEPS_PER_CHECK: usize = 64;
-/// With less stack left than this, more is made.
+/// With less stack left than this, the stack grows.
 const STACK_LEFT: usize = 256 << 10;
-/// How much is made.
+/// The size of each new stack segment.
 const STACK_MORE: usize = 2 << 20;
 /// The highest parameter number, as in the protocol.
 const MAX_PARAMETERS: usize = 65_535;
@@ -63,7 +63,7 @@ pub struct TypedExpr {
     pub expr: Expr,
     /// Its type; `Unknown` for literals and parameters whose type the context has to give.
     pub ty: Type,
-    /// Where a literal stands in the text, for the error that reading it may give.
+    /// The position of a literal in the text, for errors in parsing it.
     pub at: Option<u32>,
     /// The collation of a string.
     pub collation: Collation,
@@ -194,12 +194,12 @@ impl<'a> Binder<'a> {
         self.parameters.iter().enumerate().map(typed).collect()
     }
 
-    /// `error` with the place of `expr`.
+    /// `error` with the position of `expr`.
     pub fn locate(&self, error: Error, expr: &ast::Expr) -> Error {
         self.locate_at(error, self.position_of_expr(expr))
     }
 
-    /// `error` with a place, if there is one.
+    /// `error` with a position, if there is one.
     pub fn locate_at(&self, error: Error, position: Option<u32>) -> Error {
         match position {
             Some(position) => error.at(position),
@@ -207,12 +207,12 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// The place of an expression.
+    /// The position of an expression.
     pub fn position_of_expr(&self, expr: &ast::Expr) -> Option<u32> {
         start_of(expr).and_then(|location| self.mode.positions.at(location))
     }
 
-    /// The place of an identifier.
+    /// The position of an identifier.
     pub fn position_of(&self, ident: &ast::Ident) -> Option<u32> {
         self.mode.positions.at(ident.span.start)
     }
@@ -240,10 +240,10 @@ impl<'a> Binder<'a> {
         Ok(table)
     }
 
-    /// One step deeper into an expression.
+    /// Binds one level deeper in an expression, within the limits on depth and memory.
     ///
     /// # Errors
-    /// 54001 at the bottom; those of [`check_limits`].
+    /// 54001 at the maximum depth; the errors of [`check_limits`].
     pub fn recurse<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         if self.depth >= MAX_DEPTH {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the expression is nested too deeply"));
@@ -263,7 +263,7 @@ impl<'a> Binder<'a> {
         result
     }
 
-    /// Binds in another scope of the present level.
+    /// Binds in another scope of the current level.
     pub fn in_scope<T>(&mut self, scope: impl Into<NameScope>, bind: impl FnOnce(&mut Self) -> T) -> T {
         let around = std::mem::replace(&mut self.level.scope, scope.into());
         let bound = bind(self);
@@ -279,7 +279,7 @@ impl<'a> Binder<'a> {
         bound
     }
 
-    /// Binds at a level of its own, which sees of the present one what its scope does.
+    /// Binds at a new query level, which sees the relations in the current level's scope.
     pub(crate) fn nested<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
         self.outer.push(std::mem::replace(&mut self.level, Level::new(None, Clause::From)));
         let bound = bind(self);
@@ -338,7 +338,7 @@ impl<'a> Binder<'a> {
             Some((_, table)) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {table}.{name} does not exist")),
             None => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
         };
-        // Those that a name may refer to here.
+        // The relations that a name may refer to here.
         let levels = std::iter::once(&self.level).chain(&self.outer);
         let visible = levels.flat_map(|level| level.relations.get(level.visible()).unwrap_or_default());
         let table = qualifier.map(|(_, table)| table.as_str());
@@ -375,10 +375,11 @@ impl<'a> Binder<'a> {
         Ok(typed)
     }
 
-    /// Converts `typed` to `target` as far as `context` allows. Literals are read by the target's rules; untyped parameters get its type.
+    /// Converts `typed` to `target` as far as `context` allows. Literals are parsed by the target's rules; untyped
+    /// parameters get its type.
     ///
     /// # Errors
-    /// 42846 if there is no such cast; what reading a literal reports.
+    /// 42846 if there is no such cast; the errors of parsing a literal.
     pub fn coerce(&mut self, mut typed: TypedExpr, target: &Type, context: CastContext) -> Result<Expr, Error> {
         self.read_row_literals(&typed, target)?;
         self.fix_prepared_fields(&mut typed.expr, target);
@@ -437,10 +438,11 @@ impl<'a> Binder<'a> {
                     });
                 }
                 Expr::Parameter(n) => {
-                    // Used twice before its type was known: the first use has settled it.
+                    // Used twice before its type was known: the first use has resolved it.
                     ty = self.parameters[n]
                         .get_or_insert_with(|| match target {
-                            // A relation's name is looked up among the tables that the statement sees, which are not known when its values come.
+                            // A relation's name is looked up among the tables that the statement sees, which are not
+                            // yet known when the parameter values arrive.
                             Type::Unknown | Type::Regclass => Type::Text,
                             Type::Regtype if context == CastContext::Explicit => Type::Text,
                             target if target.is_named_oid() => Type::Text,
@@ -490,7 +492,7 @@ impl<'a> Binder<'a> {
         })
     }
 
-    /// Converts to boolean, as WHERE and its kin want it.
+    /// Converts to boolean, for WHERE and similar clauses.
     ///
     /// # Errors
     /// 42804.
@@ -528,7 +530,7 @@ impl<'a> Binder<'a> {
     /// Converts for storing into a column.
     ///
     /// # Errors
-    /// 42804 with PostgreSQL's words.
+    /// 42804 with PostgreSQL's message.
     pub fn assign(&mut self, typed: TypedExpr, name: &str, target: &Type) -> Result<Expr, Error> {
         let from = typed.ty.clone();
         self.coerce(typed, target, CastContext::Assignment).map_err(|error| {

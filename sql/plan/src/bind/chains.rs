@@ -20,7 +20,7 @@ pub(crate) struct ChainDepth {
 }
 
 impl Binder<'_> {
-    /// To be called before `links` levels are added to the present node.
+    /// To be called before `links` levels are added to the current node.
     ///
     /// # Errors
     /// 54001; 57014 if the statement is interrupted.
@@ -36,7 +36,7 @@ impl Binder<'_> {
         Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply").with_detail(detail))
     }
 
-    /// Binds one of several lists of the present node, such as the FROM clauses of a UNION. The longest one counts.
+    /// Binds one of several lists of the current node, such as the FROM clauses of a UNION. The longest one counts.
     pub(crate) fn with_parallel_chain<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
         let earlier = std::mem::take(&mut self.chain.own);
         let bound = bind(self);
@@ -44,7 +44,7 @@ impl Binder<'_> {
         bound
     }
 
-    /// Binds an operand of the present node. The chains of different operands do not add up.
+    /// Binds an operand of the current node. The chains of different operands do not add up.
     pub(crate) fn with_own_chain<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         let outer = std::mem::take(&mut self.chain);
         let bound = bind(self);

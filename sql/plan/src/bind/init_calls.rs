@@ -14,7 +14,7 @@ use crate::logical::routine_call::{Callee, Calls as _, is_volatile};
 use crate::response::Column;
 use crate::types::Type;
 
-/// The numbers of prerequisites and of routines before a subquery is bound.
+/// The numbers of InitPlans and of routines before a subquery is bound.
 #[derive(Clone, Copy)]
 pub(crate) struct SubqueryStart(usize, usize);
 
@@ -41,7 +41,7 @@ impl Binder<'_> {
         SubqueryStart(self.init_plans.len(), self.dependencies.routines.len())
     }
 
-    /// The value of an uncorrelated subquery. If it is lazy, so are its own prerequisites.
+    /// The value of an uncorrelated subquery. If it is lazy, so are its own InitPlans.
     pub(crate) fn subquery_result(&mut self, init_plan: BoundInitPlan, start: SubqueryStart) -> Expr {
         let (SubqueryStart(first, routines), last) = (start, self.init_plans.len());
         let plan = init_plan.query().filter(|_| !self.dependencies.routines.is_empty());

@@ -1,4 +1,5 @@
-//! One level of a query while it is bound: its relations, the columns that are used of them, and the aggregates and windows met so far.
+//! One level of a query while it is bound: its relations, their used columns, and the aggregates and windows found so
+//! far.
 
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ impl From<&Column> for RelationColumn {
     }
 }
 
-/// A subquery refers to an aggregate of a query around it as to the column at this place plus the aggregate's number,
+/// A subquery refers to an aggregate of an enclosing query as the column at this ordinal plus the aggregate's number,
 /// until that query's grouping is bound.
 pub(crate) const OUTER_AGGREGATES: usize = usize::MAX / 2;
 
@@ -66,7 +67,7 @@ pub struct Relation {
     pub table: u32,
     /// All columns.
     pub columns: Vec<RelationColumn>,
-    /// Those that are named, where that takes a privilege.
+    /// The referenced columns, if they require a privilege.
     pub referenced: Option<ReferencedColumns>,
     /// Its columns have the names that stored text knows. Those that were added to the table later have none.
     pub is_pinned: bool,
@@ -99,7 +100,7 @@ impl Relation {
         self.overlay.as_ref().map_or(&self.columns, |overlay| &overlay.columns)
     }
 
-    /// The indexes of the shown columns that `relation.*` stands for.
+    /// The indexes of the shown columns that `relation.*` expands to.
     pub(crate) fn visible_columns(&self) -> Vec<usize> {
         let columns = self.shown_columns();
         (0..columns.len()).filter(|column| !columns[*column].name.is_empty()).collect()
@@ -109,7 +110,7 @@ impl Relation {
 /// A column of a level's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UsedColumn {
-    /// The relation, by its place in FROM.
+    /// The relation, by its index in FROM.
     pub relation: usize,
     /// The column in it.
     pub column: usize,
@@ -117,7 +118,7 @@ pub struct UsedColumn {
     pub position: Option<u32>,
 }
 
-/// A column that JOIN ... USING or NATURAL JOIN makes of two.
+/// A column that JOIN ... USING or NATURAL JOIN merges from two.
 #[derive(Clone, Debug)]
 pub struct MergedColumn {
     /// The name.
@@ -128,7 +129,7 @@ pub struct MergedColumn {
     pub ty: Type,
     /// The merged collation of both sides.
     pub collation: Collation,
-    /// The columns that it stands for. An unqualified name means it, and `*` gives it once.
+    /// The columns that it replaces. An unqualified name refers to it, and `*` returns it once.
     pub hides: Vec<Star>,
     /// The two columns that are compared.
     pub sides: [Star; 2],
@@ -143,16 +144,16 @@ pub struct MergedColumn {
 pub enum Star {
     /// A relation's.
     Column {
-        /// The relation, by its place in FROM.
+        /// The relation, by its index in FROM.
         relation: usize,
         /// The column in it.
         column: usize,
     },
-    /// One made by USING, by its place in [`Level::merged`].
+    /// A column made by USING, by its index in [`Level::merged`].
     Merged(usize),
     /// One of a join with an alias.
     Joined {
-        /// The alias, by its place in [`Level::join_aliases`].
+        /// The alias, by its index in [`Level::join_aliases`].
         join: usize,
         /// The column in it.
         column: usize,
@@ -168,9 +169,9 @@ pub struct Level {
     pub(crate) scope: NameScope,
     /// The row that expressions see holds these columns, in this order.
     pub used: Vec<UsedColumn>,
-    /// Those of FROM that refer to others on their left.
+    /// The relations of FROM that refer to others on their left.
     pub lateral: Vec<usize>,
-    /// Those of FROM that are subqueries.
+    /// The relations of FROM that are subqueries.
     pub derived: Vec<usize>,
     /// The relations for which an outer join may supply NULLs.
     pub nullable: Vec<usize>,
@@ -182,7 +183,7 @@ pub struct Level {
     pub merged: Vec<MergedColumn>,
     /// The aliases of joins, inner ones first.
     pub(crate) join_aliases: Vec<JoinAlias>,
-    /// A column that `*` stands for.
+    /// The columns that `*` expands to.
     pub star: Vec<Star>,
     /// WINDOW.
     pub named_windows: Vec<ast::NamedWindowDefinition>,
@@ -251,7 +252,8 @@ impl Level {
     ) -> Result<Option<Star>, Error> {
         let found = self.candidates(qualifier, name)?;
         if qualifier.is_none() {
-            // The latest merge of a name stands for the earlier ones; others may be about relations that cannot be seen from here.
+            // The latest merged column of a name replaces the earlier ones. Others may belong to relations that are not
+            // visible here.
             let stands_for_all = |merged: &MergedColumn| {
                 merged.name == name && !found.is_empty() && found.iter().all(|column| merged.hides.contains(column))
             };
@@ -327,7 +329,7 @@ impl Level {
         }
     }
 
-    /// The relations that names may mean, by their places in FROM.
+    /// The relations that names may refer to, by their indexes in FROM.
     pub(crate) fn visible(&self) -> std::ops::Range<usize> {
         self.scope.relations.clone().unwrap_or(0..self.relations.len() - self.row_versions.len())
     }
@@ -360,7 +362,7 @@ impl Level {
         value
     }
 
-    /// The table's id and the column's number that a result reports for the column at this place.
+    /// The table's id and the column's number that a result reports for the column at this ordinal.
     pub(crate) fn origin(&self, ordinal: usize) -> (u32, i16) {
         let (relation, column) = self.column_at(ordinal);
         let is_it = |value: &Expr| matches!(value, Expr::Column(base) if *base == self.used[ordinal].column);
@@ -371,7 +373,7 @@ impl Level {
         if number > 0 { (relation.table, number) } else { (0, 0) }
     }
 
-    /// The place of a column in the rows, which is made if there is none yet.
+    /// The ordinal of a column in the rows. The column is added if it is not used yet.
     pub fn column_ordinal(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
         self.relations[relation].referenced.iter().for_each(|named| named.record([column]));
         self.hidden_ordinal(relation, column, position)
@@ -386,7 +388,7 @@ impl Level {
         })
     }
 
-    /// The place of the key of a table's rows. Only a tree of operators can provide it.
+    /// The ordinal of the key of a table's rows. Only a tree of operators can provide it.
     pub(crate) fn key_ordinal(&mut self, relation: usize) -> usize {
         let column = self.key_column(relation);
         self.hidden_ordinal(relation, column, None)
@@ -402,7 +404,7 @@ impl Level {
         column
     }
 
-    /// Whether the column at this place is the key of a table's rows.
+    /// Whether the column at this ordinal is the key of a table's rows.
     pub(crate) fn is_key(&self, ordinal: usize) -> bool {
         self.column_at(ordinal).1.number == ROW_KEY
     }
@@ -411,7 +413,7 @@ impl Level {
         (0..self.used.len()).any(|ordinal| self.is_key(ordinal))
     }
 
-    /// The place of a hidden column that is NULL only where an outer join found no row of the relation.
+    /// The ordinal of a hidden column that is NULL only where an outer join found no row of the relation.
     pub(crate) fn presence_ordinal(&mut self, relation: usize) -> usize {
         self.key_column(relation);
         let columns = &mut self.relations[relation].columns;
@@ -433,7 +435,7 @@ impl Level {
         self.used.iter().filter(|used| used.relation == relation).map(|used| used.column).collect()
     }
 
-    /// The column at a place of the rows, and its relation.
+    /// The column at an ordinal of the rows, and its relation.
     pub fn column_at(&self, ordinal: usize) -> (&Relation, &RelationColumn) {
         let used = self.used[ordinal];
         let relation = &self.relations[used.relation];

@@ -1,4 +1,4 @@
-//! Names that may have been meant by one that does not exist, found as PostgreSQL does: by the number of letters to change.
+//! Suggests names for one that does not exist. As in PostgreSQL, candidates are ranked by edit distance.
 
 use super::level::Relation;
 
@@ -30,7 +30,7 @@ pub fn column_hint<'r>(
         [(_, one), (_, other)] => {
             Some(format!("Perhaps you meant to reference the column \"{one}\" or the column \"{other}\"."))
         }
-        // So many are no help.
+        // This many suggestions would not help.
         _ => None,
     }
 }

@@ -1,6 +1,7 @@
-//! Where an expression stands: which relations its names may mean, and which calls it may make.
+//! The context of an expression: which relations its names may refer to, and which calls it may make.
 //!
-//! A level's scope changes only for the time of a closure (`Binder::in_scope`), so none is left behind by an error or forgotten by the next clause.
+//! A level's scope changes only for the duration of a closure (`Binder::in_scope`), so neither an error nor the next
+//! clause can leave a stale one.
 
 use std::ops::Range;
 
@@ -49,7 +50,7 @@ pub enum Clause {
     Execute,
     /// The arguments of CALL.
     Call,
-    /// The moment of AS OF SYSTEM TIME.
+    /// The value of AS OF SYSTEM TIME.
     AsOf,
     /// Inside the call of an aggregate.
     Aggregate,
@@ -62,7 +63,7 @@ pub enum Clause {
 pub struct NameScope {
     /// Where it is.
     pub clause: Clause,
-    /// The relations that it sees, by their places in FROM; `None` for all.
+    /// The relations that it sees, by their indexes in FROM; `None` for all.
     pub relations: Option<Range<usize>>,
 }
 

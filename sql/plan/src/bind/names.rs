@@ -131,7 +131,7 @@ impl<'a> Binder<'a> {
         Ok(found)
     }
 
-    /// The place in FROM of the relation that `name.*` means.
+    /// The index in FROM of the relation that `name.*` means.
     ///
     /// # Errors
     /// 42P01 if there is none, 42P09 if tables of several schemas have the name.

@@ -1,6 +1,8 @@
-//! The privileges that a plan needs. They are noted while it is bound, and checked each time that it runs: roles change without the catalog.
+//! The privileges that a plan requires. They are recorded during binding and checked at each execution, because roles
+//! change independently of the catalog.
 //!
-//! A relation that is a stored table notes every column to which its level gives a place, so no clause can forget to.
+//! A relation that is a stored table records every column to which its level assigns an ordinal, so no clause can miss
+//! one.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -107,7 +109,8 @@ impl RequiredPrivilege {
         matches!(&self.0, PrivilegeTarget::Table { on: PrivilegeScope::OnlyColumns(named), .. } if !locked(&named.0).is_empty())
     }
 
-    /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
+    /// Checks against the privileges in the current catalog, `present`, even if the table is read from a historical
+    /// snapshot. A dropped table is accessible to its former owner, if that role owns the database now.
     pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
         let of_owner = self.1.rights(rights)?;
         let rights = of_owner.as_ref().unwrap_or(rights);
@@ -206,7 +209,7 @@ impl Binder<'_> {
         })
     }
 
-    /// The relation of a table that is read: `on` says whether SELECT is needed even if no column is named.
+    /// The relation of a table that is read. `on` determines whether SELECT is needed even if no column is named.
     pub(crate) fn relation_for_read(
         &mut self,
         table: &Arc<Table>,

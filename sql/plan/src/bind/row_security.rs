@@ -68,7 +68,7 @@ pub(crate) fn visible_statistics(context: &dyn EvalContext, table: &Table) -> Op
     Some(if hides_rows(context, table) { Arc::new(statistics.without_values()) } else { statistics })
 }
 
-/// The clause of a policy that is wanted.
+/// The clause of a policy to apply.
 #[derive(Clone, Copy, PartialEq)]
 enum PolicyClause {
     Using,

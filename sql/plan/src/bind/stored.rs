@@ -16,8 +16,8 @@ use crate::logical::expression::Expr;
 use crate::parse::{Positions, parse_expression, stored};
 
 impl<'a> Binder<'a> {
-    /// A binder of its own for the stored expressions of a table, which see its whole rows and nothing of the statement
-    /// at hand.
+    /// A binder of its own for the stored expressions of a table, which see its whole rows and nothing of the current
+    /// statement.
     pub fn for_table(&self, table: &Table, clause: Clause) -> Binder<'a> {
         let mut binder = Binder::new(self.catalog, self.context, Positions::NONE, &[]);
         binder.level = Level::new(Some(Relation::of_table(table, None)), clause);

@@ -1,7 +1,7 @@
 //! The variables and named relations of a routine, as the statements inside it see them.
 //!
 //! Each variable, or field of a record variable, that a statement names becomes a parameter of its plan. The plan
-//! records their types, and holds only as long as those stay the same.
+//! records their types, and is valid only as long as those stay the same.
 
 use std::sync::Arc;
 
@@ -30,13 +30,13 @@ pub trait Variables: Sync {
     /// The slot of the variable that a folded name begins with, and the number of parts that name it: two with a
     /// label. `$1` is a name too.
     fn resolve(&self, parts: &[String]) -> Option<(usize, usize)>;
-    /// The present type. For a record this includes its fields, unless it has not been assigned.
+    /// The current type. For a record this includes its fields, unless it has not been assigned.
     fn ty(&self, slot: usize) -> Type;
     /// The id of its domain, if it is declared with one.
     fn domain(&self, _slot: usize) -> Option<u32> {
         None
     }
-    /// The present value.
+    /// The current value.
     fn value(&self, slot: usize) -> Value;
     /// A field of a record, by its ordinal.
     fn field(&self, slot: usize, ordinal: usize) -> Value {
@@ -92,7 +92,7 @@ pub(crate) struct UsedVariable {
 pub(crate) struct UsedRelation {
     name: String,
     columns: Arc<[Column]>,
-    /// Among the plan's prerequisites.
+    /// Its index among the plan's InitPlans.
     init_plan: usize,
 }
 
@@ -128,7 +128,7 @@ impl NestedPlan {
         self.variables.iter().map(value).collect()
     }
 
-    /// The rows of its named relations, each with the slot that they fill.
+    /// The rows of its named relations, each with the InitPlan whose result they are.
     pub fn relations(&self, variables: &dyn Variables) -> Vec<(usize, Arc<Vec<Row>>)> {
         self.relations.iter().filter_map(|used| Some((used.init_plan, variables.relation(&used.name)?.rows))).collect()
     }
@@ -161,7 +161,7 @@ impl<'a> Binder<'a> {
         self.mode.binds_stored_text || self.visible_variables().is_some_and(Variables::has_qualified_names)
     }
 
-    /// Tells the routine that the statement is in where an unqualified name was found.
+    /// Reports to the enclosing routine the schema in which an unqualified name was found.
     pub(crate) fn found_on_path(&self, position: Option<u32>, schema: &str) {
         if let Some(variables) = self.visible_variables() {
             variables.found_on_path(position, schema);
@@ -261,7 +261,7 @@ impl<'a> Binder<'a> {
         self.find_record(name).map(|used| self.variable(used))
     }
 
-    /// The expressions that `name.*` stands for, if the name is that of a record variable and not of a relation.
+    /// The expressions that `name.*` expands to, if the name is that of a record variable and not of a relation.
     pub(crate) fn variable_fields(&self, name: &ast::ObjectName) -> Result<Option<Vec<ast::Expr>>, Error> {
         let Some(record) = self.find_record(name).filter(|_| self.relation_of_wildcard(name).is_err()) else {
             return Ok(None);

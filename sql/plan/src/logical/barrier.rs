@@ -14,7 +14,7 @@ impl BoundQuery {
     /// The same rows behind a barrier. The query must not refer to outer rows.
     ///
     /// A barrier is `OFFSET NULL`. It skips no row, and stops conditions as every OFFSET does, except where the
-    /// optimizer asks [`is_barrier`].
+    /// optimizer checks [`is_barrier`].
     pub(crate) fn behind_barrier(self) -> BoundQuery {
         let (columns, all) = (self.columns.to_vec(), (0..self.columns.len()).collect());
         let source = BoundSource::Subquery(Box::new(self), all);

@@ -1,6 +1,6 @@
 //! Splits conditions into conjuncts, and recognizes those that compare a key with values.
 //!
-//! A value may stand for a key only if it is encoded as the key's own values are: both have the same type, or both are
+//! A value may serve as a key only if it is encoded as the key's own values are: both have the same type, or both are
 //! integers, or both text.
 
 use super::expression::{Comparison, Expr, Scope};
@@ -99,7 +99,7 @@ pub(crate) fn ordered_operand<'e>(expr: &'e Expr, order: &KeyOrder) -> Option<&'
     }
 }
 
-/// As [`key_bound`], for a key that is stored in `order`. Only equality holds in all collations alike.
+/// As [`key_bound`], for a key that is stored in `order`. Only equality is the same in all collations.
 pub(crate) fn ordered_bound(part: &Expr, key: &Expr, ty: &Type, order: &KeyOrder) -> Option<(BinaryOp, Expr)> {
     if order.collation.is_none() {
         return key_bound(part, key, ty);
@@ -161,7 +161,7 @@ pub(crate) fn same(a: &Expr, b: &Expr) -> bool {
     }
 }
 
-/// NULL, typed by whoever takes it.
+/// An untyped NULL.
 pub(crate) fn null() -> Expr {
     Expr::Constant(Value::Null)
 }

@@ -1,8 +1,9 @@
 //! Which expressions may have another result under older [`Semantics`].
 //!
-//! The analysis errs on the safe side: it may name an expression that no row tells apart, but misses none. Its users:
+//! The analysis errs on the safe side: it may report an expression whose result differs for no row, but misses none.
+//! Its users:
 //!
-//! - an affected index answers no query, and is rebuilt once the grid's feature level includes the correction;
+//! - an affected index serves no query, and is rebuilt once the grid's feature level includes the correction;
 //! - affected check constraints and generated columns are reported;
 //! - an affected expression is not pushed down while a replica may run an older binary.
 
@@ -148,7 +149,7 @@ impl<'a> Analysis<'a> {
     fn max_scale(&self, expr: &Expr) -> u32 {
         let largest =
             |exprs: &mut dyn Iterator<Item = &Expr>| exprs.map(|expr| self.max_scale(expr)).max().unwrap_or(0);
-        // `computed` is asked only if the type leaves the scale open.
+        // `computed` is called only if the type leaves the scale open.
         let within = |ty: &Type, computed: &dyn Fn() -> u32| match ty.element().unwrap_or(ty) {
             Type::Numeric(None) => computed().min(ANY_SCALE),
             Type::Numeric(Some((_, scale))) => u32::try_from(*scale).unwrap_or(0),

@@ -1,8 +1,8 @@
 //! Materialized CTEs, which are planned and run once for all their references.
 //!
 //! An uncorrelated one belongs to the statement. Its references are leaves, so no walk over a plan enters its query.
-//! One that reads an outer row or a work table is *local*: it belongs to a [`Node::With`], and runs once for each run of
-//! that node.
+//! One that reads an outer row or a work table is *local*: it belongs to a [`Node::With`], and runs once for each run
+//! of that node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +48,7 @@ pub struct CteHeader {
 pub struct CteScan {
     pub header: Arc<CteHeader>,
     columns: Vec<usize>,
-    /// Computing a row may have side effects, so none may be read ahead. Only a physical plan says so: rewrites may
+    /// Computing a row may have side effects, so none may be read ahead. Only a physical plan sets this: rewrites may
     /// treat every reference as repeatable.
     pub(crate) is_lazy: bool,
 }

@@ -17,7 +17,7 @@ pub struct Effects {
     pub may_wait: bool,
     /// It signals other sessions, which cannot be rolled back.
     pub signals: bool,
-    /// It draws from sequences.
+    /// It uses sequences.
     pub uses_sequences: bool,
     /// It calls user-defined routines.
     pub calls_routines: bool,

@@ -1,8 +1,8 @@
-//! Compiled expressions: what is left of SQL's when names and types are settled.
+//! Bound expressions: SQL's expressions after names and types are resolved.
 //!
-//! An expression is evaluated against one row; columns, parameters and slots are plain indexes. Slots hold what was worked out
-//! before the first row: results of uncorrelated subqueries and answers of the transaction. The semantics of operators, functions and casts are
-//! the value side's; here are only the forms that don't evaluate all their arguments.
+//! An expression is evaluated against one row. Columns, parameters and InitPlan results are plain indexes. The latter
+//! are computed before the first row, by uncorrelated subqueries or by the transaction. Operators, functions and casts
+//! are implemented in the crates below; only the forms that do not evaluate all their arguments are here.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -38,7 +38,8 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Looks for an interrupt before an operator or a cast whose work grows with its operand: a batch of rows may take minutes.
+/// Checks for an interrupt before an operator or a cast whose work grows with its operand: a batch of rows may take
+/// minutes.
 fn check_interrupt_before(operand: &Value) -> Result<(), Error> {
     match operand {
         Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) | Value::Datum(_) => {
@@ -55,7 +56,7 @@ pub enum ExecParam {
     Value(Value),
     /// The rows of a relation.
     Rows(Arc<Vec<Row>>),
-    /// An error of the statement's data: only what reads the slot fails with it, for a CASE need not come to it.
+    /// A data error. It is raised only when the result is read, because a CASE may never reach it.
     Failed(Error),
     /// Filled when a [`Callee::Subquery`] is first evaluated.
     Lazy(Arc<OnceLock<ExecParam>>),
@@ -97,7 +98,7 @@ pub enum Expr {
     Constant(Value),
     /// A parameter, counted from 0.
     Parameter(usize),
-    /// A column of the row at hand.
+    /// A column of the current row.
     Column(usize),
     /// The result of an InitPlan.
     InitPlan(usize),
@@ -113,14 +114,15 @@ pub enum Expr {
     Grouping(Vec<Expr>),
     /// All values of generate_series() as an array.
     Series(Box<SeriesPlan>),
-    /// A column of a row around this subquery: the one `levels` further out, from 1. Only in what [`super::relational`] describes.
+    /// A column of an enclosing query's row, `levels` further out, from 1. Occurs only in the trees of
+    /// [`super::relational`].
     Outer {
         /// How far out.
         levels: usize,
         /// The column of that row.
         ordinal: usize,
     },
-    /// A subquery that refers to the row at hand. Only in what [`super::relational`] describes.
+    /// A subquery that refers to the current row. Occurs only in the trees of [`super::relational`].
     Subquery(Box<Subquery>),
     /// A unary operator.
     Unary(Box<(UnaryFn, Expr)>),
@@ -149,7 +151,7 @@ pub enum Expr {
     IsTruth {
         /// Of what.
         operand: Box<Expr>,
-        /// The truth value asked for.
+        /// The truth value to test for.
         truth: bool,
         /// The opposite.
         negated: bool,
@@ -201,7 +203,7 @@ pub enum Expr {
     Quantified(Box<Quantified>),
     /// ARRAY[...].
     Array(Type, Vec<Expr>),
-    /// LIKE with an ESCAPE: the value side evaluates it with more than values.
+    /// LIKE with an ESCAPE: a special form, whose evaluation needs more than the argument values.
     Special(SpecialForm),
 }
 
@@ -323,7 +325,8 @@ impl Expr {
             Expr::Function(function, arguments) => {
                 let arguments: Vec<Value> =
                     arguments.iter().map(|argument| argument.eval(scope, row)).collect::<Result<_, _>>()?;
-                // To measure an array takes as long as to go through it: functions that do that ask themselves.
+                // Measuring an array takes as long as traversing it, so functions that traverse one check the memory
+                // limit themselves.
                 arguments.iter().filter(|value| !matches!(value, Value::Array(_))).try_for_each(Value::admit_copy)?;
                 check_interrupt()?;
                 function.call(scope.context, &arguments)?
@@ -504,7 +507,7 @@ impl Expr {
         }
     }
 
-    /// Replaces every expression, parents first, for which `replace` has another; what was put in is not looked at again.
+    /// Replaces every expression for which `replace` returns another, parents first. Replacements are not visited.
     pub fn rewrite(&mut self, replace: &mut dyn FnMut(&Expr) -> Option<Expr>) {
         if let Some(other) = replace(self) {
             *self = other;
@@ -608,7 +611,7 @@ impl Expr {
         found
     }
 
-    /// Whether it may answer differently each time.
+    /// Whether it may return a different value each time.
     pub fn is_volatile(&self) -> bool {
         let mut found = false;
         self.walk(&mut |expr| {

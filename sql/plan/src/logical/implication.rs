@@ -11,7 +11,8 @@ use crate::functions::BinaryOp;
 use crate::types::Type;
 use crate::value::Value;
 
-/// A condition as "this has one of these values", however it is written: `a IN (1, 2)`, `a = ANY (ARRAY[1, 2])`, `a = true`, `NOT a`.
+/// A condition as "an operand has one of these values", in any form: `a IN (1, 2)`, `a = ANY (ARRAY[1, 2])`,
+/// `a = true`, `NOT a`.
 fn as_value_list(condition: &Expr) -> (&Expr, Vec<Value>) {
     fn constants(expr: &Expr) -> Option<Vec<Value>> {
         let is_text = |ty: &Type| matches!(ty.element(), Some(Type::Text | Type::Varchar(None)));
@@ -42,7 +43,7 @@ fn as_value_list(condition: &Expr) -> (&Expr, Vec<Value>) {
     values.map_or((condition, vec![true.into()]), |values| (operand, values))
 }
 
-/// A condition as "this compares so with a constant", on whichever side that stands.
+/// A condition as a comparison of an operand with a constant, which may be on either side.
 fn as_comparison(condition: &Expr) -> Option<(&Expr, BinaryOp, &Value)> {
     let Expr::Binary(binary) = condition else { return None };
     match &**binary {
@@ -74,7 +75,7 @@ fn is_within((given, value): (BinaryOp, &Value), (wanted, limit): (BinaryOp, &Va
     }
 }
 
-/// The operand of a condition that only says that it is not NULL.
+/// The operand of a condition that only tests it for NOT NULL.
 fn not_null(condition: &Expr) -> Option<&Expr> {
     match condition {
         Expr::IsNull { operand, negated: true } => Some(operand),
@@ -110,7 +111,7 @@ fn follows_from(wanted: &Expr, given: &Expr) -> bool {
     }
 }
 
-/// Whether `predicate` holds wherever all `conditions` do, as far as that is plain to see.
+/// Whether `predicate` holds wherever all `conditions` do, as far as simple rules can prove.
 pub(crate) fn implies(conditions: &[Expr], predicate: &Option<Expr>) -> bool {
     conjuncts(predicate.clone()).iter().all(|wanted| conditions.iter().any(|given| follows_from(wanted, given)))
 }

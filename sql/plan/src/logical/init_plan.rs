@@ -8,18 +8,18 @@ use super::query::BoundQuery;
 use super::statement::BoundStatement;
 use crate::types::Type;
 
-/// A value that fills the slot of its position.
+/// A computation that runs before the statement. Expressions refer to its result by its index.
 #[derive(Clone, Debug)]
 pub enum InitPlan<Q, S> {
     /// A subquery with one column and at most one row.
     Scalar(Box<Q>),
-    /// A subquery with one column; the slot gets an array.
+    /// A subquery with one column; the result is an array.
     List(Box<Q>, Type),
-    /// A `List` that has become a semi join, or the slot of a named relation, whose rows the executor supplies.
+    /// A `List` that has become a semi join, or a named relation, whose rows the executor supplies.
     Unused,
     /// Whether a subquery has any row.
     Exists(Box<Q>),
-    /// A data-modifying CTE; the slot gets the rows of its RETURNING.
+    /// A data-modifying CTE; the result is the rows of its RETURNING.
     Part(Box<StatementPart<S>>),
     /// Another one, which calls user-defined routines or has side effects.
     Timed(Box<TimedInitPlan<Q, S>>),

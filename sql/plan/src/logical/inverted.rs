@@ -32,7 +32,7 @@ use crate::key::{self, STORAGE_ID_LENGTH};
 use crate::storage::Placement;
 use crate::value::{Value, mismatch};
 
-/// A longer term is cut to this length, and followed by the hash of all of it.
+/// A longer term is truncated to this length, and followed by the hash of all of it.
 const TERM_BYTES_MAX: usize = 128;
 /// The end mark of encoded bytes.
 const TERMINATOR_LENGTH: usize = 2;

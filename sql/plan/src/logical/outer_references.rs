@@ -1,14 +1,15 @@
-//! References from a query to the rows of queries around it: which there are, and how they change when a query is put somewhere else.
+//! References from a query to the rows of enclosing queries, and how they change when the query is moved.
 //!
-//! A reference says how many levels out its row is, seen from the query that it stands in; a subquery in an expression and the right side of a LATERAL join are one
-//! level further in than what is around them.
+//! A reference counts how many levels out its row is, from the query that contains it. A subquery in an expression and
+//! the right side of a LATERAL join are one level deeper than their surroundings.
 
 use super::expression::Expr;
 use super::relational::Node;
 
 impl Node {
-    /// Calls `change` for every expression of the tree, those of compiled plans and of subqueries within expressions left out, with how far out the
-    /// rows are that are `levels` further out for the tree itself.
+    /// Calls `change` for every expression of the tree, except those of compiled plans and of subqueries within
+    /// expressions. It also passes the level at which the expression sees the row that is `levels` out from the tree
+    /// itself.
     fn expressions(&mut self, levels: usize, change: &mut dyn FnMut(&mut Expr, usize)) {
         let is_lateral = matches!(self, Node::Lateral { .. });
         for (ordinal, input) in self.inputs_mut().into_iter().enumerate() {
@@ -31,12 +32,13 @@ impl Node {
         self.expressions(levels, &mut |expr, levels| expr.map_at(levels, ordinal));
     }
 
-    /// For a tree that has lost the row around it (which it does not refer to): the rows further out are one level nearer.
+    /// Adjusts a tree whose nearest outer row, which it must not refer to, is removed: other outer rows are one level
+    /// nearer.
     pub(crate) fn remove_outer_level(&mut self) {
         self.expressions(1, &mut |expr, levels| expr.decrement_levels(levels));
     }
 
-    /// For a tree that is put so many levels further in than it was made: the rows around it are that much further out.
+    /// Adjusts a tree that is moved `more` levels deeper: its outer rows are that much further out.
     pub(crate) fn add_outer_levels(&mut self, more: usize) {
         self.expressions(1, &mut |expr, levels| expr.increment_levels(levels, more));
     }
@@ -52,8 +54,8 @@ impl Node {
         self.visit_expressions(levels, &mut |expr, levels| expr.collect_references(levels, found));
     }
 
-    /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row:
-    /// without them the optimizer can turn the query into a join.
+    /// Removes from a plain query the conditions that refer only to its outer row, and returns them as conditions on
+    /// that row. Without them the optimizer can turn the query into a join.
     pub(crate) fn take_outer_conditions(&mut self) -> Vec<Expr> {
         if self.is_volatile() {
             return Vec::new();
@@ -91,7 +93,7 @@ impl Node {
 }
 
 impl Expr {
-    /// Renumbers the columns of the row at hand, those that its subqueries refer to included.
+    /// Renumbers the columns of the current row, those that its subqueries refer to included.
     pub fn map_columns(&mut self, ordinal: &mut dyn FnMut(usize) -> usize) {
         self.map_at(0, ordinal);
     }
@@ -164,7 +166,7 @@ impl Expr {
         });
     }
 
-    /// Makes references to the row at hand references to the row `levels` further out.
+    /// Makes references to the current row references to the row `levels` further out.
     pub(crate) fn columns_to_outer(&mut self, levels: usize) {
         self.rewrite(&mut |part| match part {
             Expr::Column(ordinal) => Some(Expr::Outer { levels, ordinal: *ordinal }),
@@ -181,14 +183,14 @@ impl Expr {
         });
     }
 
-    /// How far out the nearest row is that it refers to; 0 for the row at hand.
+    /// How far out the nearest row is that it refers to; 0 for the current row.
     pub(crate) fn min_referenced_level(&self) -> Option<usize> {
         let mut found = Vec::new();
         self.collect_references(1, &mut found);
         if self.columns().is_empty() { found.into_iter().map(|(levels, _)| levels).min() } else { Some(0) }
     }
 
-    /// The columns of the row at hand that it uses, those that its subqueries refer to included.
+    /// The columns of the current row that it uses, those that its subqueries refer to included.
     pub fn columns(&self) -> Vec<usize> {
         let mut found = Vec::new();
         self.clone().map_columns(&mut |ordinal| {
@@ -200,14 +202,14 @@ impl Expr {
         found
     }
 
-    /// Whether it holds a correlated subquery.
+    /// Whether it contains a correlated subquery.
     pub fn has_subquery(&self) -> bool {
         let mut found = false;
         self.walk(&mut |part| found |= matches!(part, Expr::Subquery(_)));
         found
     }
 
-    /// Whether it refers to rows around the query that it stands in.
+    /// Whether it refers to rows of enclosing queries.
     pub fn has_outer_references(&self) -> bool {
         self.refers_beyond(1)
     }

@@ -1,8 +1,8 @@
 //! Bound queries.
 //!
 //! A query has one source, followed by fixed stages: filter, grouping, output, DISTINCT, ORDER BY and LIMIT. Sort keys
-//! that are no result columns follow the visible ones in the output. Whatever does not fit these stages is a tree of
-//! [`Node`]s, whose leaves are such queries again.
+//! that are not result columns follow the visible ones in the output. A query that does not fit these stages is a tree
+//! of [`Node`]s, whose leaves are such queries again.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -49,13 +49,13 @@ pub enum BoundSource {
     /// `unnest` of an array, with the type of its elements.
     Unnest(Box<Expr>, Type),
     Table(Box<BoundScan>),
-    /// The rows in the slot with this number.
+    /// The rows that the InitPlan with this number returns.
     InitPlanRows(usize),
     /// A materialized CTE.
     Cte(CteScan),
-    /// A system table, with the columns wanted.
+    /// A system table, with the required columns.
     Virtual(VirtualTable, Vec<usize>),
-    /// A subquery, with the columns wanted.
+    /// A subquery, with the required columns.
     Subquery(Box<BoundQuery>, Vec<usize>),
     Locked(Box<BoundLocks>),
     /// A tree of operators. The stages of the query are empty then.
@@ -77,19 +77,19 @@ pub struct BoundScan {
     pub policies: Vec<Expr>,
 }
 
-/// FOR UPDATE over several relations: the rows of a query, with the stored rows that they were made of.
+/// FOR UPDATE over several relations: the rows of a query, with the stored rows that they came from.
 #[derive(Clone, Debug)]
 pub struct BoundLocks {
     pub rows: BoundQuery,
     pub tables: Vec<TableToLock>,
 }
 
-/// A table whose whole rows stand in those of a query.
+/// A table whose whole rows are part of those of a query.
 #[derive(Clone, Debug)]
 pub struct TableToLock {
     pub table: Arc<Table>,
     pub lock: RowLock,
-    /// The place of its first column. If the columns do not determine the row's key, that follows the last one.
+    /// The ordinal of its first column. If the columns do not determine the row's key, that follows the last one.
     pub ordinal: usize,
 }
 
@@ -174,12 +174,12 @@ impl BoundQuery {
         !matches!(&self.source, BoundSource::Relational(node) if !node.is_self_contained())
     }
 
-    /// The rows in a slot.
+    /// The rows that an InitPlan returns.
     pub(crate) fn of_init_plan(init_plan_id: usize, columns: Arc<[Column]>) -> BoundQuery {
         BoundQuery::of_source(BoundSource::InitPlanRows(init_plan_id), columns)
     }
 
-    /// The query as a tree, if it refers to rows around it; else as it was, in a box.
+    /// The query as a tree if it has outer references; otherwise the unchanged query.
     pub(crate) fn correlated(self) -> Result<Node, Box<BoundQuery>> {
         match self.source {
             BoundSource::Relational(node) if node.has_outer_references() => Ok(*node),
@@ -190,7 +190,7 @@ impl BoundQuery {
     /// The query as a tree.
     pub(crate) fn into_node(self) -> Node {
         match self.source {
-            // Nothing stands above a tree.
+            // No further stage is above the tree.
             BoundSource::Relational(node) => *node,
             source => Node::Rows(Box::new(BoundQuery { source, ..self })),
         }
@@ -242,11 +242,11 @@ pub struct Grouping {
     pub keys: Vec<Expr>,
     /// The keys' types.
     pub types: Vec<Type>,
-    /// GROUPING SETS: the places of each set's keys.
+    /// GROUPING SETS: the ordinals of each set's keys.
     pub sets: Option<Vec<Vec<usize>>>,
     /// The aggregates.
     pub aggregates: Vec<AggregateCall>,
-    /// Calls of GROUPING, each with the places of its keys.
+    /// Calls of GROUPING, each with the ordinals of its keys.
     pub groupings: Vec<Vec<usize>>,
     /// HAVING, over the grouped rows.
     pub having: Option<Expr>,
@@ -255,7 +255,7 @@ pub struct Grouping {
 /// One key of ORDER BY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortKey {
-    /// The place in the output.
+    /// The ordinal in the output.
     pub ordinal: usize,
     /// DESC.
     pub descending: bool,

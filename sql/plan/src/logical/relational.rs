@@ -1,11 +1,12 @@
-//! Queries beyond one relation, as a tree of relational operators: joins, grouping sets, windows, set operations, recursion, and subqueries that
-//! refer to the query around them.
+//! Queries beyond one relation, as a tree of relational operators: joins, grouping sets, windows, set operations,
+//! recursion, and subqueries that refer to an enclosing query.
 //!
 //! The leaves are plans of one relation ([`Node::Rows`]). The optimizer turns a tree into physical operators. A node's
 //! rows have its input's columns by position; a join's have the left side's, then the right side's.
 //!
-//! A subquery inside an expression sees the row that the expression is evaluated for as its outer row: [`Expr::Outer`] with `levels` 1 names a column
-//! of it. So whatever renumbers an expression's columns has to renumber those in its subqueries too, which [`Expr::map_columns`] does.
+//! A subquery inside an expression sees the row that the expression is evaluated for as its outer row: [`Expr::Outer`]
+//! with `levels` 1 names a column of it. So code that renumbers an expression's columns has to renumber those in its
+//! subqueries too, which [`Expr::map_columns`] does.
 
 use std::collections::BTreeMap;
 
@@ -43,13 +44,13 @@ pub enum Node {
         left: Box<Node>,
         /// Outer joins keep its rows (RIGHT, FULL).
         right: Box<Node>,
-        /// Which rows without a partner are kept.
+        /// Which unmatched rows are kept.
         kind: JoinKind,
         /// AND of all, over the columns of both sides; none for CROSS JOIN.
         on: Vec<Expr>,
     },
-    /// Pairs of each row of the left side with the rows that the right side has for it: LATERAL. The right side sees the left side's row as its
-    /// outer row.
+    /// LATERAL: pairs each left row with the rows that the right side returns for it. The right side sees the left row
+    /// as its outer row.
     Lateral {
         /// Each of its rows is the outer row of the right side.
         left: Box<Node>,
@@ -60,8 +61,8 @@ pub enum Node {
         /// AND of all, over the columns of both sides.
         on: Vec<Expr>,
     },
-    /// Set-returning functions: each row as often as the longest array has elements. Its rows: the input's columns, then an element (or NULL
-    /// behind the end) of each array.
+    /// Set-returning functions: repeats each row as often as the longest array has elements. The output has the input's
+    /// columns, then an element of each array, or NULL past its end.
     ProjectSet {
         /// Of these.
         input: Box<Node>,
@@ -74,11 +75,11 @@ pub enum Node {
         input: Box<Node>,
         /// All keys of all sets.
         keys: Vec<(Expr, Type)>,
-        /// GROUPING SETS, each by the places of its keys; the others are NULL in its rows. `None` for plain GROUP BY.
+        /// GROUPING SETS, each by the ordinals of its keys; the others are NULL in its rows. `None` for plain GROUP BY.
         sets: Option<Vec<Vec<usize>>>,
         /// The aggregates.
         aggregates: Vec<AggregateCall>,
-        /// Calls of GROUPING, each with the places of its keys; only with sets.
+        /// Calls of GROUPING, each with the ordinals of its keys; only with sets.
         groupings: Vec<Vec<usize>>,
     },
     /// Window functions. Its rows: the input's columns, then one a call.
@@ -92,7 +93,7 @@ pub enum Node {
     Distinct {
         /// Of these.
         input: Box<Node>,
-        /// DISTINCT ON: how many columns at the beginning count; they are cut off.
+        /// DISTINCT ON: the number of leading columns that are its keys. They are removed from the output.
         on: Option<(usize, Vec<SortKey>)>,
     },
     /// ORDER BY.
@@ -124,7 +125,8 @@ pub enum Node {
         /// The second.
         right: Box<Node>,
     },
-    /// WITH RECURSIVE: the first rows, then those that the step makes of each round's new rows, until there are none.
+    /// WITH RECURSIVE: the first rows, then those that the step computes from each round's new rows, until there are
+    /// none.
     Recursive {
         /// Names the work table.
         id: usize,
@@ -151,7 +153,7 @@ pub enum Node {
     },
 }
 
-/// Which rows without a partner a join keeps.
+/// Which unmatched rows a join keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinKind {
     /// None.
@@ -175,7 +177,7 @@ pub enum SetKind {
     Except,
 }
 
-/// A subquery in an expression that refers to the row at hand.
+/// A subquery in an expression that refers to the current row.
 #[derive(Clone, Debug)]
 pub struct Subquery {
     /// The way its rows become a value.
@@ -248,7 +250,7 @@ pub struct Frame {
     pub start: FrameBound,
     /// The last row.
     pub end: FrameBound,
-    /// The rows between the bounds that are left out.
+    /// The rows between the bounds that are excluded.
     pub exclusion: FrameExclusion,
 }
 

@@ -31,7 +31,7 @@ pub enum Callee {
     Aggregate(Box<Fold>),
     /// An uncorrelated subquery that calls routines or has side effects. It runs when its value is first needed.
     Subquery {
-        /// The lazy slots to fill, in order. The last has the value. Empty where it stands for the calls in a
+        /// The lazy InitPlans to run, in order. The last has the value. Empty where it stands for the calls in a
         /// materialized CTE.
         init_plans: Vec<usize>,
         /// Whether it may run a VOLATILE routine.

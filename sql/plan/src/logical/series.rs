@@ -95,7 +95,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// Adds up to `most` further values, and says whether there may be more.
+    /// Adds up to `most` further values, and returns whether there may be more.
     ///
     /// # Errors
     /// The errors of the addition.

@@ -81,8 +81,9 @@ impl BoundIndex {
         })
     }
 
-    /// Whether a row that keeps its key keeps its entry too, as far as that is seen without making the two. Equal
-    /// values have equal keys, but an expression or an included column may tell them apart: 1.0 and 1.00.
+    /// Whether a row that keeps its key also keeps its index entry, as far as that is known without building both
+    /// entries. Equal values have equal keys, but an expression or an included column may distinguish them: 1.0 and
+    /// 1.00.
     pub fn is_unaffected(&self, old: &[Value], new: &[Value]) -> bool {
         let stays = |key: &Expr| matches!(key, Expr::Column(column) if old[*column] == new[*column]);
         self.predicate.is_none() && self.included.is_none() && self.keys.iter().all(stays)
@@ -170,7 +171,8 @@ impl Expr {
     }
 }
 
-/// Whether `operand` is a literal that sessions with quite different settings read alike, as they do `'2026-01-31'`.
+/// Whether `operand` is a literal that sessions with quite different settings parse identically, such as
+/// `'2026-01-31'`.
 pub(crate) fn is_unambiguous(cast: &Cast, operand: &Expr) -> bool {
     let Expr::Constant(Value::Text(text)) = operand else { return false };
     let [first, others @ ..] =

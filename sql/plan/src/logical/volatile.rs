@@ -110,7 +110,8 @@ pub(crate) fn find_cross_session_call(expr: &Expr) -> Option<String> {
     found
 }
 
-/// 0A000 if one of these expressions [`find_cross_session_call`]: the caller would evaluate it twice, or for rows that are never returned.
+/// 0A000 if [`find_cross_session_call`] finds a call in these expressions: the caller would evaluate it twice, or for
+/// rows that are never returned.
 pub(crate) fn refuse_cross_session_calls(exprs: &[Expr], clause: &str) -> Result<(), Error> {
     let hint = "Call it in an outer query: SELECT f(id) FROM (SELECT id FROM … LIMIT n) chosen.";
     exprs

@@ -36,7 +36,7 @@ const SEEK: f64 = 8.0;
 /// An index scan that is expected to find up to this many entries is [short](crate::storage::Scan::short).
 const SHORT_ROWS: f64 = 1000.0;
 
-/// The order in which rows are wanted.
+/// The required order of the rows.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Order<'a> {
     pub keys: &'a [SortKey],
@@ -46,7 +46,7 @@ pub(crate) struct Order<'a> {
     pub goal: Option<f64>,
 }
 
-/// One way to read a table.
+/// A candidate access path.
 pub(crate) struct Candidate {
     path: Path,
     /// The conditions that remain to be checked; `None` for all.
@@ -87,8 +87,8 @@ impl Optimizer<'_, '_> {
         statistics
     }
 
-    /// Gives `access` the cheapest path, counting a sort for those that lack the order. `access.ordered` says whether
-    /// the path has all of it.
+    /// Gives `access` the cheapest path, counting a sort for those that lack the order. `access.ordered` records
+    /// whether the path has all of it.
     pub(crate) fn choose_access(&mut self, access: &mut Access, filter: &mut Vec<Expr>, order: Order<'_>) -> Estimate {
         let cost = |candidate: &Candidate| {
             let estimate = candidate.estimate;
@@ -209,7 +209,7 @@ impl Optimizer<'_, '_> {
             .indexes
             .iter()
             .filter(|index| !index.building && index.role != Role::Anchor && index.has_current_collations());
-        // The number of entries that a search reads would tell which terms hidden rows have.
+        // The number of entries that a search reads would reveal which terms hidden rows have.
         let hides_rows = || crate::bind::row_security::hides_rows(self.binder.context, table);
         let secondary = secondary.filter(|index| !(index.is_inverted() && hides_rows()));
         let bound = primary.iter().chain(secondary).filter_map(|index| self.binder.bound_index(table, index).ok());

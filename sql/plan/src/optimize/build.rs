@@ -42,7 +42,7 @@ impl PhysicalPlan {
         self.layout.iter().position(|column| *column == id)
     }
 
-    /// The places of columns that were asked of it.
+    /// The ordinals of columns that were required of it.
     pub(super) fn ordinals_of(&self, ids: impl IntoIterator<Item = Id>) -> Vec<usize> {
         ids.into_iter()
             .map(|id| self.ordinal_of(id).expect("a plan returns the columns that were asked of it"))
@@ -309,7 +309,7 @@ impl Optimizer<'_, '_> {
         self.arrange(input, &kept)
     }
 
-    /// Returns exactly the columns of `layout`, which may repeat.
+    /// Returns exactly the columns of `layout`, which may have duplicates.
     pub(super) fn arrange(&mut self, input: PhysicalPlan, layout: &[Id]) -> PhysicalPlan {
         if input.layout == layout {
             return input;

@@ -3,7 +3,7 @@
 //! Equalities usually count as independent. If they cover such a key, the other side's columns most likely reference
 //! it, and hold no more combinations than the key's table has rows. Independence would expect almost no matches.
 //!
-//! An overestimate would turn later lookups into scans, so any sign that the columns are no such reference counts.
+//! An overestimate would turn later lookups into scans, so any sign that the columns are not such a reference counts.
 
 use super::Optimizer;
 use super::join_graph::{JoinGraph, Mask};

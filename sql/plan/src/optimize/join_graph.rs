@@ -13,7 +13,7 @@ use crate::logical::expression::{Expr, Scope};
 use crate::physical::operator::JoinType;
 use crate::types::Type;
 
-/// A set of relations, by their places in the graph.
+/// A set of relations, by their indexes in the graph.
 pub(super) type Mask = u64;
 
 /// Larger trees are split, and the parts are ordered separately.
@@ -105,7 +105,8 @@ impl Optimizer<'_, '_> {
     }
 
     /// A condition on `columns` alone that follows from an OR: `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` implies
-    /// `a.x = 1 OR a.x = 3`. It takes only parts that cannot fail, because it meets rows that the OR would not.
+    /// `a.x = 1 OR a.x = 3`. It takes only parts that cannot fail, because it is evaluated for rows that the OR would
+    /// not.
     fn implied_by_or(&self, condition: &Expr, columns: &Columns) -> Option<Expr> {
         let Expr::Or(branches) = condition else { return None };
         let scope = Scope::of(self.binder.context);
@@ -170,8 +171,8 @@ impl Optimizer<'_, '_> {
         graph.relations.push(Relation { rel, columns, join_type, on, requires: 0, is_lateral: false, distinct: None });
     }
 
-    /// Takes the equalities between columns of inner relations out of `conditions`, and returns the sets of columns that
-    /// they make equal.
+    /// Takes the equalities between columns of inner relations out of `conditions`, and returns the sets of columns
+    /// that they make equal.
     fn equivalence_classes(&self, graph: &JoinGraph, conditions: &mut Vec<Expr>) -> Vec<Vec<Id>> {
         let is_inner = |id: &Id| {
             graph

@@ -26,7 +26,7 @@ use crate::physical::select::{SelectPlan, Source};
 
 /// The number of first relations to try: those with the fewest rows.
 const STARTS_MAX: usize = 8;
-/// Later joins may drop rows, so under a LIMIT a join expects this many times the rows that are wanted.
+/// Later joins may drop rows, so under a LIMIT a join expects this many times the rows that are required.
 const GOAL_SLACK: f64 = 3.0;
 /// The cost that each row of an intermediate result is expected to cause in later joins.
 const LATER_COST: f64 = 5.0;
@@ -295,7 +295,7 @@ impl Optimizer<'_, '_> {
         let conditions = graph.on(ordinal, &on);
         let can_hash = !relation.is_lateral && !conditions.iter().any(|condition| self.has_subquery(condition));
         let fraction = active_fraction(outer, required);
-        // An estimate of less than one row is no promise.
+        // An estimate of less than one row is not a guarantee.
         let outer_rows = outer.rows.max(1.0);
         let result_rows = |matches: f64| {
             outer.rows

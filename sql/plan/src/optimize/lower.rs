@@ -135,7 +135,7 @@ impl Optimizer<'_, '_> {
             BoundSource::OneRow => Vec::new(),
             BoundSource::Series(series) => vec![("generate_series".to_owned(), series.ty.clone())],
             BoundSource::Unnest(_, element) => vec![("unnest".to_owned(), element.clone())],
-            // The binder leaves the columns of VALUES and of kept rows as they are.
+            // The binder leaves the columns of VALUES and of an InitPlan's rows as they are.
             _ => plan.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect(),
         };
         let ids = columns.iter().map(|(name, ty)| self.new_column(name, ty)).collect::<Vec<_>>();
@@ -330,7 +330,7 @@ impl Optimizer<'_, '_> {
         let input = self.lower(input, scopes)?;
         let (rel, row) = self.project(input, output.iter().map(|(expr, ty)| (expr, ty)), scopes)?;
         let original = |(copy, _): &(Expr, Type)| {
-            // Prefer the sort key: a volatile expression may stand in the output twice.
+            // Prefer the sort key: a volatile expression may appear in the output twice.
             let mut ordinals = keys.iter().map(|key| key.ordinal - count).chain(0..output.len());
             let ordinal = ordinals.find(|ordinal| same(&output[*ordinal].0, copy));
             ordinal.map(|ordinal| row[ordinal]).ok_or_else(|| Error::internal("DISTINCT ON is not in the output"))

@@ -43,7 +43,7 @@ impl Optimizer<'_, '_> {
     }
 
     /// Whether a condition can be evaluated for hidden rows. Even a part without columns must be unable to fail,
-    /// because its error would tell that some row has passed the conditions before it.
+    /// because its error would reveal that some row has passed the conditions before it.
     fn is_safe_before_policies(&self, condition: &Expr) -> bool {
         let mut may_fail = false;
         condition.walk(&mut |part| {

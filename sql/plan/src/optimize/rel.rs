@@ -66,7 +66,7 @@ pub(super) struct Key {
 
 #[derive(Clone)]
 pub(super) enum Rel {
-    /// A table. The columns are those of `access`, followed by the row's key if it wants that.
+    /// A table. The columns are those of `access`, followed by the row's key if it requires that.
     Scan {
         access: Rc<Access>,
         columns: Vec<Id>,

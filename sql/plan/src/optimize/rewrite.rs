@@ -264,8 +264,8 @@ impl Optimizer<'_, '_> {
         common
     }
 
-    /// Sorts `rel`. As in PostgreSQL, volatile and set-returning functions and subqueries that the sort keys do not need
-    /// are evaluated after the sort.
+    /// Sorts `rel`. As in PostgreSQL, volatile and set-returning functions and subqueries that the sort keys do not
+    /// need are evaluated after the sort.
     pub(super) fn sort(&self, rel: Rel, mut keys: Vec<Key>) -> Rel {
         let mut columns = Columns::new();
         keys.retain(|key| columns.insert(key.column));

@@ -287,8 +287,8 @@ impl Optimizer<'_, '_> {
         Some(PhysicalPlan { ordered, ..scan })
     }
 
-    /// The rows to read for `required` from an input of `rows` rows that is sorted by only `ordered` keys: the last run of
-    /// rows with equal keys must be read to its end.
+    /// The rows to read for `required` from an input of `rows` rows that is sorted by only `ordered` keys: the last run
+    /// of rows with equal keys must be read to its end.
     fn goal_of_prefix(&self, required: &Requirements<'_>, ordered: usize, rows: f64) -> Option<f64> {
         if ordered == required.order.len() {
             return required.goal;

@@ -27,7 +27,7 @@ pub(crate) struct PlannedStatement {
 }
 
 impl Optimizer<'_, '_> {
-    /// Plans a statement with the prerequisites and the CTEs that were bound for it.
+    /// Plans a statement with the InitPlans and the CTEs that were bound for it.
     pub(crate) fn statement(
         &mut self,
         statement: BoundStatement,

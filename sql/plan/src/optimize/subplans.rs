@@ -1,5 +1,5 @@
 //! Planning the parts of a query that run repeatedly: subqueries in expressions, and the uncorrelated inputs of
-//! correlated plans, which are read once and kept.
+//! correlated plans, which are read once and materialized.
 
 mod correlated_joins;
 
@@ -25,7 +25,8 @@ use crate::types::Type;
 
 /// Starting a correlated plan for one outer row.
 pub(super) const RUN: f64 = 2.0;
-/// A correlated plan is chosen for at least this many runs: repeating a scan is far worse than keeping it in vain.
+/// A correlated plan is chosen for at least this many runs: repeating a scan is far worse than materializing it
+/// needlessly.
 const LOOPS_MIN: f64 = 10.0;
 /// A correlated scan that costs no more than this per run is not worth replacing.
 const CHEAP_RUN: f64 = 200.0;
@@ -228,7 +229,7 @@ impl Optimizer<'_, '_> {
         let free = self.free_columns(rel);
         let supplied: Vec<(usize, Id)> =
             layout.iter().copied().enumerate().filter(|(_, id)| free.contains(id)).collect();
-        // Equal values of other types can be told apart, as 1.0 and 1.00 can.
+        // Equal values of other types can be distinguished, as 1.0 and 1.00 can.
         let is_exact = |(_, id): &(usize, Id)| {
             let ty = &self.columns[*id].ty;
             key::is_exact(ty) && ty.element().is_none()

@@ -17,7 +17,7 @@ const SEEK: f64 = 5.0;
 const OBJECTS_MIN: f64 = 1000.0;
 /// The rows of a table that does not grow with the catalog.
 const FIXED_ROWS: f64 = 100.0;
-/// The distinct values of a column that is no lookup column: mostly kinds, flags and column numbers.
+/// The distinct values of a column that is not a lookup column: mostly kinds, flags and column numbers.
 const OTHER_DISTINCT: f64 = 10.0;
 
 /// The lookup of a plan that reads a system table.

@@ -23,9 +23,9 @@ pub struct Access {
     pub table: Arc<Table>,
     /// Reads its rows.
     pub codec: Arc<RowCodec>,
-    /// The columns wanted, as positions in the table: the row that expressions see.
+    /// The required columns, as positions in the table. They form the row that expressions see.
     pub columns: Vec<usize>,
-    /// The same as places in the stored row.
+    /// The same columns as ordinals in the stored row.
     pub stored_ordinals: Vec<usize>,
     /// The access path.
     pub path: Path,
@@ -33,15 +33,15 @@ pub struct Access {
     pub with_key: bool,
     /// That key is a [row address](crate::functions::row_address), which has the row's version too.
     pub with_xmin: bool,
-    /// Rows are wanted in the order of the path's keys.
+    /// Rows are required in the order of the path's keys.
     pub ordered: bool,
     /// Descending.
     pub reverse: bool,
     /// Lock what is found, and read its newest version.
     pub lock: Option<RowLock>,
-    /// LIMIT says how many rows are read at first.
+    /// LIMIT determines the size of the first batch.
     pub limited: bool,
-    /// It is read as it was then, not by the statement's transaction.
+    /// The historical snapshot to read from, instead of the statement's transaction.
     pub as_of: Option<Arc<dyn HistoricalSnapshot>>,
 }
 
@@ -106,7 +106,7 @@ pub struct RangePath {
     pub lower: Option<(Expr, bool)>,
     /// `<` or `<=` (inclusive) for the next column.
     pub upper: Option<(Expr, bool)>,
-    /// Values of the distribution columns if all are known: one slot has it all.
+    /// The values of the distribution columns, if all are known. All rows are then in one slot.
     pub slot: Option<Vec<Expr>>,
     /// See [`crate::storage::Scan::short`].
     pub short: bool,
@@ -144,8 +144,8 @@ impl Access {
         Access::all_rows(table).with_columns(columns)
     }
 
-    /// Widens its rows so that they tell their keys, and returns the expression for the key. A scan that returns keys
-    /// is not pushed down, so the key of a row that is not locked is computed from its columns if it can be.
+    /// Widens its rows so that they determine their keys, and returns the expression for the key. A scan that returns
+    /// keys is not pushed down, so the key of a row that is not locked is computed from its columns if it can be.
     pub(super) fn row_key(&mut self) -> Expr {
         let table = self.table.clone();
         let is_exact = table.key_columns().iter().all(|column| key::is_exact(&table.columns[*column].ty));

@@ -30,7 +30,7 @@ const SPANS_MAX: usize = 100_000;
 /// Without statistics, a longer list of values is not expected to match more rows: the table is probably larger.
 pub(crate) const LIST_LENGTH_MAX: f64 = 3.0;
 
-/// A way through an index.
+/// An access path through an index.
 #[derive(Clone, Debug)]
 pub struct IndexPath {
     pub bound: BoundIndex,
@@ -50,7 +50,7 @@ pub struct IndexPath {
     not_null: bool,
     /// The conditions that an inverted index is searched by. Such a path has no other bounds.
     pub(crate) search: Vec<SearchCondition>,
-    /// The entries have all columns that are wanted.
+    /// The entries have all required columns.
     pub covering: bool,
     /// See [`crate::storage::Scan::short`].
     pub short: bool,
@@ -141,7 +141,7 @@ fn fixed_prefix(pattern: &str, escape: Option<char>) -> String {
 }
 
 impl IndexPath {
-    /// For conditions over whole rows; `None` if the index may lack rows that are wanted.
+    /// For conditions over whole rows; `None` if the index may lack matching rows.
     pub(crate) fn new(bound_index: BoundIndex, conditions: &[Expr], context: &dyn EvalContext) -> Option<IndexPath> {
         if !implies(conditions, &bound_index.predicate) {
             return None;
@@ -206,7 +206,7 @@ impl IndexPath {
         })
     }
 
-    /// For an inverted index: the terms that the wanted rows have.
+    /// For an inverted index: the terms that the matching rows have.
     pub fn term_query(&self, scope: &Scope<'_>) -> Result<Option<TermQuery>, Error> {
         if self.search.is_empty() {
             return Ok(None);
@@ -215,7 +215,7 @@ impl IndexPath {
         Ok(Some(TermQuery::all(queries.collect::<Result<_, _>>()?)))
     }
 
-    /// For the primary key: whether the conditions say more than one range of its keys can.
+    /// For the primary key: whether the conditions are more selective than a single key range.
     pub(crate) fn needs_spans(&self) -> bool {
         let has_list = self.equal.iter().any(|values| matches!(values, Some(KeyValues::List(_) | KeyValues::Array(_))));
         has_list || self.pattern.is_some() || self.is_row_comparison
@@ -236,7 +236,7 @@ impl IndexPath {
         self.equal.iter().flatten().map(value_count).product()
     }
 
-    /// Whether the entries tell these columns, by their positions, exactly as the rows have them.
+    /// Whether the entries provide these columns, by their positions, exactly as the rows have them.
     pub(crate) fn covers(&self, table: &Table, columns: &[usize]) -> bool {
         let index = &self.bound.index;
         self.search.is_empty()
@@ -247,8 +247,8 @@ impl IndexPath {
             })
     }
 
-    /// The number of leading keys of `order`, which is over whole rows, that it can deliver, and whether it has to be read
-    /// backwards for that.
+    /// The number of leading keys of `order`, which is over whole rows, that it can deliver, and whether it has to be
+    /// read backwards for that.
     pub(crate) fn order(&self, table: &Table, order: &[(Expr, SortKey)]) -> (usize, bool) {
         if !self.search.is_empty() {
             return (0, false);

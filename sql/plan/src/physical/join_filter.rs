@@ -1,4 +1,5 @@
-//! The route by which the keys of a hash join reach a scan below it, as a [`KeyFilter`](crate::program::KeyFilter).
+//! The route by which the keys of a hash join reach a scan below it, as a
+//! [`KeyFilter`](crate::pushdown_plan::KeyFilter).
 //!
 //! A filter may go wherever dropping the rows with one value in a column removes only result rows that have this value.
 
@@ -13,13 +14,13 @@ const SCAN_COST_MIN: f64 = 5000.0;
 
 /// Where a result column of a plan comes from.
 pub enum Origin<'p> {
-    /// The column at this place of the plan's own scan.
+    /// The column at this ordinal of the plan's own scan.
     Scan(usize),
-    /// The result column at this place of the plan's first input.
+    /// The result column at this ordinal of the plan's first input.
     Input(&'p SelectPlan, usize),
 }
 
-/// The place of the column whose value `expr` has.
+/// The ordinal of the column whose value `expr` has.
 pub fn column_of(expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Column(ordinal) => Some(*ordinal),

@@ -178,7 +178,7 @@ pub struct Materialize {
     pub values: Vec<Expr>,
     /// The same rows read from storage, for the first run. `None` if the input is volatile or deeply nested.
     pub direct: Option<SelectPlan>,
-    /// The input has a choice among ties, so the first run uses the kept rows too.
+    /// The input has a choice among ties, so the first run uses the materialized rows too.
     pub has_ambiguous_ties: bool,
 }
 
@@ -231,7 +231,7 @@ pub struct Recursive {
     pub all: bool,
 }
 
-/// Set-returning functions, as [`Node::ProjectSet`](crate::logical::relational::Node::Expand).
+/// Set-returning functions, as [`Node::ProjectSet`](crate::logical::relational::Node::ProjectSet).
 #[derive(Clone, Debug)]
 pub struct ProjectSet {
     pub input: SelectPlan,

@@ -1,8 +1,10 @@
 //! Which part of a query is done where its rows are read (see [`crate::pushdown_plan`]).
 //!
-//! The first conditions of WHERE that can travel; with all of them and no others, the grouping too, if all of it can travel. Conditions behind the
-//! first one that cannot stay with it, so that no row is asked what an earlier condition keeps from it. Of the columns, those go to the gateway that
-//! something there refers to. Reads by key and reads under locks are as they are: there is little to gain, and a lock is about the row as it is then.
+//! The leading conditions of WHERE are pushed down, as many as can be. If that is all of them, the grouping is pushed
+//! down too, provided that all of it can be. Conditions after the first one that cannot be pushed down stay at the
+//! gateway with it, so that none is evaluated for a row that an earlier condition rejects. Only the columns that the
+//! gateway refers to are sent to it. Key lookups and locking reads are not pushed down: there is little to gain, and a
+//! lock applies to the row as it is when it is locked.
 
 use super::access::{Access, Path};
 use super::pushdown_expr::{self, ConstEvaluator, SessionInputs};
@@ -15,7 +17,7 @@ use crate::logical::expression::Expr;
 use crate::logical::feature_level;
 use crate::types::Type;
 
-/// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
+/// The bytes per row that a projection must save to justify a pushdown plan of its own.
 const SAVED_BYTES_MIN: usize = 16;
 /// The assumed width of a column of varying length.
 const VARYING_WIDTH: usize = 16;
@@ -23,17 +25,17 @@ const VARYING_WIDTH: usize = 16;
 /// The work that replicas do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pushdown {
-    /// So many of the first conditions.
+    /// The number of leading conditions that are pushed down.
     pub conditions: usize,
     /// Grouping and the beginning of the aggregates; then no rows come.
     pub groups: bool,
     /// Each page may return only its first rows by ORDER BY.
     pub top_n: bool,
-    /// The places of the columns that come, in order.
+    /// The ordinals of the returned columns, in order.
     pub projection: Vec<usize>,
 }
 
-/// The parts of a filter that all have to hold.
+/// The conjuncts of a filter.
 pub fn conditions(filter: &Option<Expr>) -> &[Expr] {
     match filter {
         None => &[],
@@ -47,7 +49,7 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, eval_co
     if replicas == Semantics::CURRENT {
         return true;
     }
-    // The gateway computes what is the same for all rows, and the values tell more than their types.
+    // The gateway evaluates the row-independent parts, and their values are more informative than their types.
     let mut expr = expr.clone();
     expr.rewrite(&mut |part| match part {
         Expr::Constant(_) => None,
@@ -132,7 +134,8 @@ fn mark_used(expr: &Expr, used: &mut [bool]) {
     });
 }
 
-/// Whether rows with these columns alone are so much smaller that cutting them pays. Not for ranges of keys, which tend to be short.
+/// Whether rows with only these columns are small enough to justify a projection. Not for key ranges, which tend to be
+/// short.
 fn is_worth_projecting(access: &Access, projection: &[usize]) -> bool {
     let Path::Range(range) = &access.path else { return false };
     if !range.prefix.is_empty() {

@@ -1,9 +1,10 @@
 //! The serialized form in which expressions are pushed down to replicas.
 //!
-//! Operators, functions, casts and aggregates travel by name and types, and are found again as the binder finds them. [`of`] makes sure that they are: what
-//! would come back as something else does not travel. What depends on nothing but constants, parameters and the session is worked out before;
-//! what depends on the row *and* on the session (time zone, date style, settings, clock, catalog) does not travel at all, so the other end needs no session.
-//! The one exception is a program that takes the time zone along ([`SessionInputs::TimeZone`]).
+//! Operators, functions, casts and aggregates are sent by name and types, and the replica resolves them as the binder
+//! does. [`of`] verifies that: an expression that would resolve to something else is not pushed down. Parts that depend
+//! only on constants, parameters and the session are evaluated beforehand. Parts that depend on the row *and* on the
+//! session (time zone, date style, settings, clock, catalog) are not pushed down, so the replica needs no session. The
+//! one exception is a pushdown plan that includes the time zone ([`SessionInputs::TimeZone`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,7 @@ use crate::logical::relational::AggregateCall;
 use crate::types::Type;
 use crate::value::Value;
 
-/// Deeper expressions do not travel.
+/// Deeper expressions are not pushed down.
 const DEPTH_MAX: usize = 64;
 
 /// An operator with two operands.
@@ -82,22 +83,22 @@ pub enum SessionInputs {
     TimeZone,
 }
 
-/// Whether an expression can be part of a program.
+/// Whether an expression can be part of a pushdown plan.
 pub fn can_push_down(expr: &Expr, session_inputs: SessionInputs) -> bool {
     of(expr, session_inputs, &mut |_| Some(Value::Null)).is_some()
 }
 
-/// Whether an aggregate can be begun by a program.
+/// Whether a pushdown plan can compute a partial state of an aggregate.
 pub(crate) fn can_push_down_aggregate(call: &AggregateCall) -> bool {
     of_call(call, &mut |_| Some(Value::Null)).is_some()
 }
 
-/// The expression as data; `None` if it cannot travel.
+/// The expression as data; `None` if it cannot be pushed down.
 pub(crate) fn of(expr: &Expr, session_inputs: SessionInputs, eval_const: ConstEvaluator<'_>) -> Option<PushdownExpr> {
     Translator { eval_const, session_inputs, depth: 0 }.translate(expr)
 }
 
-/// The call as data; `None` if it cannot travel, or states of it cannot be merged.
+/// The call as data; `None` if it cannot be pushed down, or its states cannot be merged.
 pub(crate) fn of_call(call: &AggregateCall, eval_const: ConstEvaluator<'_>) -> Option<Call> {
     let function = &call.function;
     if !function.merges_exactly() || call.distinct || !call.order_by.is_empty() {
@@ -272,7 +273,8 @@ impl Translator<'_, '_> {
         (same && is_known).then_some(form)
     }
 
-    /// Whether both are types of times, among which nothing but the time zone is asked of the session, and the program has that.
+    /// Whether both are date or time types, whose operations need only the session's time zone, and the pushdown plan
+    /// includes it.
     fn needs_only_time_zone(&self, a: &Type, b: &Type) -> bool {
         self.session_inputs == SessionInputs::TimeZone
             && [a, b].into_iter().all(|ty| is_zoneless_datetime(ty) || matches!(ty, Type::TimestampTz(_)))

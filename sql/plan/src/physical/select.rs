@@ -1,7 +1,7 @@
 //! The physical plan of a query.
 //!
 //! Its stages are always the same: source, filter, grouping, output, DISTINCT, ORDER BY and LIMIT. Those that a query
-//! does not have cost nothing. Sort keys that are no result columns follow the visible ones, and are cut off at the
+//! does not have cost nothing. Sort keys that are not result columns follow the visible ones, and are removed at the
 //! end.
 
 use std::sync::Arc;
@@ -94,7 +94,7 @@ impl SelectPlan {
     }
 }
 
-/// The rows of a query, once the stored rows that they were made of are locked.
+/// The rows of a query, once the stored rows that they came from are locked.
 #[derive(Clone, Debug)]
 pub struct LockedRows {
     /// The query.
@@ -105,14 +105,15 @@ pub struct LockedRows {
     pub with_keys: bool,
 }
 
-/// A table whose whole rows stand in those of a query.
+/// A table whose whole rows are part of those of a query.
 #[derive(Clone, Debug)]
 pub struct LockedTable {
     /// Reads them by their keys.
     pub access: Access,
     /// The lock mode.
     pub lock: RowLock,
-    /// The place of their first column. If the table's columns do not determine it, the row's key follows the last one.
+    /// The ordinal of their first column. If the table's columns do not determine it, the row's key follows the last
+    /// one.
     pub ordinal: usize,
 }
 
@@ -121,7 +122,7 @@ pub struct LockedTable {
 pub struct SelectPlan {
     /// The source of the rows.
     pub source: Source,
-    /// WHERE, as far as the source does not see to it.
+    /// The part of WHERE that the source does not enforce.
     pub filter: Option<Expr>,
     /// GROUP BY and aggregates.
     pub grouping: Option<Grouping>,
@@ -155,13 +156,13 @@ pub enum Source {
     Unnest(Box<Expr>, Type),
     /// A stored table.
     Table(Box<Access>),
-    /// The rows in the slot with this number.
+    /// The rows that the InitPlan with this number returns.
     InitPlanRows(usize),
     /// A materialized CTE.
     Cte(CteScan),
-    /// A table of the system, with the columns wanted.
+    /// A system table, with the required columns.
     Virtual(VirtualTable, Vec<usize>),
-    /// A subquery, with the columns wanted.
+    /// A subquery, with the required columns.
     Subquery(Box<SelectPlan>, Vec<usize>),
     /// The rows of a query over several relations with FOR UPDATE.
     Locked(Box<LockedRows>),

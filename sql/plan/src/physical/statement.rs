@@ -96,7 +96,7 @@ impl Body {
     }
 }
 
-/// The columns of the utilities that answer with rows. EXECUTE is replaced before it gets here.
+/// The columns of the utility statements that return rows. EXECUTE is replaced before it gets here.
 pub fn utility_columns(statement: &Statement) -> Option<Arc<[Column]>> {
     match statement {
         Statement::CreateEpoch => Some(Arc::from([Column::plain("epoch", Type::Int64)])),
@@ -219,7 +219,7 @@ pub struct ChangePlan {
     pub target: Arc<Target>,
     /// The rows, with all columns.
     pub access: Access,
-    /// WHERE as far as the access does not see to it; checked again on the locked row.
+    /// The part of WHERE that the access path does not enforce. It is checked again on the locked row.
     pub filter: Option<Expr>,
     /// UPDATE: the whole new row over the old one. `None` for DELETE.
     pub new_row: Option<Vec<Expr>>,

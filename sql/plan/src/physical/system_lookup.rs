@@ -39,7 +39,7 @@ enum Values<'e> {
     Pattern(&'e Expr, fn(&str) -> Option<NamePattern>),
 }
 
-/// Whether the value before a cast can be told from the value after it.
+/// Whether the value before a cast can be derived from the value after it.
 fn is_transparent(cast: &Cast) -> bool {
     cast.is_identity()
         || matches!(
@@ -123,7 +123,7 @@ impl<'e> SystemLookup<'e> {
         }
     }
 
-    /// The objects to build rows for; `None` for all. That is also the answer if evaluating a value fails: the filter
+    /// The objects to build rows for; `None` for all. That is also the result if evaluating a value fails: the filter
     /// reports the error if a row reaches that condition.
     pub fn select(&self, catalog: &Catalog, scope: &Scope<'_>) -> Option<Selection> {
         let mut selection = Selection::default();

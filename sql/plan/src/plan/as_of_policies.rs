@@ -1,4 +1,4 @@
-//! Checks that a plan which reads the past applies the present row-level security policies.
+//! Checks that a plan which reads a historical snapshot applies the current row-level security policies.
 
 use super::Plan;
 use crate::bind::row_security::as_of::policy_refusal;
@@ -7,8 +7,9 @@ use crate::error::Error;
 use crate::parse::ddl::PolicyCommand;
 
 impl Plan {
-    /// For a plan that reads the past: 0A000 unless the policies that it took from `catalog` are the `present` ones.
-    /// `is_all_past`: the whole transaction reads the past, and so would the subqueries and routines of a policy.
+    /// For a plan that reads a historical snapshot: 0A000 unless the policies that it took from `catalog` are the
+    /// current ones, in `present`. `is_all_past`: the whole transaction reads such a snapshot, and so would the
+    /// subqueries and routines of a policy.
     ///
     /// # Errors
     /// 0A000; 42704 if the owner of a view no longer exists.

@@ -278,8 +278,8 @@ pub fn pinned_relations(routine: &Routine, catalog: &Catalog) -> Vec<Address> {
     relations.filter(|it| catalog.object(it.oid).is_some()).map(|it| Address::whole(it.oid)).collect()
 }
 
-/// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified and pinned names,
-/// and literals that every session reads alike. The objects that it uses are added to [`Routine::uses`].
+/// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified and pinned names, and
+/// literals that every session parses identically. The objects that it uses are added to [`Routine::uses`].
 ///
 /// # Errors
 /// Syntax, name and type errors in the body; 42P13 for a result of another type; 0A000 for an unsupported statement.

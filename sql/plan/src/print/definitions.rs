@@ -1,5 +1,5 @@
-//! Stored expressions as PostgreSQL prints them: with the types of literals, the conversions that nobody wrote, and its parentheses. Tools compare
-//! such text to find out whether a schema has changed.
+//! Prints stored expressions as PostgreSQL does: with the types of literals, implicit casts, and its parentheses. Tools
+//! compare such text to detect schema changes.
 //!
 //! It is for display only. Forms that are not known here are printed as they were written.
 
@@ -27,7 +27,7 @@ use crate::value::Value;
 /// Each level binds what is below it again, so deeper ones are printed as they were written.
 const DEPTH_MAX: usize = 64;
 
-/// How tightly a piece of text holds together.
+/// The precedence of a printed expression's top operator.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(crate) enum Precedence {
     Lowest,

@@ -1,7 +1,7 @@
-//! Prints the query of a view as `pg_get_viewdef` does: with the present names, and in PostgreSQL's layout.
+//! Prints the query of a view as `pg_get_viewdef` does: with the current names, and in PostgreSQL's layout.
 //!
-//! The printer walks the stored syntax tree, and keeps a binder at the same query level to ask for the meaning of
-//! each name. Creating a view from the result gives the same view. The [statements] of a routine are printed likewise.
+//! The printer walks the stored syntax tree, and keeps a binder at the same query level to resolve each name. Creating
+//! a view from the result gives the same view. The [statements] of a routine are printed likewise.
 
 mod expressions;
 mod from;
@@ -250,7 +250,7 @@ impl Printer<'_> {
     }
 
     fn bind_with(&mut self, with: &ast::With) -> Option<()> {
-        // The text has been checked, so a data-modifying CTE is in a place that allows it.
+        // The text has been checked, so a data-modifying CTE is in a position that allows it.
         self.binder.bind_with(with, WithOwner::None, true).ok()
     }
 

@@ -6,10 +6,10 @@ use crate::logical::expression::{Expr, Scope};
 use crate::row::{RowCodec, RowView};
 use crate::value::Value;
 
-/// Pairs of a place in the row that expressions see, and the ordinal of its column.
+/// Pairs of a column's ordinal in the row that expressions see, and its ordinal in the stored row.
 pub(super) type Columns = Vec<(usize, usize)>;
 
-/// Tracks which columns are decoded for every row that gets to a step of a program.
+/// Tracks which columns are decoded for every row that reaches a step of a pushdown plan.
 pub(super) struct DecodedColumns<'a> {
     pub compiler: &'a Compiler<'a>,
     is_decoded: Vec<bool>,
@@ -38,7 +38,7 @@ impl<'a> DecodedColumns<'a> {
     }
 }
 
-/// The places of the columns in `exprs`, sorted.
+/// The ordinals of the columns in `exprs`, sorted.
 pub(super) fn used_ordinals<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Vec<usize> {
     let mut ordinals = Vec::new();
     for expr in exprs {
@@ -53,7 +53,7 @@ pub(super) fn used_ordinals<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Ve
     ordinals
 }
 
-/// The row that a program is working on.
+/// The row that a pushdown plan is processing.
 pub(super) struct CurrentRow<'a> {
     pub stored: RowView<'a>,
     pub codec: &'a RowCodec,

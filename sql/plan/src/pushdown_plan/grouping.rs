@@ -64,7 +64,7 @@ struct KeyCache {
 }
 
 impl KeyCache {
-    /// The row's key and the place of its entry; `None` if it is not cached.
+    /// The row's key and the index of its entry; `None` if it is not cached.
     #[inline]
     fn key(&mut self, row: &RowView<'_>) -> Option<(CacheKey, usize)> {
         if self.entries.is_empty() {

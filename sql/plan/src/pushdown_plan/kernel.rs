@@ -320,7 +320,7 @@ impl Scalar {
 /// Makes kernels for expressions over some columns of a table. Each method returns `None` if there is no kernel.
 pub(super) struct Compiler<'a> {
     pub codec: &'a RowCodec,
-    /// The ordinal of the column at each place.
+    /// The stored ordinal of each column that expressions see.
     pub stored_ordinals: &'a [usize],
 }
 

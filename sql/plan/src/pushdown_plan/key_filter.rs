@@ -1,7 +1,7 @@
 //! The keys of one side of a hash join, as a filter for a scan of the other side.
 //!
-//! A filter may pass rows that have no match, but never drops one that has. It follows its program, where a binary that
-//! does not know it does not look. Its form and hash functions are part of the protocol between instances.
+//! A filter may pass rows that have no match, but never drops one that has. It is appended to its pushdown plan, where
+//! older binaries ignore it. Its form and hash functions are part of the protocol between instances.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -75,7 +75,7 @@ impl KeyFilter {
         Some(KeyFilter { class, form, bits: words.into_iter().flat_map(u64::to_le_bytes).collect() })
     }
 
-    /// A program that also drops the rows whose column at `ordinal` is not in this filter.
+    /// Extends a pushdown plan to drop the rows whose column at `ordinal` is not in this filter.
     ///
     /// # Errors
     /// XX000 if the filter cannot be encoded.
@@ -105,7 +105,7 @@ pub(super) struct ColumnFilter {
 }
 
 impl ColumnFilter {
-    /// Decodes the filters that follow a program. One whose column has another type is left out.
+    /// Decodes the filters that follow a pushdown plan. One whose column has another type is skipped.
     pub(super) fn decode_all(mut rest: &[u8], compiler: &Compiler<'_>) -> Result<Vec<ColumnFilter>, Error> {
         let mut filters = Vec::new();
         while !rest.is_empty() {

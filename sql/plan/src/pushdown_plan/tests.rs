@@ -1,4 +1,4 @@
-//! What travels comes back as it was, and programs give what the expressions themselves give.
+//! Pushdown plans and their output survive encoding, and return what the expressions themselves return.
 
 use super::*;
 use crate::context::testing::test_context;
@@ -229,7 +229,7 @@ fn a_failing_row_keeps_the_earlier_output() {
     assert_eq!(rows(&output, 4, &[0], false).unwrap().len(), 2);
 }
 
-/// The program as a binary below feature level 3 sends it: without the time zone and `LC_CTYPE`.
+/// The pushdown plan as a binary below feature level 3 sends it: without the time zone and `LC_CTYPE`.
 fn as_released(code: &Bytes) -> Bytes {
     let mut rest: &[u8] = code;
     take::<PushdownPlan>(&mut rest).unwrap();

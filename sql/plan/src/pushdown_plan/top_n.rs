@@ -1,6 +1,6 @@
 //! ORDER BY with LIMIT in a pushdown plan: a page returns only those of its rows that sort first.
 //!
-//! The gateway sorts and limits again, so a page may return more rows than asked for, but never fewer than it has.
+//! The gateway sorts and limits again, so a page may return more rows than requested, but never fewer than it has.
 
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ pub(super) struct TopN {
     order: Vec<SortKey>,
     count: usize,
     key_columns: Columns,
-    /// The places of the columns that are returned, and those among them that no key needs.
+    /// The ordinals of the columns that are returned, and those among them that no key needs.
     projection: Vec<usize>,
     other_columns: Columns,
     /// The keys and the columns of the candidates. Most are beaten later, so only the winners are encoded.

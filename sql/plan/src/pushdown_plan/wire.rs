@@ -80,7 +80,7 @@ pub fn encode_error(error: &Error) -> Vec<u8> {
     } = &**error;
     let rest = [detail, hint, context, schema, table, column, data_type, constraint].map(Clone::clone);
     let wire = WireError { code: code.as_str().to_owned(), message: message.clone(), position: *position, rest };
-    // What cannot be encoded reads as damage at the other end, which is an error too.
+    // A value that cannot be encoded is decoded as corrupt data at the other end, which is an error too.
     postcard::to_allocvec(&wire).unwrap_or_default()
 }
 

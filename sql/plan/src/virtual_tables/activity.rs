@@ -1,6 +1,8 @@
-//! What the sessions of the database do, at all its gateways: their statements, their locks, and sums by statement and by table.
+//! The activity of the database's sessions at all its gateways: their statements, their locks, and totals by statement
+//! and by table.
 //!
-//! Columns behind PostgreSQL's own are Quorate's. What cannot be told here is NULL. Only superusers and the members of its role see a statement.
+//! Columns after PostgreSQL's own are Quorate's. Values that are not available are NULL. Only superusers and the
+//! members of its role see a statement.
 
 use std::time::Duration;
 
@@ -204,5 +206,5 @@ system_table! {
     }
 }
 
-/// Tables of the system are worked out, and not counted.
+/// System tables are computed, so their use is not counted.
 static ALL_TABLES: Definition = Definition { name: "pg_stat_all_tables", oid: 12142, ..USER_TABLES };

@@ -11,7 +11,7 @@ use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&CAST, &CONVERSION];
 
-/// As in PostgreSQL. `pg_dump` tells built-in casts by an OID below 16384.
+/// As in PostgreSQL. `pg_dump` recognizes built-in casts by an OID below 16384.
 const FIRST_CAST_OID: u32 = 10_000;
 
 /// The number of the encoding UTF8.

@@ -1,4 +1,4 @@
-//! Constraints: `pg_constraint`, and what `information_schema` says of them.
+//! Constraints: `pg_constraint`, and their views in `information_schema`.
 
 use super::information_schema::yes;
 use super::partitions::constraint_origin;

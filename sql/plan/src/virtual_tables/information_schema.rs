@@ -1,4 +1,4 @@
-//! The standard's `information_schema`, as far as tables and columns have something to say in it.
+//! The views of the standard's `information_schema` that describe tables and columns.
 
 use super::relations::kind_of;
 use super::{Definition, TableContext, system_table};

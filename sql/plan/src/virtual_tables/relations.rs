@@ -1,4 +1,4 @@
-//! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
+//! Relations and their columns: `pg_class`, `pg_attribute` and related tables.
 
 use super::statistics::RelationSize;
 use super::{Definition, TableContext, collations, partitions, system_table, text_array, types};

@@ -1,8 +1,8 @@
 //! Narrows a system table to the catalog objects that can have a row with a given value in a lookup column.
 //!
-//! Every row of a table that grows with the catalog comes from one object: a schema, a table with its parts, a sequence,
-//! a type or a system table. A [`Selection`] may contain too many objects, because the query's filter checks every row.
-//! It must never contain too few.
+//! Every row of a table that grows with the catalog comes from one object: a schema, a table with its parts, a
+//! sequence, a type or a system table. A [`Selection`] may contain too many objects, because the query's filter checks
+//! every row. It must never contain too few.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::{Definition, TableContext, definitions};
 use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, TypeDefinition, oids};
 use crate::name_pattern::NamePattern;
 
-/// The meaning of a lookup column, which tells how to find the objects for a value.
+/// The meaning of a lookup column, which determines how to find the objects for a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
     /// The OID of the object or part that the row describes.

@@ -1,4 +1,4 @@
-//! What is not about single tables: the database, access methods, tablespaces and settings.
+//! System tables that are not about single relations: the database, access methods, tablespaces and settings.
 
 use super::{Definition, TableContext, system_table};
 use crate::catalog::{IndexKey, OperatorClass, oids};
@@ -80,7 +80,8 @@ system_table! {
     }
 }
 
-/// How keys are compared: of each type its OID, and its operator class with OID, name and family as PostgreSQL has them. Each is its type's only one.
+/// For each key type: its OID, and the OID, name and family of its operator class, as in PostgreSQL. Each is its type's
+/// only class.
 const KEY_CLASSES: [(u32, u32, &str, u32); 19] = [
     (16, 10003, "bool_ops", 424),
     (17, 10006, "bytea_ops", 428),
@@ -103,7 +104,7 @@ const KEY_CLASSES: [(u32, u32, &str, u32); 19] = [
     (2950, 10065, "uuid_ops", 2968),
 ];
 
-/// Those that have to be asked for by name. With text ordered by its bytes, they are as the default.
+/// The operator classes that must be named explicitly. For text in byte order they equal the default.
 const TEXT_CLASSES: [(u32, u32, &str, u32); 4] = [
     (25, 10044, "varchar_ops", 1994),
     (25, 4217, "text_pattern_ops", 2095),

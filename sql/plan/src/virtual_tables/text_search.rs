@@ -1,4 +1,4 @@
-//! The built-in objects of text search: `pg_ts_config`, `pg_ts_dict` and their kin.
+//! The built-in objects of text search: `pg_ts_config`, `pg_ts_dict` and related tables.
 
 use super::{Definition, system_table};
 use crate::catalog::oids;

@@ -36,7 +36,7 @@ fn events<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'
     all.filter(|(.., event)| *event != TriggerEvent::Truncate)
 }
 
-/// The place of a trigger among those that fire on the same occasion, from 1.
+/// The position of a trigger among those that fire on the same occasion, from 1.
 fn order(table: &Table, trigger: &Trigger, event: TriggerEvent) -> i32 {
     let alike = table.triggers.iter().filter(|other| {
         (other.time, other.for_each_row) == (trigger.time, trigger.for_each_row) && other.events.contains(&event)

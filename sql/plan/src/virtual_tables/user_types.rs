@@ -1,4 +1,4 @@
-//! Enums, domains and extensions: `pg_enum`, `information_schema.domains`, `pg_extension` and their kin.
+//! Enums, domains and extensions: `pg_enum`, `information_schema.domains`, `pg_extension` and related tables.
 
 use super::information_schema::{TypeColumns, digits_of_seconds, lengths, precision, yes};
 use super::{Definition, TableContext, system_table};

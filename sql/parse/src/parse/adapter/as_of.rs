@@ -1,6 +1,7 @@
-//! `AS OF SYSTEM TIME moment`, which the library does not know: its tokens are taken out before the rest is read.
+//! `AS OF SYSTEM TIME value`, which the library does not know: its tokens are removed before the rest is parsed.
 //!
-//! In a query it follows FROM, and holds for all tables that are named in that SELECT, its subqueries and its WITH; not for those beyond a UNION.
+//! In a query it follows FROM, and applies to all tables that are named in that SELECT, its subqueries and its CTEs. It
+//! does not apply to the other side of a UNION.
 
 use std::ops::Range;
 
@@ -19,7 +20,7 @@ const WORDS: [&str; 4] = ["AS", "OF", "SYSTEM", "TIME"];
 const CLAUSES_MAX: usize = 32;
 
 const SET_OPERATORS: [&str; 3] = ["UNION", "INTERSECT", "EXCEPT"];
-/// What may come behind FROM within a SELECT.
+/// The clauses that may follow FROM in a SELECT.
 const LATER_CLAUSES: [&str; 9] = ["WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "FETCH", "FOR"];
 
 /// One clause.
@@ -27,7 +28,7 @@ const LATER_CLAUSES: [&str; 9] = ["WHERE", "GROUP", "HAVING", "WINDOW", "ORDER",
 pub struct AsOf {
     /// An epoch's number, a time or an interval.
     pub expr: ast::Expr,
-    /// The characters of the text in which tables are those of the past.
+    /// The character positions at which table names refer to the historical snapshot.
     pub scope: Range<u32>,
 }
 
@@ -84,7 +85,7 @@ fn parse_expr(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::E
     Ok((moment, parser.index().min(tokens.len())))
 }
 
-/// The places, outside all inner parentheses, of the tokens that are met in this order until the level ends.
+/// The indexes of the tokens outside inner parentheses, in the given order, up to the end of the current level.
 fn top_level_tokens(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
     let mut depth = 0;
     let mut met = Vec::new();
@@ -100,7 +101,7 @@ fn top_level_tokens(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize
     met
 }
 
-/// The SELECT whose FROM a clause ends; `None` if it stands elsewhere.
+/// The SELECT whose FROM a clause ends; `None` if it is elsewhere.
 fn scope(tokens: &[TokenWithSpan], clause: Range<usize>, positions: &Positions) -> Option<Range<u32>> {
     let is_border = |index: &usize| {
         let token = &tokens[*index];

@@ -25,7 +25,7 @@ const LIGHT: usize = 1;
 /// The weight of a level that takes more stack or time. The binder accepts far fewer of these than fit.
 const HEAVY: usize = 16;
 
-/// Runs `work` with enough stack for a whole statement, on a new stack if the present one is too short.
+/// Runs `work` with enough stack for a whole statement, on a new stack if the current one is too short.
 pub fn with_statement_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STATEMENT_STACK, THREAD_STACK, work)
 }

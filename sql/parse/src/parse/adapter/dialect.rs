@@ -1,9 +1,10 @@
-//! PostgreSQL's dialect, with operators that bind as they do there, and bounds where the library takes exponential time.
+//! PostgreSQL's dialect, with PostgreSQL's operator precedence, and limits where the library takes exponential time.
 //!
-//! The library tries things out: it reads a text as one thing, and again as another when that does not fit. Where such places are nested they are
-//! read 2ⁿ times, and thirty levels would occupy a thread for good. One of them (expressions as names of arguments) is switched off here; for all
-//! others the operands read are counted, and a statement that has far more of them than tokens is refused. Joins are seen to before
-//! ([`super::token_checks`]), since they can be nested without any operand.
+//! The library backtracks: it parses a text as one construct, and again as another if that fails. Nested constructs of
+//! this kind are parsed 2ⁿ times, so thirty levels would occupy a thread permanently. One of them (expressions as
+//! argument names) is switched off here. For the others, parsed operands are counted, and a statement is refused if it
+//! has far more of them than tokens. Joins are checked earlier ([`super::token_checks`]), because they can be nested
+//! without any operand.
 
 use std::any::TypeId;
 use std::cell::Cell;
@@ -213,10 +214,10 @@ fn continues_query(word: Keyword) -> bool {
     )
 }
 
-/// What a look behind parentheses finds there.
+/// The kind of token that follows a pair of parentheses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AfterParentheses {
-    /// What goes on with a query in parentheses.
+    /// A token that continues a parenthesized query.
     Query,
     Parenthesis,
     Other,
@@ -243,10 +244,10 @@ fn begins_query(parser: &Parser) -> bool {
     }
 }
 
-/// How often each token may be read as the beginning of an operand, on average; and so many more times in all.
+/// How often each token may be parsed as the start of an operand, on average. The base budget is added to that.
 const PARSES_PER_TOKEN: usize = 16;
 const BASE_PARSE_BUDGET: usize = 10_000;
-/// So many tokens looked at ahead count as one operand read.
+/// This many tokens of lookahead count as one parsed operand.
 const LOOKAHEAD_PER_PARSE: usize = 64;
 /// How many joins of a statement may nest without parentheses, and the stack that one more level needs.
 const NESTED_JOINS_MAX: usize = 100;
@@ -263,12 +264,12 @@ pub(in crate::parse) struct QuorateDialect {
     parse_budget: Cell<usize>,
     /// The joins parsed so far.
     joins: Cell<usize>,
-    /// Why the reading was stopped, if that was for want of memory.
+    /// Set if parsing was stopped for lack of memory.
     pub(in crate::parse) exhausted: Cell<Option<quorate_budget::Exhausted>>,
 }
 
 impl QuorateDialect {
-    /// For a statement of so many tokens.
+    /// The dialect for a statement with this many tokens.
     pub(in crate::parse) fn new(tokens: usize) -> QuorateDialect {
         let left = Cell::new(tokens.saturating_mul(PARSES_PER_TOKEN).saturating_add(BASE_PARSE_BUDGET));
         QuorateDialect {
@@ -283,7 +284,7 @@ impl QuorateDialect {
         Parser::new(self).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens)
     }
 
-    /// Looks behind the parentheses that open after so many further tokens. Reads no further than that.
+    /// Classifies the token after the parentheses that open this many tokens ahead. Reads no further than that token.
     fn peek_after_parentheses(&self, parser: &mut Parser, ahead: usize) -> AfterParentheses {
         let (mut read, mut open) = (0, 0);
         loop {
@@ -344,7 +345,7 @@ impl Dialect for QuorateDialect {
         false
     }
 
-    /// False enables `a JOIN b JOIN c ON … ON …`. The library asks once for each join and then recurses without a
+    /// False enables `a JOIN b JOIN c ON … ON …`. The library calls this once for each join and then recurses without a
     /// limit, so the form is switched off, and becomes a syntax error, before the stack can overflow.
     fn supports_left_associative_joins_without_parens(&self) -> bool {
         self.joins.set(self.joins.get() + 1);
@@ -420,9 +421,11 @@ impl Dialect for QuorateDialect {
         self.postgresql.is_custom_operator_part(ch)
     }
 
-    /// A sign binds tighter than any operator between two operands; other prefixes bind as loosely as operators without a rank of their own.
+    /// A sign binds tighter than any binary operator. Other prefix operators bind as loosely as operators without a
+    /// precedence of their own.
     ///
-    /// Parentheses that begin with others are a subquery where these go on as one; the library sees one only at SELECT.
+    /// Nested opening parentheses begin a subquery if the inner ones are continued as a query. The library recognizes a
+    /// subquery only at SELECT.
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         if let Err(exhausted) = quorate_budget::check() {
             self.exhausted.set(Some(exhausted));
@@ -430,7 +433,7 @@ impl Dialect for QuorateDialect {
         }
         match self.parse_budget.get().checked_sub(1) {
             Some(left) => self.parse_budget.set(left),
-            // The one error behind which nothing else is tried.
+            // The only error after which the library does not backtrack.
             None => return Some(Err(ParserError::RecursionLimitExceeded)),
         }
         // The library would read `path @ q` as the name of a type before a placeholder.

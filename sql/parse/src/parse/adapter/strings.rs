@@ -1,12 +1,14 @@
 //! String constants as PostgreSQL has them, where the library differs.
 //!
-//! Two things. A constant goes on in the next line: `'first '` and `'second'` with nothing but blanks between them, a newline among these, are one. The
-//! library would take the second for the name of the first. So the quotes between the pieces, and what is between these, are blotted out before the text is
-//! cut into tokens, one NUL for each character, which keeps all positions; the NULs are dropped from the tokens. No text of a client has any, as the
-//! protocol ends texts by one, and an escape for one is refused here, as by PostgreSQL.
+//! **Continued constants.** `'first '` and `'second'` are one constant if only whitespace with a newline separates
+//! them. The library would parse the second as an alias of the first. So before tokenizing, the inner quotes and the
+//! text between them are overwritten with one NUL for each character, which keeps all positions. The NULs are then
+//! dropped from the tokens. A client's text contains no NUL, because the protocol terminates strings with one, and an
+//! escape for NUL is refused here, as in PostgreSQL.
 //!
-//! And a constant in quotes is no name: the library takes `'x'` where an identifier may stand, in `SELECT 1 'x'` as in `CREATE TABLE 'x'`, but never
-//! `E'x'`. So all are of that kind, but for the one place where a field's name may be a string.
+//! **A string is not an identifier.** The library accepts `'x'` as an identifier, in `SELECT 1 'x'` as in
+//! `CREATE TABLE 'x'`, but never `E'x'`. So all strings become tokens of the latter kind, except in the one context
+//! where a field's name may be a string.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -17,7 +19,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::{numbers, unicode_escapes};
 use crate::error::Error;
 
-/// Stands for each character between two pieces of a constant.
+/// Replaces each character between two pieces of a constant.
 pub(in crate::parse) const GAP_FILLER: char = '\0';
 
 /// The text with its constants in one piece each, without Unicode escapes in `U&` tokens, and with decimal integers.
@@ -63,7 +65,7 @@ pub(in crate::parse) fn lexemes(text: &str) -> impl Iterator<Item = Range<usize>
     })
 }
 
-/// What is to be made of a token that follows `before` in its statement.
+/// Normalizes a token that follows `before` in its statement.
 pub(super) fn normalize_token(token: &mut TokenWithSpan, before: &[TokenWithSpan]) {
     let (Token::SingleQuotedString(value)
     | Token::EscapedStringLiteral(value)
@@ -87,7 +89,7 @@ pub(super) fn normalize_token(token: &mut TokenWithSpan, before: &[TokenWithSpan
     }
 }
 
-/// What is in a string constant, however it is quoted.
+/// The contents of a string constant, however it is quoted.
 pub(in crate::parse) fn text_of(token: &Token) -> Option<&str> {
     match token {
         Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) | Token::UnicodeStringLiteral(text) => {
@@ -106,22 +108,22 @@ pub(in crate::parse) fn as_written(token: &Token) -> String {
     }
 }
 
-/// Finds where constants go on. It knows as much of SQL's tokens as it takes to tell which quote begins a constant.
+/// Finds continued constants. It knows just enough of SQL's tokens to recognize the quotes that begin a constant.
 struct Scanner<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// From a closing quote to behind the opening one that takes it back.
+    /// The ranges from a closing quote to just after the opening quote that continues the constant.
     gaps: Vec<(usize, usize)>,
     /// Words, constants, comments, and single characters besides.
     steps: usize,
 }
 
-/// What a backslash does in a constant.
+/// The meaning of a backslash in a constant.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Backslash {
     /// It is a character like others.
     Nothing,
-    /// `E'…'`: it takes the next character along, a quote too.
+    /// `E'…'`: it escapes the next character, even a quote.
     Escapes,
 }
 
@@ -184,7 +186,7 @@ impl Scanner<'_> {
         Some(start..self.at.min(self.bytes.len()))
     }
 
-    /// Goes behind the next `end`, which is looked for from so many bytes on.
+    /// Advances past the next `end`, searching from the offset `from`.
     fn skip_past(&mut self, from: usize, end: &[u8]) {
         let from = self.at + from;
         let found = self.bytes[from..].windows(end.len()).position(|window| window == end);
@@ -254,7 +256,8 @@ impl Scanner<'_> {
         self.at = self.bytes.len();
     }
 
-    /// Behind the quote with which a constant goes on that was closed before `from`. Comments to the end of a line are blanks, others are not.
+    /// The offset after the quote that continues a constant which was closed before `from`. Line comments count as
+    /// whitespace, block comments do not.
     fn next_piece(&self, from: usize) -> Option<usize> {
         let (mut at, mut newline) = (from, false);
         loop {
@@ -325,7 +328,7 @@ mod tests {
         }
     }
 
-    /// Constants in one or several pieces, between whatever else may hold a quote.
+    /// Constants in one or several pieces, among other tokens that may contain a quote.
     #[test]
     fn continued_strings_are_found_among_other_tokens() {
         let letters = ['a', '\'', '\\', '-', '/', '*', '$', '"', 'ü', '\n', ' ', 'e'];

@@ -130,7 +130,7 @@ pub fn rewrite_expressions(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     });
 }
 
-/// Takes the place of `Clone` for nodes that can contain an expression. Even names and types can.
+/// Replaces `Clone` for nodes that can contain an expression. Even names and types can.
 pub trait DeepCopy {
     /// The same as `clone`.
     #[must_use]

@@ -38,7 +38,7 @@ enum State {
     TargetList,
 }
 
-/// The state after the token at this index, which is no parenthesis or bracket.
+/// The state after the token at this index, which is not a parenthesis or bracket.
 fn advance(state: State, tokens: &[TokenWithSpan], at: usize) -> State {
     use Keyword as K;
     let previous = at.checked_sub(1).map(|before| &tokens[before]);

@@ -1,14 +1,15 @@
-//! What can be seen from the tokens alone, before any grammar looks at them.
+//! Checks that need only the tokens, and run before parsing.
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::{Error, SqlState};
 
-/// How many operators may follow one another between two commas: each is a level of the syntax tree, which is walked by recursion.
+/// The most operators between two commas. Each is a level of the syntax tree, which is walked recursively.
 pub(in crate::parse) const MAX_OPERATORS: usize = 1000;
 
-/// How often the library may read a subquery because of the joins that it is in, and how many tokens it may read in all for that.
+/// How often the library may parse a subquery because of the joins around it, and how many tokens it may parse in total
+/// for that.
 const MAX_REPARSES: usize = 1000;
 const MAX_REPARSED_TOKENS: usize = 10_000_000;
 
@@ -17,7 +18,7 @@ const MAX_REPARSED_TOKENS: usize = 10_000_000;
 /// # Errors
 /// 54001.
 pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> {
-    // Operators so far at each level of parentheses; a comma begins anew.
+    // Operators so far at each level of parentheses; a comma resets the count.
     let mut chains = vec![Chain::default()];
     let mut total = 0;
     // The binder reads the operands of AND and OR in a loop, so only the limit in `depth` applies to them. But earlier
@@ -95,7 +96,7 @@ struct Group {
     relation: bool,
     /// They are the first in others, and a query begins in them.
     first: bool,
-    /// Of the query that they begin with, if that stands in parentheses of its own; else 1.
+    /// The parse count of the leading query, if that has parentheses of its own; otherwise 1.
     parse_count: usize,
     /// Of the most read part of that query, when that is read once.
     max_in_query: usize,
@@ -129,8 +130,9 @@ impl Group {
     }
 }
 
-/// Refuses [`MAX_REPARSES`] exceeded. Parentheses may be a subquery or joins; the library tries the one, and if that does not fit the other. So in
-/// `(((SELECT …) a JOIN b) JOIN c)` the subquery is read three times, and what is nested in it in the same way nine times.
+/// Refuses a statement that exceeds [`MAX_REPARSES`]. Parentheses may contain a subquery or joins, and the library
+/// tries one and then the other. So in `(((SELECT …) a JOIN b) JOIN c)` the subquery is parsed three times, and one
+/// that is nested in it in the same way nine times.
 ///
 /// # Errors
 /// 54001.
@@ -198,15 +200,15 @@ pub(in crate::parse) fn refuse_excessive_reparsing(tokens: &[TokenWithSpan]) -> 
             _ => {}
         }
     }
-    // What is not closed is read all the same.
+    // The library also parses parentheses that are never closed.
     while !groups.is_empty() {
         close(&mut groups)?;
     }
     Ok(())
 }
 
-/// What the library would take for something else: the word of a clause where an operand must stand (`SELECT 1 + FROM t`), and a table's name
-/// behind INSERT without INTO.
+/// Finds a word that the library would misread: a clause's keyword where an operand is required (`SELECT 1 + FROM t`),
+/// or a table name after INSERT without INTO.
 pub(in crate::parse) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan> {
     let keyword = |token: &TokenWithSpan| match &token.token {
         Token::Word(word) => word.keyword,

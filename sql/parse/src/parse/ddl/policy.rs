@@ -16,7 +16,7 @@ pub enum PolicyAction {
     Drop { if_exists: bool },
 }
 
-/// The clauses that CREATE and ALTER share; `None` where nothing was said.
+/// The clauses that CREATE and ALTER share; `None` for those that are not given.
 #[derive(Clone, Debug)]
 pub struct PolicyClauses {
     pub roles: Option<Vec<RoleName>>,

@@ -212,7 +212,7 @@ pub enum Parallel {
     Unsafe,
 }
 
-/// The options that CREATE and ALTER share; `None` where nothing was said.
+/// The options that CREATE and ALTER share; `None` for those that are not given.
 #[derive(Clone, Debug, Default)]
 pub struct RoutineOptions {
     pub volatility: Option<RoutineVolatility>,

@@ -16,7 +16,7 @@ pub const DOMAIN_VALUE: &str = "value";
 #[derive(Clone, Debug)]
 pub struct TypeName {
     pub name: TableName,
-    /// The statement says DOMAIN, so no other kind of type will do.
+    /// The statement has the keyword DOMAIN, so the type must be a domain.
     pub is_domain: bool,
 }
 

@@ -61,7 +61,7 @@ impl Reader<'_> {
             .is_some_and(|token| is_word(token, "VIEW"))
     }
 
-    /// The rest of a statement for which [`Reader::peek_view`] holds, with its command tag.
+    /// The rest of a statement for which [`Reader::peek_view`] is true, with its command tag.
     pub(in crate::parse) fn create_view(&mut self, or_replace: bool) -> Result<(&'static str, Change), ParseError> {
         if self.peek_word("UNLOGGED") {
             return Err(match is_word(self.parser.peek_nth_token_ref(1), "MATERIALIZED") {

@@ -37,7 +37,7 @@ impl BodyParser<'_> {
         Ok(Some(label))
     }
 
-    /// Closes the innermost block or loop, behind its END or END LOOP.
+    /// Closes the innermost block or loop, after its END or END LOOP.
     fn end_label(&mut self) -> Result<(), Error> {
         let label = self.enclosing.pop().and_then(|enclosing| enclosing.label);
         if !self.peek_name() {
@@ -147,7 +147,7 @@ impl BodyParser<'_> {
 
     fn for_head(&mut self) -> Result<LoopKind, Error> {
         let (start, position) = (self.next, self.position());
-        // Only the words behind IN tell whether a single name is a new variable or an existing one.
+        // Only the words after IN show whether a single name is a new variable or an existing one.
         let name = if self.ahead(1).is("in") { Some(self.name()?) } else { None };
         let mut targets = if name.is_none() { self.targets()? } else { Vec::new() };
         self.expect("in")?;

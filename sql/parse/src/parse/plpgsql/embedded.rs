@@ -82,7 +82,7 @@ impl<'a> BodyParser<'a> {
         self.expression_from(first)
     }
 
-    /// An expression behind `word`, if that comes next.
+    /// An expression after `word`, if that comes next.
     pub(super) fn expression_after(&mut self, word: &str, ends: &[&str]) -> Result<Option<SqlId>, Error> {
         self.eat(word).then(|| self.expression(ends)).transpose()
     }
@@ -120,7 +120,7 @@ impl<'a> BodyParser<'a> {
         self.add_sql(first, "", text).map(StatementKind::Perform)
     }
 
-    /// An SQL statement, in which INTO may stand anywhere.
+    /// An SQL statement, in which INTO may appear anywhere.
     pub(super) fn sql_statement(&mut self) -> Result<StatementKind, Error> {
         let first = self.next;
         let kind = if self.ahead(1).is("or") { self.ahead(3) } else { self.ahead(1) };

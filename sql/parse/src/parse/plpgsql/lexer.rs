@@ -1,4 +1,4 @@
-//! Cuts a body into lexemes that keep their place in the text.
+//! Splits a body into lexemes that keep their position in the text.
 //!
 //! The SQL tokenizer reads `1..9` as two numbers and `:=-` as one operator, so this builds on the scanner below it.
 //! Numbers and operators stay in pieces: they only occur in embedded SQL, which is tokenized again from its text.

@@ -7,11 +7,11 @@ use std::collections::HashMap;
 
 use super::Slot;
 
-/// A handle to the names that are visible at one place of the body.
+/// A handle to the names that are visible at one point of the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope {
     level: usize,
-    /// How many of the level's names were declared before this place.
+    /// How many of the level's names were declared before this point.
     visible: usize,
 }
 

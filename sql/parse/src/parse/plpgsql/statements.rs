@@ -46,7 +46,7 @@ impl BodyParser<'_> {
     /// Whether the next word begins an assignment, which it may do even if it is an unreserved keyword.
     pub(super) fn peek_assignment(&self) -> bool {
         let is_followed = [":=", "=", "[", "."].iter().any(|mark| self.ahead(1).is(mark));
-        // `RETURN .5` is no assignment.
+        // `RETURN .5` is not an assignment.
         self.peek_name() && is_followed && (!self.ahead(1).is(".") || self.ahead(2).name().is_some())
     }
 

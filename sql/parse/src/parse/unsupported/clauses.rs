@@ -36,8 +36,8 @@ const OBJECT_KINDS: &[&str] = &[
     "USER MAPPING",
 ];
 
-/// A token pattern, the feature's name, and a hint. `_` is any token, and `name` a possibly qualified name. `^` stands
-/// before the first token at which the parser may have stopped; a leading `$` anchors the pattern at the start.
+/// A token pattern, the feature's name, and a hint. `_` is any token, and `name` a possibly qualified name. `^`
+/// precedes the first token at which the parser may have stopped; a leading `$` anchors the pattern at the start.
 const CLAUSES: &[(&str, &str, &str)] = &[
     ("^ ROWS FROM (", "ROWS FROM", "Join the functions on their WITH ORDINALITY columns."),
     ("BETWEEN ^ SYMMETRIC _", "BETWEEN SYMMETRIC", "Use BETWEEN least(a, b) AND greatest(a, b)."),
@@ -69,7 +69,7 @@ const CLAUSES: &[(&str, &str, &str)] = &[
 const XML_FUNCTIONS: &[&str] =
     &["XMLELEMENT", "XMLEXISTS", "XMLFOREST", "XMLPARSE", "XMLPI", "XMLROOT", "XMLSERIALIZE", "XMLTABLE"];
 
-/// Returns the refusal that explains a syntax error in `tokens`, or else the error itself.
+/// Returns the unsupported-feature error that explains a syntax error in `tokens`, or else the error itself.
 pub(in crate::parse) fn name_feature(error: Error, tokens: &[TokenWithSpan], positions: &Positions) -> Error {
     if error.code != SqlState::SYNTAX_ERROR || !error.message.starts_with("syntax error") {
         return error;

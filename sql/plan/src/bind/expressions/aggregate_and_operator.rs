@@ -40,7 +40,7 @@ fn written_operator(op: &BinaryOperator) -> (Option<String>, String) {
 }
 
 impl Binder<'_> {
-    /// A value of a type in a signature, with which a definition is tried out. Polymorphic types stand for integers.
+    /// A value of a type in a signature, with which a definition is checked. Polymorphic types stand for integers.
     fn sample_of(&self, ty: &SignatureType, column: usize) -> Result<TypedExpr, Error> {
         use PseudoType::{AnyArray, AnyCompatible, AnyCompatibleArray, AnyCompatibleNonArray, AnyElement, AnyNonArray};
         let (ty, domain) = match (ty.resolved(self.catalog), ty.polymorphic()) {

@@ -514,7 +514,7 @@ impl Binder<'_> {
         };
         let op = resolve_binary(BinaryOp::Equal, &operand.ty, &value.ty)?;
         let value = self.coerce(value, &op.right, CastContext::Implicit)?;
-        // What is given is what was compared.
+        // The result is the operand as it was converted for the comparison.
         let operand = if operand.ty.same_base(&op.left) {
             operand
         } else {
@@ -525,13 +525,13 @@ impl Binder<'_> {
         Ok(TypedExpr::new(Expr::NullIf(Box::new((operand.expr, comparison))), operand.ty))
     }
 
-    /// A new slot for an InitPlan.
+    /// Adds an InitPlan, and returns a reference to its result.
     fn add_init_plan(&mut self, init_plan: BoundInitPlan) -> Expr {
         self.init_plans.push(init_plan);
         Expr::InitPlan(self.init_plans.len() - 1)
     }
 
-    /// Binds a subquery at a level of its own, from which names of the present level can be seen.
+    /// Binds a subquery at a level of its own, from which names of the current level can be seen.
     fn subquery(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         self.recurse(|binder| binder.nested(|binder| binder.query(query)))
     }
@@ -629,7 +629,8 @@ impl Binder<'_> {
         }
     }
 
-    /// `operand IN (query)`. A short answer of a query on its own is worked out once, as an array; what may be long is left to a join.
+    /// `operand IN (query)`. A short result of an uncorrelated query is computed once, as an array. One that may be
+    /// long is left to a join.
     pub(super) fn in_subquery(
         &mut self,
         operand: &ast::Expr,

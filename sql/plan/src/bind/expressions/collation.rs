@@ -245,7 +245,7 @@ impl Binder<'_> {
         })
     }
 
-    /// A field of a record, with its collation. An anonymous record does not tell which of its fields have one.
+    /// A field of a record, with its collation. An anonymous record does not record which of its fields have one.
     pub(crate) fn collated_field(&self, record: &TypedExpr, index: usize) -> TypedExpr {
         let name = match &record.ty {
             Type::User(_) => self.attribute_collation(&record.ty, index),
@@ -329,7 +329,7 @@ pub(crate) fn key_of(value: Expr, ty: &Type, collation: &str) -> Expr {
     with_collation(collation_key(&key_type(ty)), value, collation).expr
 }
 
-/// The value of type `ty` that a sort key was made of.
+/// The value of type `ty` that a sort key was computed from.
 pub(crate) fn value_of_key(key: Expr, ty: &Type) -> Expr {
     Expr::Function(Box::new(value_of_collation_key(ty)), vec![key])
 }

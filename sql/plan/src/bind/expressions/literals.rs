@@ -27,7 +27,7 @@ impl Binder<'_> {
             return None;
         }
         let value = decode_text(text, ty, format).ok()?;
-        // The ISO form of an interval is the only one that every `IntervalStyle` reads alike.
+        // The ISO form of an interval is the only one that every `IntervalStyle` parses identically.
         let portable = FormatSettings { interval_style: IntervalStyle::Iso8601, ..FormatSettings::default() };
         Some(Value::text(to_text(&value, &portable)))
     }

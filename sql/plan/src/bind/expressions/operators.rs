@@ -22,7 +22,7 @@ impl Binder<'_> {
     /// Binds an expression.
     ///
     /// # Errors
-    /// Unknown names, types that do not fit, forms that are refused: each with its SQLSTATE and, where known, position.
+    /// Unknown names, mismatched types and unsupported forms, each with its SQLSTATE and, where known, its position.
     pub fn expression(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
         self.recurse(|binder| binder.deriving_collation(|binder| binder.expression_node(expr)))
             .map_err(|error| if error.position.is_some() { error } else { self.locate(error, expr) })
@@ -159,7 +159,7 @@ impl Binder<'_> {
     /// `left op right` with operands that are bound already.
     ///
     /// # Errors
-    /// 42883, 42725, and what reading a literal reports.
+    /// 42883, 42725, and the errors of parsing a literal.
     pub fn binary(&mut self, op: BinaryOp, left: TypedExpr, right: TypedExpr) -> Result<TypedExpr, Error> {
         let function = match self.installed_operator(op, &left.ty, &right.ty) {
             Err(_) if is_built_json(&left) || is_built_json(&right) => {
@@ -301,7 +301,8 @@ impl Binder<'_> {
                 return Ok(TypedExpr::new(Expr::IsNull { operand, negated: !negated }, Type::Bool));
             }
         }
-        // The equality operator says whether the two can be compared, and how each is converted; then one type must remain.
+        // The equality operator determines whether the two can be compared, and how each is converted. Both must then
+        // have the same type.
         let equal = resolve_binary(BinaryOp::Equal, &left.ty, &right.ty)?;
         let ty = common_type("IS DISTINCT FROM", &[equal.left, equal.right])?;
         let left = self.coerce(left, &ty, CastContext::Implicit)?;
@@ -321,7 +322,7 @@ impl Binder<'_> {
         let (first, second) =
             if negated { (BinaryOp::Less, BinaryOp::Greater) } else { (BinaryOp::GreaterEqual, BinaryOp::LessEqual) };
         let first = self.binary(first, operand.clone(), low)?;
-        // A parameter whose type the first comparison has settled must not be taken as unknown again.
+        // A parameter whose type the first comparison has resolved must not be treated as unknown again.
         let operand = self.refresh_parameter_type(operand);
         let second = self.binary(second, operand, high)?;
         let both = vec![first.expr, second.expr];
@@ -597,7 +598,7 @@ impl Binder<'_> {
     /// `operand op ANY (array)` with both sides bound.
     ///
     /// # Errors
-    /// 42809 if the right side is no array, 42883 if the operator does not exist.
+    /// 42809 if the right side is not an array, 42883 if the operator does not exist.
     pub fn quantified_array(
         &mut self,
         op: BinaryOp,
@@ -673,7 +674,7 @@ pub(crate) fn like_operator(insensitive: bool, negated: bool) -> &'static Binary
     }
 }
 
-/// The array or query of `ALL (…)` behind LIKE, which the library takes for a function.
+/// The array or query of `ALL (…)` after LIKE, which the library parses as a function.
 pub(crate) fn all_of(pattern: &ast::Expr) -> Option<&ast::Expr> {
     let ast::Expr::Function(function) = pattern else { return None };
     let ([ast::ObjectNamePart::Identifier(name)], ast::FunctionArguments::List(list)) =

@@ -29,7 +29,7 @@ const MAX_FIELDS: usize = 1664;
 /// The untyped literals of a row constructor, in text that is to be stored. They are bound as text, and show their
 /// meaning only when the row is converted.
 pub(crate) struct RowLiterals {
-    /// The place of the first one. With `ty`, it identifies the row.
+    /// The position of the first one. With `ty`, it identifies the row.
     at: u32,
     ty: Type,
     /// Each with the ordinal of its field. A nested row counts as one.

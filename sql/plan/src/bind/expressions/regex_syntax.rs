@@ -13,7 +13,7 @@ use crate::logical::expression::Expr;
 use crate::types::Type;
 use crate::value::Value;
 
-/// Whether the session asks for Rust's syntax.
+/// Whether the session selects Rust's syntax.
 pub(crate) fn is_rust(context: &dyn EvalContext) -> bool {
     context.setting("quorate.regex_syntax").is_some_and(|syntax| syntax == "rust")
 }

@@ -440,7 +440,7 @@ impl Binder<'_> {
         Ok(BoundRoutine { call: call.returning(result), arguments })
     }
 
-    /// Binds the stored default of a parameter. Its positions mean nothing in the text at hand.
+    /// Binds the stored default of a parameter. Its positions mean nothing in the current text.
     fn parameter_default(&mut self, text: &str) -> Result<TypedExpr, Error> {
         let mode = BindMode { binds_stored_text: true, records_literals: false, ..self.mode.clone() };
         let bound = self.in_mode(mode, |binder| {

@@ -1,4 +1,4 @@
-//! Sequences in statements: which ones a plan draws from, and a sequence in FROM.
+//! Sequences in statements: which ones a plan uses, and a sequence in FROM.
 
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Relation;
@@ -11,7 +11,8 @@ use crate::parse::{TableName, parse_expression, stored};
 use crate::value::Value;
 
 impl Binder<'_> {
-    /// `nextval`. A sequence that is named by a constant is settled now, and checked like a table; other names rest on the whole catalog.
+    /// `nextval`. A sequence that is named by a constant is resolved now, and checked like a table. With any other
+    /// name, the plan depends on the whole catalog.
     pub(crate) fn next_value(&mut self, arguments: Vec<TypedExpr>, showed_catalog: bool) -> Result<TypedExpr, Error> {
         let mut call = self.call("nextval", arguments)?;
         self.dependencies.shows_catalog = true;

@@ -138,7 +138,7 @@ impl Binder<'_> {
         Ok(TypedExpr::new(self.coerce(built, &Type::JSONB, CastContext::Explicit)?, Type::JSONB))
     }
 
-    /// Applies the RETURNING clause of a constructor. A string that is too long is an error, and is not cut.
+    /// Applies the RETURNING clause of a constructor. A string that is too long is an error, and is not truncated.
     fn json_result(&mut self, form: JsonForm, built: TypedExpr, written: &ast::DataType) -> Result<TypedExpr, Error> {
         let (ty, domain) = self.type_and_domain(written)?;
         let value = match ty {

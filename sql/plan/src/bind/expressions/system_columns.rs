@@ -124,7 +124,7 @@ impl Binder<'_> {
             _ if level.row_versions.contains(&relation) && !matches!(name, "ctid" | "tableoid") => {
                 Err(Error::unsupported(format_args!("the system column {name} of OLD or NEW"), "").located(position))
             }
-            // The present bounds need not be those of the snapshot.
+            // The current bounds need not be those of the snapshot.
             ("tableoid", Some(table), _)
                 if (table.is_partitioned() || table.has_children()) && !self.as_of_snapshots.is_empty() =>
             {

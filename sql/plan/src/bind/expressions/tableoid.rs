@@ -1,5 +1,5 @@
 //! `tableoid` of a table with partitions or children. The value is computed: a row is always in the leaf that its
-//! partition key leads to, and the storage id in a row's key tells the child.
+//! partition key leads to, and the storage id in a row's key identifies the child.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn oid_by_storage(_: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Err
     Ok(tables.chunks(2).find(|pair| Some(&pair[0]) == storage.as_ref()).map_or(Value::Null, |pair| pair[1].clone()))
 }
 
-/// The OID of the table or heir that holds the row with `key`.
+/// The OID of the table or child table that holds the row with `key`.
 pub(super) fn child_table_oid(catalog: &Catalog, table: &Table, key: (Expr, Type)) -> TypedExpr {
     let tables = [table].into_iter().chain(catalog.child_tables_of(table).into_iter().map(|child| &**child));
     let ids = tables.flat_map(|table| [table.storage_id, table.id]);

@@ -64,7 +64,7 @@ pub(crate) fn or_with_text_results<T>(mut bind: impl FnMut() -> Result<T, Error>
     Err(first)
 }
 
-/// Notes a call, and returns whether this attempt gives it the type `text`.
+/// Records a call, and returns whether this attempt gives it the type `text`.
 fn record_call(function: Functions) -> bool {
     let Attempt { as_text, called } = ATTEMPT.get();
     ATTEMPT.set(Attempt { as_text, called: called | function });

@@ -41,7 +41,7 @@ impl<'a> Binder<'a> {
         Ok((found.map_or(named, CatalogType::value_type), domain))
     }
 
-    /// The type that a reference means, or the present version of a user-defined type.
+    /// The type that a reference means, or the current version of a user-defined type.
     ///
     /// # Errors
     /// 42704; 3F000 and 42501 for the schema.

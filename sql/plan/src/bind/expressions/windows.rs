@@ -55,7 +55,7 @@ impl Binder<'_> {
         })
     }
 
-    /// A window with what it takes over from the one that it names.
+    /// A window with the clauses that it inherits from the one that it names.
     fn window_spec(&self, over: &WindowType) -> Result<ast::WindowSpec, Error> {
         let mut spec = match over {
             WindowType::NamedWindow(name) => return self.named_window(name, NAMES_MAX),
@@ -350,7 +350,7 @@ impl Binder<'_> {
     }
 }
 
-/// A window that names another: it takes over PARTITION BY, and ORDER BY if it has none.
+/// A window that names another: it inherits PARTITION BY, and ORDER BY if it has none.
 fn inherit_window(base: ast::WindowSpec, spec: ast::WindowSpec, name: &ast::Ident) -> Result<ast::WindowSpec, Error> {
     let name = fold(name);
     let wrong = |what: &str| Error::new(SqlState::WINDOWING_ERROR, format!("cannot {what} of window \"{name}\""));

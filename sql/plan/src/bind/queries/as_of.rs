@@ -1,6 +1,6 @@
-//! Planning with AS OF SYSTEM TIME: which moment a clause means, and tables as they were then.
+//! Planning with AS OF SYSTEM TIME: the timestamp of a clause, and tables as they were at that time.
 //!
-//! The session finds the past of each clause before the statement is planned; such a plan serves one execution.
+//! The session finds the snapshot of each clause before the statement is planned. Such a plan serves one execution.
 
 use std::sync::Arc;
 
@@ -24,11 +24,12 @@ use crate::types::{Category, Type};
 use crate::value::{Interval, USECS_PER_SEC, Value};
 use crate::virtual_tables::Resolved;
 
-/// So far a client's clock may be ahead. A time beyond is most likely one of another zone, and must not quietly mean the newest epoch.
+/// How far a client's clock may be ahead. A later time most likely has the wrong time zone, and must not silently
+/// select the newest epoch.
 const CLOCK_SKEW_MAX: i64 = 5 * USECS_PER_SEC;
 
 impl Binder<'_> {
-    /// The moment of a clause, as a `bigint`, a `timestamptz`, an `interval` or the text of one of them.
+    /// The value of a clause, as a `bigint`, a `timestamptz`, an `interval` or the text of one of them.
     ///
     /// # Errors
     /// 42804 for other types; 0A000 for what needs the database.
@@ -58,7 +59,7 @@ impl Binder<'_> {
         self.coerce(typed, &ty, CastContext::Implicit)
     }
 
-    /// The table of a name that stands where the past is read; `None` elsewhere.
+    /// The table of a name within the scope of an AS OF SYSTEM TIME clause; `None` for other names.
     pub(crate) fn as_of_source(&mut self, name: &TableName) -> Result<Option<(BoundSource, Relation)>, Error> {
         let Some(as_of) = self.snapshot_at(name.position).cloned() else { return Ok(None) };
         let present = self.resolve_in(self.catalog, name)?;
@@ -76,7 +77,7 @@ impl Binder<'_> {
         let table = as_table(&catalog, found, name)
             .map_err(|error| error.with_detail("The name was looked up at the epoch selected by AS OF SYSTEM TIME."))?;
         let mut relation = self.relation_for_read(table, None, PrivilegeScope::Columns);
-        // What is concluded from its id is looked up in the present.
+        // Properties that are derived from its id are looked up in the current catalog.
         let now = self.catalog.table_by_id(table.id);
         if now.is_none_or(|now| (&now.columns, &now.primary_key) != (&table.columns, &table.primary_key)) {
             relation.table = 0;
@@ -89,7 +90,8 @@ impl Binder<'_> {
         Ok(Some((source, relation)))
     }
 
-    /// A query of WITH is planned once, where it is `made`: so it has the tables of that place, whatever holds where it is `used`.
+    /// A CTE is bound once, where it is defined (`made`). So it reads the snapshot that applies there, and not the one
+    /// where it is `used`.
     pub(crate) fn refuse_other_as_of(&self, made: Option<u32>, used: Option<u32>) -> Result<(), Error> {
         if self.snapshot_at(made).map(std::ptr::from_ref) == self.snapshot_at(used).map(std::ptr::from_ref) {
             return Ok(());
@@ -98,7 +100,7 @@ impl Binder<'_> {
         Err(self.locate_at(Error::unsupported(what, "Move AS OF SYSTEM TIME into the WITH query."), used))
     }
 
-    /// Of the innermost clause that holds at a position.
+    /// The snapshot of the innermost clause that applies at a position.
     fn snapshot_at(&self, position: Option<u32>) -> Option<&Arc<dyn HistoricalSnapshot>> {
         if self.mode.as_of.is_some() {
             return self.mode.as_of.as_ref();
@@ -109,10 +111,10 @@ impl Binder<'_> {
     }
 }
 
-/// The meaning of a bound moment at `now`.
+/// Evaluates the bound value of a clause at `now`.
 ///
 /// # Errors
-/// 22004 for NULL, 22007 for a text that is no moment, 22023 for one that has not come yet.
+/// 22004 for NULL, 22007 for a text that is not a valid value, 22023 for a time in the future.
 pub fn evaluate_as_of(
     as_of_expr: &Expr,
     scope: &Scope<'_>,

@@ -241,7 +241,7 @@ impl Binder<'_> {
 
     fn table_columns(&mut self, name: &TableName, wanted: Option<Vec<usize>>) -> Result<BoundQuery, Error> {
         let (mut source, relation) = self.named_source(name, None, false)?;
-        // COPY names its columns, and leaves the heirs out.
+        // COPY names its columns, and excludes child tables.
         if wanted.is_none() {
             self.apply_only_for_scan(&mut source, false);
         }

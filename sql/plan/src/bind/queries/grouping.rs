@@ -1,4 +1,4 @@
-//! GROUP BY: keys are found, and what stands above them is rewritten to refer to the grouped rows.
+//! GROUP BY: binds the keys, and rewrites the expressions above the grouping to refer to the grouped rows.
 
 use sqlparser::ast;
 
@@ -27,7 +27,7 @@ pub(crate) struct Keys {
     /// With grouping sets, the output column that each key stands for. Two output columns with equal expressions are
     /// different keys, since a set may hold one without the other.
     outputs: Vec<Option<usize>>,
-    /// GROUPING SETS: the places of each set's keys.
+    /// GROUPING SETS: the ordinals of each set's keys.
     sets: Option<Vec<Vec<usize>>>,
 }
 
@@ -76,7 +76,7 @@ impl Binder<'_> {
         Ok(Some(keys))
     }
 
-    /// The grouping sets that one item of GROUP BY stands for.
+    /// The grouping sets that one item of GROUP BY expands to.
     fn grouping_sets(&mut self, item: &ast::Expr, output: &Output, keys: &mut Keys) -> Result<Vec<Vec<usize>>, Error> {
         Ok(match item {
             ast::Expr::GroupingSets(list) => {
@@ -222,7 +222,7 @@ impl Binder<'_> {
                 self.recorded.grouped_by_key.push(self.level.relations[self.level.used[*ordinal].relation].table);
             }
         }
-        // Aggregates come behind the keys, whose number is final now.
+        // Aggregates follow the keys, whose number is final now.
         let count = keys.exprs.len();
         let with_sets = keys.sets.is_some();
         let behind = count + aggregates.len();
@@ -297,16 +297,16 @@ fn nested_rollup_or_cube(set: &[ast::Expr]) -> Result<Option<ast::Expr>, Error> 
     Ok(Some(make(parts.collect::<Result<_, Error>>()?)))
 }
 
-/// Rewrites what stands above a grouping.
+/// Rewrites the expressions above a grouping.
 struct GroupedExprRewriter<'l> {
     level: &'l Level,
     keys: Keys,
     functionally_dependent: Vec<usize>,
     /// The first column found that is neither grouped nor aggregated.
     ungrouped: Option<usize>,
-    /// Calls of GROUPING: the places of their keys.
+    /// Calls of GROUPING: the ordinals of their keys.
     groupings: Vec<Vec<usize>>,
-    /// Whether an argument of GROUPING is no key.
+    /// Whether an argument of GROUPING is not a grouping key.
     misplaced: bool,
 }
 
@@ -317,7 +317,7 @@ impl GroupedExprRewriter<'_> {
                 return Some(Expr::Column(ordinal));
             }
             match part {
-                // Moved behind the keys later.
+                // Moved after the keys later.
                 Expr::Aggregate(n) => Some(Expr::Aggregate(*n)),
                 Expr::Grouping(arguments) => {
                     let ordinals: Option<Vec<usize>> = arguments

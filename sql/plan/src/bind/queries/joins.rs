@@ -1,6 +1,7 @@
-//! FROM with several relations: joins, USING, and the tree that is made of them.
+//! FROM with several relations: joins, USING, and their operator tree.
 //!
-//! Conditions go down to the relation that they are about, as far as outer joins allow, so that its rows are found by key where that is possible.
+//! Conditions are pushed down to the relation that they refer to, as far as outer joins allow, so that its rows can be
+//! found by key.
 
 pub(crate) mod aliases;
 
@@ -20,12 +21,12 @@ use crate::parse::fold;
 use crate::response::Column;
 use crate::types::Type;
 
-/// Stands in a layout for the constant column of a relation of which no column is used.
+/// In a layout: the constant column of a relation that has no used column.
 const NO_COLUMN: usize = usize::MAX;
 
 /// How the relations of a level are joined. Conditions refer to the level's columns in use.
 pub(crate) enum FromTree {
-    /// A relation, by its place in FROM.
+    /// A relation, by its index in FROM.
     Relation(usize),
     /// A join of two.
     Join { left: Box<FromTree>, right: Box<FromTree>, kind: JoinKind, on: Vec<Expr> },
@@ -39,7 +40,7 @@ impl FromTree {
         }
     }
 
-    /// Whether an outer join gives rows with NULL in the place of the relation's.
+    /// Whether an outer join may return NULL for the relation's columns.
     pub(crate) fn is_nullable(&self, relation: usize) -> bool {
         let FromTree::Join { left, right, kind, .. } = self else { return false };
         let (side, keeps_other) =
@@ -64,7 +65,7 @@ impl FromTree {
         }
     }
 
-    /// Takes a condition about these relations as far down as rows without a partner allow; gives it back if it has to stay above.
+    /// Pushes a condition on these relations down as far as outer joins allow. Returns it if it has to stay above.
     fn push_down(&mut self, condition: Expr, about: &[usize], filters: &mut [Vec<Expr>]) -> Option<Expr> {
         match self {
             FromTree::Relation(own) => {
@@ -87,7 +88,7 @@ impl FromTree {
         }
     }
 
-    /// Takes the parts of join conditions down that are about one side only.
+    /// Pushes down the conjuncts of join conditions that refer to one side only.
     fn push_conditions(&mut self, about: &dyn Fn(&Expr) -> Option<Vec<usize>>, filters: &mut [Vec<Expr>]) {
         let FromTree::Join { left, right, kind, on } = self else { return };
         left.push_conditions(about, filters);
@@ -110,7 +111,7 @@ impl FromTree {
 }
 
 impl Binder<'_> {
-    /// Binds FROM: the relations come into the present level, their sources are given in the same order.
+    /// Binds FROM: adds its relations to the current level, and returns their sources in the same order.
     pub(crate) fn bind_from(
         &mut self,
         from: &[ast::TableWithJoins],
@@ -258,7 +259,8 @@ impl Binder<'_> {
         names.map(|name| ast::Ident::with_quote('"', name)).collect()
     }
 
-    /// A column of USING: the condition. It is the level's last merged column then, and both sides' own are not in `star` any more.
+    /// Returns the join condition for a column of USING. The column becomes the level's last merged column, and the
+    /// columns of both sides are removed from `star`.
     fn merge(
         &mut self,
         name: &ast::Ident,
@@ -270,7 +272,8 @@ impl Binder<'_> {
         let position = self.position_of(name);
         let text = fold(name);
         let relations = left.start..right.end;
-        // All columns of that name on both sides, those that an earlier USING has merged too: a name that is left twice is ambiguous below.
+        // All columns of that name on both sides, including those that an earlier USING has merged. A name that remains
+        // twice is reported as ambiguous below.
         let hides = self
             .in_scope(Clause::Join.with_relations(relations.clone()), |binder| binder.level.candidates(None, &text))?;
         let mut side = |range: std::ops::Range<usize>, side: &str| -> Result<Star, Error> {
@@ -305,7 +308,8 @@ impl Binder<'_> {
         Ok(condition)
     }
 
-    /// The tree of operators below a query's other stages, with the condition in it; and which of the level's columns its rows hold, in order.
+    /// The operator tree below a query's other stages, including the condition, and the level's columns that its rows
+    /// contain, in order.
     pub(crate) fn join_tree(
         &mut self,
         sources: Vec<BoundSource>,
@@ -317,7 +321,7 @@ impl Binder<'_> {
             return Ok((filtered(node, filter), vec![NO_COLUMN]));
         };
         let used = self.level.used.clone();
-        // The relations that a condition uses; `None` if it has to be looked at above the joins.
+        // The relations that a condition uses; `None` if it has to be evaluated above the joins.
         let about = |condition: &Expr| -> Option<Vec<usize>> {
             if condition.is_relational() || condition.is_volatile() {
                 return None;
@@ -410,7 +414,7 @@ impl Binder<'_> {
         (filtered(Node::Project { input: Box::new(node), output }, filter), ordinals)
     }
 
-    /// The rows of a source, with the columns at these places of the level.
+    /// The rows of a source, with the columns at these ordinals of the level.
     fn scan(&self, mut ordinals: Vec<usize>, source: BoundSource, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
         // A table gives its key last.
         ordinals.sort_by_key(|ordinal| self.level.is_key(*ordinal));
@@ -482,7 +486,8 @@ pub(crate) fn join_kind(operator: &JoinOperator) -> Result<(JoinKind, &JoinConst
     })
 }
 
-/// With the conditions below in one filter: only within one is it known which are worked out for which rows.
+/// Merges the conditions with a filter below: only within one filter is it defined which conditions are evaluated for
+/// which rows.
 fn filtered(node: Node, conditions: Vec<Expr>) -> Node {
     match node {
         node if conditions.is_empty() => node,

@@ -1,7 +1,7 @@
 //! FOR UPDATE and FOR SHARE: which relations of a query are locked, and how.
 //!
-//! A query over one table locks as it reads. Any other gives the whole rows of the tables to be locked behind its own columns, in its order, and
-//! they are locked above it, below LIMIT.
+//! A query over one table locks as it reads. Any other query appends the whole rows of the tables to be locked to its
+//! own columns. They are locked in the query's order, above it and below LIMIT.
 
 use std::sync::Arc;
 
@@ -38,7 +38,8 @@ pub(crate) fn strength_and_names(clause: &ast::LockClause) -> (LockStrength, Opt
 }
 
 impl Binder<'_> {
-    /// The relations that a query locks, by their places in FROM. `condensed`: its rows do not stand for stored ones.
+    /// The relations that a query locks, by their indexes in FROM. `condensed`: its rows do not correspond to stored
+    /// ones.
     pub(crate) fn locks(
         &mut self,
         query: &ast::Query,
@@ -97,7 +98,7 @@ impl Binder<'_> {
         Ok(locks)
     }
 
-    /// The parser has made one name of those behind OF.
+    /// The parser has joined the names after OF into one dotted name.
     fn relations_of(&self, names: Option<&[ast::ObjectNamePart]>, words: &str) -> Result<Vec<usize>, Error> {
         let Some(names) = names else { return Ok((0..self.level.relations.len()).collect()) };
         let named = |ident: &ast::Ident| {

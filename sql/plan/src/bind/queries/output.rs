@@ -26,7 +26,7 @@ pub(crate) struct Output {
     pub(crate) types: Vec<Type>,
     /// Of the visible ones.
     pub(crate) columns: Vec<Column>,
-    /// Which of them have no type of their own, and are taken as text unless a set operation knows better.
+    /// The columns that have no type of their own. They become text unless a set operation gives them another type.
     pub(crate) untyped: UntypedColumns,
     /// The columns that hold sort keys in place of their values.
     pub(crate) keyed: Vec<usize>,
@@ -55,7 +55,7 @@ impl Output {
         self.columns.push(column);
     }
 
-    /// The place of an expression, which is added as a hidden one if need be.
+    /// The ordinal of an expression, which is added as a hidden column if necessary.
     pub(crate) fn find_or_add(&mut self, typed: TypedExpr) -> usize {
         let known = self.exprs.iter().position(|other| same(other, &typed.expr));
         known.unwrap_or_else(|| {
@@ -67,7 +67,7 @@ impl Output {
 }
 
 impl Binder<'_> {
-    /// The places of DISTINCT ON's columns in the output, hidden ones added behind.
+    /// The ordinals of DISTINCT ON's columns in the output. Missing ones are appended as hidden columns.
     pub(crate) fn distinct_on(&mut self, exprs: &[ast::Expr], output: &mut Output) -> Result<Vec<usize>, Error> {
         let mut ordinals = Vec::with_capacity(exprs.len());
         for expr in exprs {
@@ -168,7 +168,7 @@ impl Binder<'_> {
     }
 
     /// Makes each key that has an ICU collation refer to a hidden column with its sort key. A volatile expression must
-    /// run once, so its sort key takes its place.
+    /// run once, so its sort key replaces it.
     pub(crate) fn collated_keys(
         &mut self,
         items: Vec<(SortKey, Collation)>,
@@ -195,7 +195,7 @@ impl Binder<'_> {
         Ok(keys)
     }
 
-    /// The output column that a bare name or number stands for.
+    /// The output column that a bare name or number refers to.
     ///
     /// # Errors
     /// 42702 for a name that different columns have, 42P10 for a number that none has.

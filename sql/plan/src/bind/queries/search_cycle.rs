@@ -178,8 +178,8 @@ impl Binder<'_> {
         columns
     }
 
-    /// The rows of [`step_with_work_columns`] with their own values in the added columns. A row that closes a cycle has no
-    /// successors.
+    /// The rows of [`step_with_work_columns`] with their own values in the added columns. A row that closes a cycle has
+    /// no successors.
     pub(crate) fn step_with_added(
         &mut self,
         clauses: &SearchAndCycle,

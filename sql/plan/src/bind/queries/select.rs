@@ -23,7 +23,7 @@ use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
 use crate::types::Type;
 
 impl Binder<'_> {
-    /// Binds a query at the present level.
+    /// Binds a query at the current level.
     ///
     /// # Errors
     /// The errors of binding.
@@ -370,7 +370,7 @@ impl Binder<'_> {
     }
 }
 
-/// The places of the sort keys if the query has WITH TIES.
+/// The ordinals of the sort keys if the query has WITH TIES.
 fn tie_keys(query: &ast::Query, order_by: &[SortKey]) -> Result<Vec<usize>, Error> {
     if !query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) {
         return Ok(Vec::new());

@@ -75,7 +75,7 @@ impl Binder<'_> {
         let mut ordinal = |column: usize| {
             layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
         };
-        // Columns of FROM are in its layout from now on; what stands above a grouping refers to the grouping.
+        // Columns of FROM are in its layout from now on; expressions above a grouping refer to the grouping.
         match &mut grouping {
             Some(grouping) => {
                 grouping.keys.iter_mut().for_each(|key| key.map_columns(&mut ordinal));
@@ -136,7 +136,7 @@ impl Binder<'_> {
         node = match on {
             None => Node::Project { input: Box::new(node), output: output.into_iter().zip(types).collect() },
             Some(on) => {
-                // The columns of DISTINCT ON come first, and the sort keys are counted behind them.
+                // The columns of DISTINCT ON come first, and the sort keys are counted after them.
                 let width = on.len();
                 let columns: Vec<(Expr, Type)> = output.into_iter().zip(types).collect();
                 let first = on.iter().map(|ordinal| columns[*ordinal].clone()).collect::<Vec<_>>();

@@ -95,7 +95,7 @@ impl Binder<'_> {
             _ => vec![arguments],
         };
         let collations = Vec::from_iter(calls.iter().map(|call| Collation::of_all(&call.values)));
-        // The named columns of `unnest(tsvector)` say nothing about `unnest` of an array.
+        // The named columns of `unnest(tsvector)` do not apply to `unnest` of an array.
         let mut declarations = overloads(name).iter().filter(|it| it.columns.len() == 1);
         let mut out_column = declarations.find_map(|it| it.columns.first()?.name).map(str::to_owned);
         let definitions = alias.map_or(&[][..], |alias| &alias.columns);

@@ -28,7 +28,7 @@ use crate::parse::{TableName, fold, is_modifying};
 use crate::response::Column;
 use crate::types::Type;
 
-/// A query that a name stands for.
+/// A CTE that a name refers to.
 #[derive(Clone, Debug)]
 pub(crate) struct CteBinding {
     name: String,
@@ -37,13 +37,13 @@ pub(crate) struct CteBinding {
     source: BoundSource,
     /// The size of the other CTEs that are inlined in `source`.
     copied_bytes: usize,
-    /// The query behind `source`, if it is a local CTE.
+    /// The query of `source`, if it is a local CTE.
     local: Option<LocalCte>,
     /// How many levels were around it where it was planned.
     levels: usize,
     /// Of its name in the text.
     position: Option<u32>,
-    /// The slot of a data-modifying statement. It has no columns if it lacks RETURNING.
+    /// The InitPlan of a data-modifying statement. It has no columns if it lacks RETURNING.
     part: Option<usize>,
 }
 
@@ -220,7 +220,7 @@ impl Binder<'_> {
         before
     }
 
-    /// Binds while `name` stands for `plan`.
+    /// Binds while `name` refers to `plan`.
     pub(crate) fn with_named_plan<T>(
         &mut self,
         name: &str,
@@ -234,7 +234,7 @@ impl Binder<'_> {
         bound
     }
 
-    /// The source and relation that a name of WITH stands for.
+    /// The source and relation that the name of a CTE refers to.
     pub(crate) fn cte_source(
         &mut self,
         name: &TableName,

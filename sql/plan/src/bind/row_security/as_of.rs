@@ -1,4 +1,4 @@
-//! Policies under AS OF SYSTEM TIME. The present policies decide about old rows, or the statement is refused.
+//! Policies under AS OF SYSTEM TIME. The current policies apply to old rows, or the statement is refused.
 
 use crate::bind::binder::Binder;
 use crate::catalog::Table;
@@ -12,7 +12,7 @@ pub(crate) fn policy_refusal(table: &Table, detail: &str, hint: &str) -> Error {
 }
 
 impl Binder<'_> {
-    /// The present SELECT policies of a table, over the whole rows that it had `then`.
+    /// The current SELECT policies of a table, over the whole rows that it had `then`.
     pub(crate) fn as_of_policy_filter(&mut self, then: &Table) -> Result<Vec<Expr>, Error> {
         let hint = "Read a later epoch, or use a role with BYPASSRLS.";
         let Some(now) = self.catalog.table_by_id(then.id) else {

@@ -76,7 +76,8 @@ impl Binder<'_> {
         Ok(positions.into_iter().map(own).chain(objects).chain(self.uses()).collect())
     }
 
-    /// Binds a stored condition over the whole rows of `table`. It sees no name of the statement, and reads no past.
+    /// Binds a stored condition over the whole rows of `table`. It sees no name of the statement, and reads no
+    /// historical snapshot.
     pub(super) fn stored_policy(
         &mut self,
         table: &Table,

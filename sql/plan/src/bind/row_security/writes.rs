@@ -97,7 +97,7 @@ impl<'t> RelationPolicies<'t> {
 }
 
 impl Binder<'_> {
-    /// Whether the UPDATE, DELETE or MERGE of the present level names a column of its target.
+    /// Whether the UPDATE, DELETE or MERGE of the current level names a column of its target.
     fn reads_target(&self) -> bool {
         self.level.relations[0].referenced.as_ref().is_some_and(|named| !named.positions().is_empty())
     }

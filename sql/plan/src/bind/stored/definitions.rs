@@ -1,4 +1,4 @@
-//! Binds the expressions in the definitions of routines and triggers, and tells which objects they use.
+//! Binds the expressions in the definitions of routines and triggers, and reports which objects they use.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ impl Binder<'_> {
         .collect()
     }
 
-    /// As [`Binder::uses`], with the columns of `table` that the present level names.
+    /// As [`Binder::uses`], with the columns of `table` that the current level names.
     fn uses_with_columns(&self, table: &Table) -> Vec<Address> {
         let columns = self.level.used.iter().filter_map(|used| table.columns.get(used.column));
         columns.map(|column| Address { object: table.id, part: Part::Column(column.id) }).chain(self.uses()).collect()

@@ -1,8 +1,8 @@
 //! The meaning of a stored expression, apart from the names that its text uses.
 //!
-//! The catalog keeps expressions as text, which must mean the same after any DDL. A [`BoundText`] is made in the catalog
-//! from before a change. It knows each column by its id, each routine and type by its OID, and each enum label by its
-//! value, and writes the expression again for the catalog after the change.
+//! The catalog keeps expressions as text, which must mean the same after any DDL. A [`BoundText`] is made in the
+//! catalog from before a change. It knows each column by its id, each routine and type by its OID, and each enum label
+//! by its value, and writes the expression again for the catalog after the change.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,7 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// The present name of the column that was called `name` in `was`, if it has another.
+/// The current name of the column that was called `name` in `was`, if it has another.
 fn renamed_column(was: &Table, now: &Table, name: &str) -> Option<String> {
     let id = was.columns[was.column(name)?].id;
     now.columns.iter().find(|column| column.id == id && column.name != name).map(|column| column.name.clone())

@@ -49,8 +49,8 @@ pub(crate) fn stored_query(text: &str, names: &PinnedNames) -> Result<Box<ast::Q
     Ok(query)
 }
 
-/// Puts the pinned values into parsed text, and OIDs in the place of `regclass` literals. Returns the number of
-/// pinned literals that it has found.
+/// Puts the pinned values into parsed text, and OIDs instead of `regclass` literals. Returns the number of pinned
+/// literals that it has found.
 pub(crate) fn restore_literals(expr: &mut ast::Expr, positions: &Positions, names: &PinnedNames) -> usize {
     stored::replace_relations(expr, &mut |literal| {
         let name = name_in(literal);
@@ -77,7 +77,7 @@ pub(crate) fn pin(qualifier: Option<&str>, name: &str, oid: u32) -> PinnedName {
     PinnedName { qualifier: qualifier.map(str::to_owned), name: name.to_owned(), oid, ..PinnedName::default() }
 }
 
-/// Puts OIDs in the place of the `regclass` literals in the text of a statement.
+/// Replaces the `regclass` literals in the text of a statement by OIDs.
 pub(crate) fn with_oids(text: &str, names: &PinnedNames) -> Result<String, Error> {
     with_schemas(text, &BTreeMap::new(), |literal| {
         let name = name_in(literal);
@@ -140,7 +140,7 @@ impl<'a> Binder<'a> {
         relation
     }
 
-    /// The present name of a column that the text names in a table that it writes.
+    /// The current name of a column that the text names in a table that it writes.
     pub(crate) fn current_column_name(&self, table: &Table, name: &str) -> Result<String, Error> {
         let Some((named, pinned)) = self.pinned_target(table) else { return Ok(name.to_owned()) };
         let then = pinned.columns.iter().find(|column| column.name == name);
@@ -151,7 +151,7 @@ impl<'a> Binder<'a> {
         })
     }
 
-    /// The target of ON CONFLICT with the present names of its columns.
+    /// The target of ON CONFLICT with the current names of its columns.
     pub(crate) fn current_conflict_target(
         &self,
         table: &Table,
@@ -283,7 +283,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Pins the columns of the table whose rows a function in FROM returns, if the text is to be stored. The text
-    /// depends on those that the result notes, or on all if it names them `by_position`.
+    /// depends on those that the result records, or on all if it names them `by_position`.
     pub(crate) fn record_row_type(&mut self, ty: &Type, by_position: bool) -> Result<Option<ReferencedColumns>, Error> {
         let catalog: &'a Catalog = self.catalog;
         let table = catalog.table_by_id(ty.oid() & !row_type(0)).filter(|table| row_type(table.id) == ty.oid());

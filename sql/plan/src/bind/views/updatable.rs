@@ -1,7 +1,7 @@
 //! Automatically updatable views: a statement that writes or locks through one is bound against the base table.
 //!
 //! Its relation then has the base table's rows, and an [`Overlay`] that shows the view's columns as expressions over
-//! them. The statement gets a copy of the base table's descriptor, whose address tells the target apart from other
+//! them. The statement gets a copy of the base table's descriptor, whose address distinguishes the target from other
 //! uses of that table: privileges, column names and defaults of the copy go through the views.
 
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub struct Overlay {
     conditions: Vec<(Vec<Expr>, bool)>,
 }
 
-/// Keeps an expression that is used twice from being turned into a join, which would discard its subquery's slot.
+/// Keeps an expression that is used twice from being turned into a join, which would discard its subquery's InitPlan.
 fn prevent_semi_join(expr: Expr) -> Expr {
     match expr {
         Expr::And(parts) => Expr::And(parts.into_iter().map(prevent_semi_join).collect()),
@@ -196,7 +196,7 @@ impl Binder<'_> {
         let role = self.mode.checked_as.clone();
         let layer =
             |positions, conditions| Layer { table: table.clone(), role, positions, read: Vec::new(), conditions };
-        // A view with an INSTEAD OF trigger takes the place of the base table.
+        // A view with an INSTEAD OF trigger is used instead of the base table.
         let Some(view) = table.view.as_ref().filter(|_| !has_triggers) else {
             let all = 0..table.columns.len();
             let (values, positions) = (all.clone().map(Expr::Column).collect(), all.map(Some).collect());

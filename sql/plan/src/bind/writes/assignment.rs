@@ -133,7 +133,7 @@ pub(crate) fn has_several_columns(query: &ast::Query) -> bool {
     width_of(&query.body).is_some_and(|width| width > 1)
 }
 
-/// How many columns a query gives; `None` if that cannot be told from its text alone.
+/// The number of a query's columns; `None` if its text alone does not determine it.
 fn width_of(query: &SetExpr) -> Option<usize> {
     match query {
         SetExpr::Select(select) => {

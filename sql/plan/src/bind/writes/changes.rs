@@ -151,7 +151,7 @@ impl Binder<'_> {
         use ast::SelectItem::{ExprWithAlias, UnnamedExpr};
 
         for (item, target) in items.iter().zip(targets) {
-            // Behind a star the places are others.
+            // A star shifts the ordinals of the items after it.
             let (UnnamedExpr(expr) | ExprWithAlias { expr, .. }) = item else { break };
             if let ast::Expr::Value(value) = expr
                 && let ast::Value::Placeholder(text) = &value.value
@@ -226,7 +226,7 @@ impl Binder<'_> {
         match column.default.as_ref().or_else(of_domain).filter(|_| column.generation().is_none()) {
             None => Ok(null()),
             Some(text) => {
-                // Its literals and names are not those of the text at hand.
+                // Its literals and names are not those of the current text.
                 let mode = BindMode {
                     binds_stored_text: true,
                     records_names: false,
@@ -238,7 +238,7 @@ impl Binder<'_> {
         }
     }
 
-    /// A stored default, converted to its column's type. Its positions mean nothing in the statement at hand.
+    /// A stored default, converted to its column's type. Its positions mean nothing in the current statement.
     ///
     /// # Errors
     /// 0A000 for subqueries, 42703 for columns, 42804 for a type that does not fit.
@@ -269,7 +269,7 @@ impl Binder<'_> {
     ) -> Result<Returning, Error> {
         self.level = Level::new(Some(self.written_relation(table, alias)), Clause::Returning);
         self.level.use_all();
-        // Keeps the place after the row free for `xmax`.
+        // Reserves the ordinal after the row for `xmax`.
         self.level.used.push(crate::bind::level::UsedColumn { relation: 0, column: 0, position: None });
         self.returning(items, table.columns.len())
     }
@@ -583,17 +583,17 @@ fn generated_always(column: &crate::catalog::Column, message: String) -> Error {
     Error::new(SqlState::GENERATED_ALWAYS, message).with_detail(format!("Column \"{}\" is {kind}.", column.name))
 }
 
-/// DEFAULT where a value may stand; the library reads the word as a name.
+/// Whether a value is the keyword DEFAULT, which the library parses as a name.
 pub(crate) fn is_default(value: &ast::Expr) -> bool {
     matches!(value, ast::Expr::Identifier(ident) if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("default"))
 }
 
-/// The item at this place of a select list, if it is a literal without a type of its own.
+/// The item at this ordinal of a select list, if it is a literal without a type of its own.
 fn literal_item(query: &ast::Query, ordinal: usize) -> Option<&ast::Expr> {
     use ast::SelectItem::{ExprWithAlias, UnnamedExpr};
 
     let SetExpr::Select(select) = &*query.body else { return None };
-    // A star would move the places.
+    // A star would shift the ordinals.
     if !select.projection.iter().all(|item| matches!(item, UnnamedExpr(_) | ExprWithAlias { .. })) {
         return None;
     }

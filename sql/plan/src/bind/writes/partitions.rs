@@ -27,8 +27,8 @@ pub(crate) fn is_only(factor: &ast::TableFactor) -> bool {
 }
 
 impl Binder<'_> {
-    /// The rows that the name of a table stands for: those of its heirs too, unless it follows ONLY. After ONLY, a
-    /// partitioned table has no partitions and so no rows.
+    /// The rows that the name of a table refers to: those of its child tables too, unless it follows ONLY. After ONLY,
+    /// a partitioned table has no partitions and so no rows.
     pub(crate) fn apply_only(&mut self, table: Arc<Table>, is_only: bool) -> Arc<Table> {
         if is_only {
             let Some(partitioning) = table.partitioning.as_deref() else { return table };
@@ -135,7 +135,7 @@ impl Binder<'_> {
         Ok(Arc::new(Target { routing: Some(Arc::new(routing)), ..target }))
     }
 
-    /// The leaf with this index, which is bound unless it was before. The plan must fit this binder's catalog.
+    /// The leaf with this index, which is bound unless it was before. The plan must be valid for this binder's catalog.
     pub fn leaf_target<'r>(&self, routing: &'r Routing, index: usize) -> Result<&'r LeafTarget, Error> {
         if let Some(bound) = routing.bound_leaf(index) {
             return Ok(bound);

@@ -1,6 +1,6 @@
 //! Statements of several parts: INSERT, UPDATE, DELETE and MERGE in WITH.
 //!
-//! Each such CTE is a [`StatementPart`] among the plan's prerequisites, and its slot holds the rows of RETURNING.
+//! Each such CTE is a [`StatementPart`] among the plan's InitPlans, and its result is the rows of RETURNING.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Binder<'_> {
         Ok(BoundQuery::of_init_plan(init_plan_id, columns))
     }
 
-    /// Binds a query that is a data-modifying statement. Returns its slot and the columns of its RETURNING.
+    /// Binds a query that is a data-modifying statement. Returns its InitPlan and the columns of its RETURNING.
     pub(crate) fn modifying_part(
         &mut self,
         query: &ast::Query,

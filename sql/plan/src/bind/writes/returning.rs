@@ -85,8 +85,8 @@ impl Binder<'_> {
         Ok(Returning { output: output.exprs, columns: output.columns.into(), versions_at })
     }
 
-    /// Makes RETURNING refer to the whole row, followed by the columns of other relations. Returns their places in the
-    /// level.
+    /// Makes RETURNING refer to the whole row, followed by the columns of other relations. Returns their ordinals in
+    /// the level.
     pub(super) fn map_joined_columns(&self, returning: &mut Returning, width: usize) -> Vec<usize> {
         let mut beside: Vec<usize> = Vec::new();
         for expr in &mut returning.output {

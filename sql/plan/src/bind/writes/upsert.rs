@@ -1,4 +1,4 @@
-//! ON CONFLICT: which unique indexes decide, and what becomes of the row that is in the way.
+//! ON CONFLICT: the arbiter indexes, and the action for a conflicting row.
 
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use crate::logical::expression::Expr;
 use crate::types::Type;
 use crate::value::Value;
 
-/// Whether the operation at the top of `expr` has a pattern that level 3 refuses; `None` if only the rows can tell.
+/// Whether the operation at the top of `expr` has a pattern that level 3 refuses; `None` if that depends on the rows.
 pub(crate) fn has_rust_pattern(expr: &Expr) -> Option<bool> {
     let is_refused = |pattern: &Expr, flags: &str| {
         let Expr::Constant(value) = pattern else { return None };

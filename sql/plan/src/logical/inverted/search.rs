@@ -18,7 +18,7 @@ use crate::logical::target::BoundIndex;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
-/// An AND searches for at most so many of its terms. The recheck covers the others.
+/// An AND searches for at most this many of its terms. The recheck covers the others.
 const REQUIRED_TERMS_MAX: usize = 64;
 
 /// A set of rows, described by index entries.
@@ -30,7 +30,7 @@ pub enum TermQuery {
     Term(Bytes),
     /// The rows that have an entry in a range, which may span many terms.
     Range(Range<Bytes>),
-    /// The rows that match at least so many of the queries, and at least one.
+    /// The rows that match at least this many of the queries, and at least one.
     AtLeast(usize, Vec<TermQuery>),
 }
 
@@ -236,7 +236,7 @@ impl SearchCondition {
         found
     }
 
-    /// Whether it compares a scalar column, whose statistics tell its selectivity.
+    /// Whether it compares a scalar column, whose statistics give its selectivity.
     pub(crate) fn is_equality(&self) -> bool {
         self.strategy == Strategy::Equal
     }

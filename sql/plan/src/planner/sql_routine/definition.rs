@@ -69,7 +69,7 @@ fn mentions(text: &str, name: &str) -> bool {
     if text.contains("u&\"") || !name.chars().all(is_letter) {
         return text.contains("u&\"") || text.contains(&name.replace('"', "\"\""));
     }
-    // A longer word is cut to the length of a name.
+    // A longer word is truncated to the length of a name.
     let is_cut = name.len() + 4 > crate::parse::MAX_NAME_BYTES;
     text.split(|character| !is_letter(character)).any(|word| word == name || (is_cut && word.starts_with(&name)))
 }
@@ -258,7 +258,7 @@ impl<'a> Definition<'a> {
         }
     }
 
-    /// A statement with the present names, in the form in which a body stores it.
+    /// A statement with the current names, in the form in which a body stores it.
     fn print(&self, index: usize, text: &str, names: &Arc<PinnedNames>) -> Option<String> {
         let is_return = self.is_return(index);
         let printed = self.with_binder(text, Names::Pinned(names), &|binder, statement, _| {

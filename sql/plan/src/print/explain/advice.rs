@@ -83,7 +83,7 @@ fn common_origin(ordinals: impl IntoIterator<Item = usize>, row: &[Field]) -> Op
 }
 
 impl Describer<'_> {
-    /// Notes a table access, considers an index for its filter, and returns its number.
+    /// Records a table access, considers an index for its filter, and returns its number.
     pub(super) fn register_scan(&mut self, access: &Access, filter: &[Expr]) -> usize {
         let (table, is_full) = (&access.table, access.path.is_full_scan());
         let mut scan = TableScan { table: table.clone(), is_full, equal: (Vec::new(), 1.0), suggestion: None };

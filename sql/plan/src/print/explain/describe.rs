@@ -76,7 +76,7 @@ pub(super) struct Describer<'a> {
     qualifies: bool,
     pub measurements: Option<&'a Measurements>,
     pub scans: Vec<TableScan>,
-    /// The name of the outer column behind each argument.
+    /// The name of the outer column of each argument.
     pub arguments: HashMap<usize, String>,
     /// By argument: the input of an incremental sort or grouping, which is shown in place of its chunks.
     pub chunks: HashMap<usize, Described>,
@@ -221,7 +221,7 @@ impl Describer<'_> {
     pub(super) fn select(&mut self, plan: &SelectPlan) -> Described {
         let Estimates { id, source, result } = plan.estimates;
         let chunked = self.chunked_input(plan);
-        // Chunks, and a subquery without a filter, are no steps of their own.
+        // Chunks, and a subquery without a filter, are not steps of their own.
         let is_step = chunked.is_none() && (!matches!(plan.source, Source::Subquery(..)) || plan.filter.is_some());
         let (mut node, mut row) = chunked.unwrap_or_else(|| grow_stack(|| self.source(plan)));
         let width = width_of(plan.columns.iter().map(|column| &column.ty).chain(&plan.hidden));

@@ -76,7 +76,7 @@ impl PlanNode {
         }
     }
 
-    /// Adds a fact that only JSON needs, because the title says it.
+    /// Adds a fact that only JSON needs, because the title already shows it.
     pub(super) fn with(mut self, key: &'static str, value: impl Into<Json>) -> PlanNode {
         self.fields.push((key, value.into()));
         self

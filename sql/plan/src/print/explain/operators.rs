@@ -161,7 +161,7 @@ impl Describer<'_> {
 
     fn hash_join(&mut self, plan: &HashJoin) -> Described {
         let ((outer, outer_row), (inner, inner_row)) = (self.select(&plan.outer), self.select(&plan.inner));
-        // An index only helps on a side whose unmatched rows are not wanted.
+        // An index only helps on a side whose unmatched rows are not returned.
         if !matches!(plan.join_type, JoinType::Right | JoinType::Full) {
             self.suggest_for_join(&plan.inner_keys, &inner_row, outer.estimate.rows);
         }

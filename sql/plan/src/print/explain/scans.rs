@@ -254,7 +254,7 @@ fn scan_direction(access: &Access) -> &'static str {
 
 fn index_placement(access: &Access, path: &IndexPath) -> String {
     let (table, index) = (&access.table, &path.bound.index);
-    // Any values show whether values decide the slot.
+    // Placeholder values suffice to show whether the values determine the slot.
     let values: Vec<Value> = path.equal.iter().map(|values| values.as_ref().map(|_| 0).into()).collect();
     let ordinal = match Placement::of_entries(table, index, &values) {
         _ if table.home.is_some() => "home",

@@ -221,7 +221,7 @@ impl Printer<'_> {
         Some(texts.join(", "))
     }
 
-    /// The names and texts of the fields that `(record).*` stands for.
+    /// The names and texts of the fields that `(record).*` expands to.
     pub(super) fn fields(&mut self, expr: &ast::Expr) -> Option<Vec<(String, String)>> {
         let (ty, record) = (self.bind(expr)?.ty, self.operand(expr, Precedence::Lowest)?);
         let fields = ty.fields()?;
@@ -356,7 +356,7 @@ impl Printer<'_> {
         Some(text + &self.line("END", -4, 0, 0))
     }
 
-    /// The present name of a called function.
+    /// The current name of a called function.
     fn callee(&self, written: &ast::ObjectName) -> Option<String> {
         let parts = Vec::from_iter(parts_of(written).iter().map(fold));
         let (name, schema) = parts.split_last().map(|(name, rest)| (name, rest.last().map(String::as_str)))?;
@@ -555,7 +555,7 @@ impl Printer<'_> {
         Some(format!("({})", parts.join(" ")))
     }
 
-    /// The present name of a type that the text names.
+    /// The current name of a type that the text names.
     pub(super) fn written_type(&mut self, written: &ast::DataType) -> Option<String> {
         let ty = self.binder.type_named(written).ok()?;
         Some(self.binder.visible_domain_name(written).unwrap_or_else(|| self.binder.visible_type_name(&ty)))

@@ -1,4 +1,4 @@
-//! Chooses names for the relations and columns of FROM that are unambiguous under the present catalog.
+//! Chooses names for the relations and columns of FROM that are unambiguous under the current catalog.
 //!
 //! Renames and new columns can make names collide, or separate the two sides of USING. As in PostgreSQL, the columns
 //! of USING are named first, from the outermost join inwards. Any other name that collides then gets a number, and its

@@ -16,7 +16,7 @@ use crate::print::definitions::{Precedence, Printer};
 use crate::types::Type;
 
 impl Binder<'_> {
-    /// Prints a statement of `routine` with the present names. With `is_return`, prints only the value that it selects.
+    /// Prints a statement of `routine` with the current names. With `is_return`, prints only the value that it selects.
     pub(crate) fn print_statement(self, routine: &Routine, statement: &Statement, is_return: bool) -> Option<String> {
         let parameters = routine.inputs().map(|parameter| parameter.name.clone()).collect();
         let layout = Layout {

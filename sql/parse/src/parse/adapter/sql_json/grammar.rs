@@ -117,7 +117,7 @@ fn name(parser: &mut Parser) -> Parsed<Expr> {
         return parser.expected("a name", parser.peek_token());
     }
     let name = fold(&parser.parse_identifier()?);
-    // NESTED is no keyword to the version that decides on quotes.
+    // NESTED is not a keyword in the version that decides on quotes.
     Ok(verbatim(&if name == "nested" { format!("\"{name}\"") } else { crate::keywords::quote_ident(&name) }))
 }
 

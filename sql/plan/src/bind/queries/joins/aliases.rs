@@ -112,8 +112,8 @@ impl Level {
         (0..alias.columns.len()).map(star).collect()
     }
 
-    /// 42712 if the relations from `first` on, or their joins, repeat a name. Those of an alias are checked before it
-    /// hides them.
+    /// 42712 if the relations from `first` on, or their joins, have a duplicate name. The names within an alias are
+    /// checked before it hides them.
     pub(super) fn require_unique_names(&self, first: usize) -> Result<(), Error> {
         let relations = self.relations[first..].iter().map(|relation| (&relation.alias, relation.schema.as_ref()));
         let aliases = self.join_aliases.iter().filter(|alias| alias.relations.start >= first);

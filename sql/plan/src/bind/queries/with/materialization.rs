@@ -1,7 +1,7 @@
 //! Decides whether a CTE is inlined or [materialized](crate::logical::cte).
 //!
-//! The rules are PostgreSQL's, with two exceptions that change no result. A recursive or volatile CTE with one reference
-//! is inlined where that is safe, and long chains of inlined CTEs are cut.
+//! The rules are PostgreSQL's, with two exceptions that change no result. A recursive or volatile CTE with one
+//! reference is inlined where that is safe, and long chains of inlined CTEs are cut.
 
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ impl Binder<'_> {
 
     /// The indexes of the materialized CTEs so far that may lock rows, and can run before the main statement.
     pub(crate) fn locking_ctes(&self) -> Vec<usize> {
-        // A subquery that calls routines fills its slots only when it is reached, and its CTEs may need them.
+        // A subquery that calls routines runs its InitPlans only when it is reached, and its CTEs may need them.
         let can_run = |id: CteId| {
             (self.dependencies.routines.is_empty() && !self.laziness.has_lazy_subquery)
                 || self

@@ -82,7 +82,7 @@ impl AssignmentTarget {
 }
 
 impl Binder<'_> {
-    /// Binds a target. Its subscripts see the columns of the present scope.
+    /// Binds a target. Its subscripts see the columns of the current scope.
     pub(crate) fn assignment_target(
         &mut self,
         table: &Table,
