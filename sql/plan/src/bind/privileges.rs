@@ -5,15 +5,16 @@
 //! one.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::binder::Binder;
 use super::level::Relation;
 use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, permission_denied, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
-use crate::session_registry::locked;
 
 /// Positions of the columns of one relation that a statement names, and whether it names a system column.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,7 @@ pub struct ReferencedColumns(Arc<Mutex<BTreeSet<usize>>>, Arc<AtomicBool>);
 
 impl ReferencedColumns {
     pub(crate) fn record(&self, columns: impl IntoIterator<Item = usize>) {
-        locked(&self.0).extend(columns);
+        self.0.lock().extend(columns);
     }
 
     /// No column privilege covers a system column.
@@ -30,7 +31,7 @@ impl ReferencedColumns {
     }
 
     pub(crate) fn positions(&self) -> Vec<usize> {
-        locked(&self.0).iter().copied().collect()
+        self.0.lock().iter().copied().collect()
     }
 }
 
@@ -91,7 +92,9 @@ impl RequiredPrivilege {
         else {
             return Vec::new();
         };
-        locked(&named.0)
+        named
+            .0
+            .lock()
             .iter()
             .filter_map(|position| table.columns.get(*position))
             .map(|column| Address { object: table.id, part: Part::Column(column.id) })
@@ -106,7 +109,7 @@ impl RequiredPrivilege {
 
     /// Whether it is needed because a statement names columns of the table that it writes.
     pub(crate) fn names_target_columns(&self) -> bool {
-        matches!(&self.0, PrivilegeTarget::Table { on: PrivilegeScope::OnlyColumns(named), .. } if !locked(&named.0).is_empty())
+        matches!(&self.0, PrivilegeTarget::Table { on: PrivilegeScope::OnlyColumns(named), .. } if !named.0.lock().is_empty())
     }
 
     /// Checks against the privileges in the current catalog, `present`, even if the table is read from a historical
@@ -137,7 +140,9 @@ impl RequiredPrivilege {
                 Some(positions) => positions.iter().position(|base| *base == Some(*position)),
                 None => Some(*position),
             };
-            locked(&named.0)
+            named
+                .0
+                .lock()
                 .iter()
                 .filter_map(own)
                 .all(|at| rights.has(acl, *privileges, |id| id == table.columns[at].id))

@@ -7,7 +7,9 @@
 pub mod definition;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use definition::Definition;
 
@@ -22,7 +24,6 @@ use crate::parse::ddl::{RoutineBody, RoutineKind, is_temporary_schema};
 use crate::parse::qualify::with_schemas;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::plan::Plan;
-use crate::session_registry::locked;
 use crate::types::{Field, Type};
 use crate::value::Value;
 use crate::virtual_tables::relation_name;
@@ -100,7 +101,7 @@ impl Variables for Parameters<'_> {
 
     fn found_on_path(&self, position: Option<u32>, schema: &str) {
         if let Some(found) = self.found {
-            locked(found).insert(position.unwrap_or(0), schema.to_owned());
+            found.lock().insert(position.unwrap_or(0), schema.to_owned());
         }
     }
 }
@@ -245,7 +246,7 @@ fn bind(
         let scope = RoutineScope { variables: &variables, result: result.as_ref().filter(|_| number == count) };
         let plan = Plan::in_routine(&parsed, catalog, context, scope).map_err(|error| error.within_query(&text, 0))?;
         refuse_outputs(&plan)?;
-        let (uses, found) = (plan.nested.map(|nested| nested.uses).unwrap_or_default(), locked(&found).clone());
+        let (uses, found) = (plan.nested.map(|nested| nested.uses).unwrap_or_default(), found.lock().clone());
         bound.push(Bound { text, uses, found });
     }
     Ok(bound)

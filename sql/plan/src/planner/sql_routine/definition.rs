@@ -4,7 +4,9 @@
 //! also hold below feature level 4, where no names can be stored.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::{Parameters, RETURN, as_query, declared_types, result_type, statements, texts};
 use crate::bind::binder::Binder;
