@@ -253,11 +253,11 @@ impl<'a> Binder<'a> {
             check_limits()?;
         }
         self.depth += 1;
-        let held = (self.depth >= MEASURED_DEPTH).then(session_memory);
+        let memory = (self.depth >= MEASURED_DEPTH).then(session_memory);
         // Levels take kilobytes, and the stack of a task is not long.
         let result = stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.with_own_chain(bind));
         self.depth -= 1;
-        if let (Some(before), Ok(_)) = (held, &result) {
+        if let (Some(before), Ok(_)) = (memory, &result) {
             admit_copy(session_memory().saturating_sub(before))?;
         }
         result

@@ -57,11 +57,11 @@ impl<'a> Binder<'a> {
             error.position = None;
             return Err(error);
         }
-        let reading = |position| {
+        let replacement = |position| {
             let found = binder.recorded.literals.iter().find(|(at, _)| *at == position);
             found.map(|(_, value)| to_text(value, &FormatSettings::default()))
         };
-        Ok(self.with_stored_names(&stored::with_replacements(text, &reading)))
+        Ok(self.with_stored_names(&stored::with_replacements(text, &replacement)))
     }
 
     /// Binds stored text, in a binder from [`Binder::for_table`].

@@ -63,7 +63,7 @@ pub enum ExecParam {
 }
 
 fn filled(cell: &OnceLock<ExecParam>) -> Result<&ExecParam, Error> {
-    cell.get().ok_or_else(|| Error::internal("a lazy slot was read before it was filled"))
+    cell.get().ok_or_else(|| Error::internal("the result of a lazy InitPlan was read before it ran"))
 }
 
 impl ExecParam {
@@ -73,7 +73,7 @@ impl ExecParam {
             ExecParam::Value(value) => Ok(value),
             ExecParam::Failed(error) => Err(error.clone()),
             ExecParam::Lazy(cell) => filled(cell)?.value(),
-            ExecParam::Rows(_) => Err(Error::internal("a slot holds rows where a value was expected")),
+            ExecParam::Rows(_) => Err(Error::internal("an InitPlan returned rows where a value was expected")),
         }
     }
 
@@ -86,7 +86,7 @@ impl ExecParam {
             ExecParam::Rows(rows) => Ok(rows.clone()),
             ExecParam::Failed(error) => Err(error.clone()),
             ExecParam::Lazy(cell) => filled(cell)?.rows(),
-            ExecParam::Value(_) => Err(Error::internal("a slot holds a value where rows were expected")),
+            ExecParam::Value(_) => Err(Error::internal("an InitPlan returned a value where rows were expected")),
         }
     }
 }

@@ -41,7 +41,7 @@ pub struct Target {
     pub routing: Option<Arc<Routing>>,
 }
 
-/// Makes the rows of a table's [`crate::catalog::Successor`].
+/// Makes the rows of a table's [`crate::catalog::ShadowTable`].
 #[derive(Debug)]
 pub struct ShadowTarget {
     pub target: Arc<Target>,

@@ -21,7 +21,7 @@ impl Plan {
         is_all_past: bool,
     ) -> Result<(), Error> {
         let hint = "Put AS OF SYSTEM TIME into the query instead of BEGIN, or use a role with BYPASSRLS.";
-        for (table, role) in self.required_privileges.iter().filter_map(|need| need.table_and_role()) {
+        for (table, role) in self.required_privileges.iter().filter_map(|it| it.table_and_role()) {
             let of_owner = role.rights(current)?;
             let rights = of_owner.as_ref().unwrap_or(current);
             let [bound, now] = [catalog, present].map(|catalog| {

@@ -53,7 +53,7 @@ fn encode_plan(filter: &[Expr], output: OutputSpec<'_>, limit: Option<u64>) -> B
         let context = test_context();
         expr.eval(&Scope::of(&context), &[]).ok()
     })
-    .expect("travels")
+    .expect("it can be pushed down")
 }
 
 #[test]
@@ -102,24 +102,24 @@ fn errors_round_trip_with_all_fields() {
 
 #[test]
 fn session_dependent_expressions_are_not_pushed_down() {
-    let travels = |expr: &Expr| can_push_down(expr, SessionInputs::Nothing);
+    let is_pushed_down = |expr: &Expr| can_push_down(expr, SessionInputs::Nothing);
     let lower = resolve_function("lower", &[Type::Text]).unwrap();
-    assert!(travels(&Expr::Function(Box::new(lower), vec![Expr::Column(1)])));
+    assert!(is_pushed_down(&Expr::Function(Box::new(lower), vec![Expr::Column(1)])));
     let now = resolve_function("now", &[]).unwrap();
     let now = || (Expr::Function(Box::new(now.clone()), Vec::new()), Type::TimestampTz(None));
-    let past = |zoned: Type| binary(BinaryOp::Less, column(0, zoned), now());
-    assert!(travels(&past(Type::TimestampTz(None))), "now() is the same for all rows");
-    assert!(!travels(&past(Type::Date)), "midnight depends on the time zone");
+    let before_now = |zoned: Type| binary(BinaryOp::Less, column(0, zoned), now());
+    assert!(is_pushed_down(&before_now(Type::TimestampTz(None))), "now() is the same for all rows");
+    assert!(!is_pushed_down(&before_now(Type::Date)), "midnight depends on the time zone");
     let random = resolve_function("random", &[]).unwrap();
     let random = (Expr::Function(Box::new(random), Vec::new()), Type::Float8);
-    assert!(!travels(&binary(BinaryOp::Less, column(0, Type::Float8), random)));
+    assert!(!is_pushed_down(&binary(BinaryOp::Less, column(0, Type::Float8), random)));
     let text = |from: Type| {
         let cast = crate::cast::resolve_cast(&from, &Type::Text, crate::cast::CastContext::Explicit).unwrap();
         Expr::Cast(Box::new((cast, Expr::Column(0))))
     };
-    assert!(travels(&text(Type::Int32)));
-    assert!(!travels(&text(Type::Date)), "it depends on DateStyle");
-    assert!(!travels(&text(Type::Float8)), "it depends on extra_float_digits");
+    assert!(is_pushed_down(&text(Type::Int32)));
+    assert!(!is_pushed_down(&text(Type::Date)), "it depends on DateStyle");
+    assert!(!is_pushed_down(&text(Type::Float8)), "it depends on extra_float_digits");
     let call = |name: &str, ty: Type, distinct: bool| AggregateCall {
         function: resolve_aggregate(name, std::slice::from_ref(&ty)).unwrap(),
         arguments: vec![Expr::Column(0)],
@@ -251,7 +251,7 @@ fn a_gateway_of_an_earlier_release_gets_numbers_that_it_can_decode() {
 fn corrupt_bytes_are_an_error() {
     let code = as_released(&encode_plan(&[], OutputSpec::Rows { projection: &[0], keyed: false }, None));
     for length in 0..code.len() {
-        assert!(Runner::new(&code[..length]).is_err(), "{length} bytes of a program");
+        assert!(Runner::new(&code[..length]).is_err(), "{length} bytes of a pushdown plan");
     }
     assert!(rows(b"\xff\xff", 4, &[0], false).is_err());
 }

@@ -46,7 +46,7 @@ pub(in crate::parse) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positi
             let message = format!("a statement may have AS OF SYSTEM TIME at most {CLAUSES_MAX} times");
             return refuse(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let (moment, length) = parse_expr(&tokens[start + WORDS.len()..], positions)?;
+        let (expr, length) = parse_expr(&tokens[start + WORDS.len()..], positions)?;
         let mut end = start + WORDS.len() + length;
         let scope = if controls_transaction(tokens) {
             end += usize::from(tokens.get(end).is_some_and(|next| next.token == Token::Comma));
@@ -63,7 +63,7 @@ pub(in crate::parse) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positi
         if clauses.iter().any(|other| other.scope == scope) {
             return refuse(Error::syntax("multiple AS OF SYSTEM TIME clauses not allowed"));
         }
-        clauses.push(AsOf { expr: moment, scope });
+        clauses.push(AsOf { expr, scope });
         tokens.drain(start..end);
     }
     Ok(clauses)
@@ -81,15 +81,15 @@ fn controls_transaction(tokens: &[TokenWithSpan]) -> bool {
 fn parse_expr(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr, usize), Error> {
     let dialect = QuorateDialect::new(tokens.len());
     let mut parser = dialect.parser(tokens.to_vec());
-    let moment = parser.parse_expr().map_err(|error| grammar_error(&error, tokens, positions))?;
-    Ok((moment, parser.index().min(tokens.len())))
+    let expr = parser.parse_expr().map_err(|error| grammar_error(&error, tokens, positions))?;
+    Ok((expr, parser.index().min(tokens.len())))
 }
 
 /// The indexes of the tokens outside inner parentheses, in the given order, up to the end of the current level.
-fn top_level_tokens(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
+fn top_level_tokens(tokens: &[TokenWithSpan], indexes: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
     let mut depth = 0;
     let mut met = Vec::new();
-    for index in places {
+    for index in indexes {
         match &tokens[index].token {
             token if token == opens => depth += 1,
             Token::LParen | Token::RParen if depth > 0 => depth -= 1,

@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(joined.chars().count(), text.chars().count(), "positions stay: {text}");
         let dialect = crate::parse::QuorateDialect::new(0);
         let tokens = sqlparser::tokenizer::Tokenizer::new(&dialect, &joined).tokenize_with_location().expect(text);
-        let settled = tokens.into_iter().map(|mut token| {
+        let normalized = tokens.into_iter().map(|mut token| {
             normalize_token(&mut token, &[]);
             token.token
         });
@@ -302,7 +302,7 @@ mod tests {
             | Token::SingleQuotedByteStringLiteral(value) => Some(value),
             _ => None,
         };
-        settled.filter_map(constant).collect()
+        normalized.filter_map(constant).collect()
     }
 
     #[test]

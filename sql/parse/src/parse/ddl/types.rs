@@ -317,7 +317,7 @@ impl Reader<'_> {
         let (mut schema, mut version) = (None, None);
         self.word("WITH");
         loop {
-            let is_repeated = if self.word("SCHEMA") {
+            let is_duplicate = if self.word("SCHEMA") {
                 schema.replace(self.identifier()?).is_some()
             } else if self.word("VERSION") {
                 version.replace(self.text()?).is_some()
@@ -327,7 +327,7 @@ impl Reader<'_> {
             } else {
                 return Ok(TypeStatement::CreateExtension { name, if_not_exists, schema, version });
             };
-            if is_repeated {
+            if is_duplicate {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options").into());
             }
         }

@@ -178,12 +178,12 @@ impl Binder<'_> {
         }
         let mut known = HashSet::<u32>::from_iter(self.dependencies.tables.iter().map(|table| table.id));
         for named in self.dependencies.tables.clone() {
-            let is_repeated = self.dependencies.duplicate_tables.contains(&named.id);
+            let is_duplicate = self.dependencies.duplicate_tables.contains(&named.id);
             for partition in self.catalog.descendants_of(&named) {
                 if takes_all || partition.is_partitioned() || leaves.contains(&partition.id) {
                     let is_new = known.insert(partition.id);
                     self.dependencies.tables.extend(is_new.then(|| partition.clone()));
-                    self.dependencies.duplicate_tables.extend((is_repeated || !is_new).then_some(partition.id));
+                    self.dependencies.duplicate_tables.extend((is_duplicate || !is_new).then_some(partition.id));
                 }
             }
         }
