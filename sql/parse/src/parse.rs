@@ -1,61 +1,46 @@
-//! SQL text → statements, or a refusal with a position.
+//! Parses SQL text into statements, or returns an error with a position.
 //!
-//! The text is cut into tokens once and split at semicolons. What `sqlparser` knows well (queries, INSERT, UPDATE, DELETE)
-//! goes to it; commands whose PostgreSQL form it does not know in full (DDL, COPY, SET, VACUUM, transaction control, ...) are parsed here with its token
-//! reader. Statements that this product refuses are recognised by their first words, before any grammar looks at them, so
-//! that the refusal names them whether or not `sqlparser` could read them.
+//! The text is tokenized once and split at semicolons. `sqlparser` parses queries, INSERT, UPDATE and DELETE, through
+//! the `adapter` module. Commands whose PostgreSQL syntax it does not fully know (DDL, COPY, SET, VACUUM, transaction
+//! control, ...) are parsed here with its token reader. Unsupported statements are recognized by their first words
+//! before they are parsed, so that the error names them whether or not `sqlparser` could parse them.
 //!
 //! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
 
+mod adapter;
 mod aggregate_and_operator;
 mod alter;
-mod as_of;
 mod clause;
 mod collation;
 mod column_name;
 mod command;
-mod compat;
 mod constraint;
 mod coordination;
 mod copy;
 mod create_table;
-pub mod cte_clauses;
 mod cursor;
 mod data_type;
 pub mod database;
 pub mod ddl;
-pub mod depth;
-mod dialect;
 mod explain;
+mod identifiers;
 mod index;
 mod insert;
-mod json_members;
-pub mod long_list;
 mod merge;
 mod modifying;
-mod nested_clauses;
-mod numbers;
 pub mod plpgsql;
 pub mod privileges;
 pub mod qualified;
 pub mod qualify;
-mod returning;
 pub mod roles;
 mod routine;
 mod sequence;
 mod source;
-pub mod sql_json;
 mod statement;
 mod storage_options;
 pub mod stored;
-mod string_calls;
-mod strings;
-pub mod syntax;
 mod table;
-mod target_subscripts;
-mod token_checks;
 pub mod type_references;
-pub mod unicode_escapes;
 mod unsupported;
 
 use std::sync::Arc;
@@ -63,41 +48,43 @@ use std::sync::Arc;
 use quorate_budget::RetainedMemory;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
-pub use as_of::AsOf;
+pub use adapter::as_of::AsOf;
+pub use adapter::compat::split_lock_clause;
+pub use adapter::current_of::current_of;
+pub use adapter::marker::Marker;
+pub use adapter::nested_clauses::FrameExclusion;
+pub use adapter::returning::split_returning;
+pub use adapter::target_subscripts::target_subscript;
+pub use adapter::{cte_clauses, depth, long_list, sql_json, syntax, unicode_escapes};
 pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use collation::{collation_name, is_byte_order};
 pub use column_name::column_name;
-pub use compat::{ALL_FIELDS, is_variadic_marker, split_lock_clause};
 pub use coordination::{LockTables, Maintenance, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
-pub use cursor::current_of;
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
+pub use identifiers::{MAX_NAME_BYTES, fold};
 pub use insert::Insert;
-
 pub use merge::{Merge, MergeAction, MergeClause, MergeMatch};
 pub use modifying::{has_modifying_cte, is_modifying, modifying_statement};
-pub use nested_clauses::FrameExclusion;
-pub use returning::split_returning;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
-pub use target_subscripts::target_subscript;
 
-use self::dialect::QuorateDialect;
-use crate::error::{Error, SqlState};
+use self::adapter::dialect::QuorateDialect;
+use self::adapter::words::{first_word, is_word};
+use self::adapter::{Stage, as_of, compat, grammar_error, run_passes, strings, token_checks};
+use crate::error::Error;
 
-/// What is said when a statement stops too early.
+/// The error message for a statement that ends too early.
 const END_OF_INPUT: &str = "syntax error at end of input";
-/// How deep parentheses and subqueries may be nested.
-const MAX_NESTING: usize = 150;
 /// The location of a text's first character.
 const START: Location = Location { line: 1, column: 1 };
 
-/// Maps the parser's line and column to a character position, and says at which positions a statement reads the past.
+/// Maps the parser's line and column to a character position, and holds the statement's AS OF SYSTEM TIME clauses.
 #[derive(Debug)]
 pub struct Positions {
     /// Characters before each line.
@@ -109,8 +96,14 @@ pub struct Positions {
     definition: Option<(u32, Box<str>)>,
 }
 
+impl Default for &Positions {
+    fn default() -> Self {
+        Positions::NONE
+    }
+}
+
 impl Positions {
-    /// For what stands in no statement's text.
+    /// For syntax that is not part of a statement's text.
     pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new(), definition: None };
 
     pub fn new(text: &str) -> Positions {
@@ -152,18 +145,18 @@ pub struct Parsed {
     pub statement: Arc<Statement>,
     /// For the positions of errors found later.
     pub positions: Arc<Positions>,
-    /// For those who watch.
+    /// The statement's text and fingerprint, for monitoring.
     pub source: Arc<Source>,
 }
 
 impl Parsed {
-    /// A statement that stands within another.
+    /// A statement that is nested in another.
     pub fn inner(statement: Arc<Statement>, positions: Arc<Positions>) -> Parsed {
         Parsed { statement, positions, source: Arc::default() }
     }
 }
 
-/// Parses all statements of `text`; empty ones are left out.
+/// Parses all statements of `text`; empty ones are skipped.
 ///
 /// # Errors
 /// 42601 with a position, 0A000 for what is refused by name, 54001 for too deep a nesting, 53200.
@@ -230,61 +223,7 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
         .collect()
 }
 
-/// Tokenizes a text that begins at `start`, and drops whitespace and comments.
-fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
-    let mut tokens = Vec::new();
-    let is_long = text.len() * size_of::<TokenWithSpan>() > quorate_budget::SMALL;
-    if is_long {
-        // The tokenizer cannot be interrupted, so its memory is checked in advance.
-        let most = strings::token_count_bound(text);
-        quorate_budget::admit(most * size_of::<TokenWithSpan>())?;
-        tokens.reserve_exact(most);
-    }
-    let shift = |Location { line, column }| match line {
-        1 => Location { line: start.line, column: start.column + column - 1 },
-        _ => Location { line: start.line + line - 1, column },
-    };
-    Tokenizer::new(&QuorateDialect::new(0), text).tokenize_with_location_into_buf(&mut tokens).map_err(|error| {
-        let refusal = Error::syntax(error.message);
-        match positions.at(shift(error.location)) {
-            Some(position) => refusal.at(position),
-            None => refusal,
-        }
-    })?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
-    if start != START {
-        tokens.iter_mut().for_each(|token| token.span = Span::new(shift(token.span.start), shift(token.span.end)));
-    }
-    for token in &mut tokens {
-        if let Token::Number(digits, _) = &mut token.token {
-            digits.retain(|digit| digit != '_');
-        }
-    }
-    dialect::unreserve_names(&mut tokens);
-    dialect::repair_operators(&mut tokens);
-    refuse_misread(text, &tokens)?;
-    if is_long {
-        tokens.shrink_to_fit();
-        quorate_budget::admit(size_of_val(&tokens[..]))?;
-    }
-    Ok(tokens)
-}
-
-/// Refuses `&>` without a space after it, because the tokenizer drops the next character.
-fn refuse_misread(text: &str, tokens: &[TokenWithSpan]) -> Result<(), Error> {
-    let loses_character = |lexeme: std::ops::Range<usize>| {
-        let rest = &text.as_bytes()[lexeme.start..];
-        matches!(rest, [b'&', b'>', next, ..] if !next.is_ascii_whitespace())
-    };
-    if tokens.iter().any(|token| token.token == Token::AmpersandRightAngleBracket)
-        && strings::lexemes(text).any(loses_character)
-    {
-        return Err(Error::unsupported("the operator &> without a space after it", "Write a space after &>."));
-    }
-    Ok(())
-}
-
-/// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
+/// Gives an error at the end of a statement its position: at the semicolon, or else after the last character.
 fn locate_end_of_input(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) -> Error {
     if error.message != END_OF_INPUT {
         return error;
@@ -308,12 +247,8 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let dialect = QuorateDialect::new(text.len());
     let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    dialect::unreserve_names(&mut tokens);
-    dialect::repair_operators(&mut tokens);
-    json_members::rewrite(&mut tokens);
-    sql_json::rewrite(&mut tokens);
-    depth::refuse_deep_trees(&tokens)?;
-    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    run_passes(&mut tokens, Stage::StoredExpression)?;
+    let mut parser = dialect.parser(tokens);
     let expression = parser.parse_expr().map_err(failed)?;
     match parser.peek_token_ref().token {
         Token::EOF => Ok(expression),
@@ -321,11 +256,11 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     }
 }
 
-/// Why the reading of a statement stopped.
+/// The reason why parsing a statement failed.
 pub(crate) enum ParseError {
-    /// The grammar did not fit.
+    /// A syntax error from the library.
     Grammar(ParserError),
-    /// A refusal of our own, complete.
+    /// A complete error of our own.
     Rejected(Error),
 }
 
@@ -341,36 +276,21 @@ impl From<Error> for ParseError {
     }
 }
 
-/// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
-fn preprocess(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
-    cte_clauses::rewrite(tokens);
-    cursor::rewrite(tokens);
-    json_members::rewrite(tokens);
-    sql_json::rewrite(tokens);
-    compat::fetch_as_limit(tokens);
-    nested_clauses::rewrite(tokens);
-    returning::rewrite(tokens);
-    target_subscripts::rewrite(tokens);
-    token_checks::refuse_long_chains(tokens)?;
-    depth::refuse_deep_trees(tokens)?;
-    token_checks::refuse_excessive_reparsing(tokens)
-}
-
 /// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
 fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
     if let Some(refusal) = unsupported::by_first_words(&tokens) {
         return Err(at(refusal, tokens.first(), positions));
     }
-    preprocess(&mut tokens)?;
+    run_passes(&mut tokens, Stage::Statement)?;
     let as_of = as_of::take(&mut tokens, positions)?;
     if let Some(word) = token_checks::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
-    // Statements that hold another one are cut up; only they need their tokens twice.
+    // Only statements that contain another one are split, and so need a copy of their tokens.
     let kept =
         if matches!(first_word(&tokens), Keyword::EXPLAIN | Keyword::PREPARE) { tokens.clone() } else { Vec::new() };
     let dialect = QuorateDialect::new(tokens.len());
-    let parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let parser = dialect.parser(tokens);
     let mut reader = Reader { parser, dialect: &dialect, positions };
     let result = reader.statement(&kept).and_then(|statement| match reader.parser.peek_token_ref().token {
         Token::EOF => Ok((statement, as_of)),
@@ -392,17 +312,6 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
     })
 }
 
-fn first_word(tokens: &[TokenWithSpan]) -> Keyword {
-    match tokens.first().map(|token| &token.token) {
-        Some(Token::Word(word)) => word.keyword,
-        _ => Keyword::NoKeyword,
-    }
-}
-
-fn is_word(token: &TokenWithSpan, word: &str) -> bool {
-    matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
-}
-
 /// The token reader with what the grammar's files share.
 pub(crate) struct Reader<'a> {
     pub(crate) parser: Parser<'a>,
@@ -411,7 +320,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A refusal that points at the next token.
+    /// A syntax error that points at the next token.
     pub(crate) fn unexpected<T>(&self) -> Result<T, ParseError> {
         Err(ParseError::Rejected(unexpected(self.parser.peek_token_ref(), self.positions)))
     }
@@ -441,9 +350,9 @@ impl Reader<'_> {
         Ok(items)
     }
 
-    /// Goes on at the beginning of other tokens, and gives back all that it had.
+    /// Continues at the start of `tokens`, and returns all previous tokens.
     fn replace_tokens(&mut self, tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-        let parser = Parser::new(self.dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+        let parser = self.dialect.parser(tokens);
         std::mem::replace(&mut self.parser, parser).into_tokens()
     }
 
@@ -523,22 +432,6 @@ impl Reader<'_> {
     }
 }
 
-/// An identifier as the catalog spells it: lower case unless quoted, cut at 63 bytes.
-pub fn fold(ident: &sqlparser::ast::Ident) -> String {
-    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
-    if name.len() > MAX_NAME_BYTES {
-        let mut end = MAX_NAME_BYTES;
-        while !name.is_char_boundary(end) {
-            end -= 1;
-        }
-        name.truncate(end);
-    }
-    name
-}
-
-/// The longest name in bytes; longer ones are cut, as PostgreSQL does.
-pub const MAX_NAME_BYTES: usize = 63;
-
 fn at(error: Error, token: Option<&TokenWithSpan>, positions: &Positions) -> Error {
     match token.and_then(|token| positions.at(token.span.start)) {
         Some(position) => error.at(position),
@@ -546,7 +439,7 @@ fn at(error: Error, token: Option<&TokenWithSpan>, positions: &Positions) -> Err
     }
 }
 
-/// PostgreSQL's words for a token that does not fit.
+/// PostgreSQL's error for an unexpected token.
 fn unexpected(found: &TokenWithSpan, positions: &Positions) -> Error {
     match &found.token {
         Token::EOF => Error::syntax(END_OF_INPUT),
@@ -555,37 +448,6 @@ fn unexpected(found: &TokenWithSpan, positions: &Positions) -> Error {
             at(Error::syntax(format!("syntax error at or near \"{shown}\"")), Some(found), positions)
         }
     }
-}
-
-/// Turns the library's error, which names a line and a column in its text, into PostgreSQL's.
-fn grammar_error(error: &ParserError, tokens: &[TokenWithSpan], positions: &Positions) -> Error {
-    let text = match error {
-        ParserError::RecursionLimitExceeded => {
-            return Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply");
-        }
-        ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
-    };
-    if let Some(location) = location_in(text) {
-        if let Some(token) = tokens.iter().find(|token| token.span.start == location) {
-            let (what, _) = text.rsplit_once(" at Line:").unwrap_or((text, ""));
-            let what = what.replace(&token.token.to_string(), &strings::as_written(&token.token));
-            return unexpected(token, positions).with_detail(format!("{what}."));
-        }
-        return match positions.at(location) {
-            Some(position) => Error::syntax(format!("syntax error: {text}")).at(position),
-            None => Error::syntax(format!("syntax error: {text}")),
-        };
-    }
-    if text.contains("found: EOF") {
-        return Error::syntax(END_OF_INPUT).with_detail(format!("{text}."));
-    }
-    Error::syntax(format!("syntax error: {text}"))
-}
-
-fn location_in(text: &str) -> Option<Location> {
-    let (_, rest) = text.rsplit_once("at Line: ")?;
-    let (line, column) = rest.split_once(", Column: ")?;
-    Some(Location { line: line.parse().ok()?, column: column.trim().parse().ok()? })
 }
 
 #[cfg(test)]
@@ -633,7 +495,7 @@ mod tests {
         assert!(parse(&chain(token_checks::MAX_OPERATORS)).is_ok());
         assert_eq!(error(&chain(token_checks::MAX_OPERATORS + 1)).0, "54001");
         assert_eq!(error(&chain(1_000_000)).0, "54001");
-        // What the library reads several times at each level: some with an error at the end, which it tries to get around.
+        // Forms that the library parses several times at each level. Some end in an error, which makes it backtrack.
         for level in [
             "((select * from _) s cross join t)",
             "(((select * from _)) s cross join t)",

@@ -1,11 +1,12 @@
 //! The binder's output: expressions, queries and statements whose names and types are resolved.
 //!
-//! These types say what a statement means, and not how to run it: they have no access path, join method or cost.
+//! These types describe what a statement means, and not how to run it: they have no access path, join method or cost.
 //! Expressions and queries contain each other, so they are one layer. Physical plans use the same expressions.
 
 pub mod conditions;
 pub mod cte;
 pub mod domains;
+pub mod effects;
 pub mod expression;
 pub mod fold;
 pub mod init_plan;
@@ -20,10 +21,10 @@ pub mod target;
 
 pub(crate) mod barrier;
 pub(crate) mod corrections;
+pub(crate) mod feature_level;
 pub(crate) mod implication;
 pub(crate) mod limits;
 pub(crate) mod volatile;
 
-mod feature_level;
 mod outer_references;
 mod row_order;

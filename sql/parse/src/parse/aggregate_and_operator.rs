@@ -3,10 +3,10 @@
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
+use super::adapter::strings::text_of;
 use super::ddl::{
     CreateAggregate, CreateOperator, Parallel, ParameterDefinition, RoutineKind, RoutineName, WrittenType,
 };
-use super::strings::text_of;
 use super::{ParseError, Reader, TableName, is_word};
 use crate::error::{Error, SqlState};
 
@@ -84,7 +84,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The rest of CREATE AGGREGATE, in the present syntax or in the old one with BASETYPE.
+    /// The rest of CREATE AGGREGATE, in the current syntax or in the old one with BASETYPE.
     pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<CreateAggregate, ParseError> {
         let name = self.function_name()?;
         let is_old = self.parser.peek_nth_token_ref(2).token == Token::Eq;

@@ -5,6 +5,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::ddl::IndexDefinition;
+use super::syntax::DeepCopy;
 use super::{ParseError, Reader, Statement, is_word};
 
 /// INSERT.
@@ -15,13 +16,19 @@ pub struct Insert {
     pub arbiter: Option<IndexDefinition>,
 }
 
-/// Where these words first stand outside all parentheses.
+/// The index of the first occurrence of these words outside parentheses.
 fn find(tokens: &[TokenWithSpan], words: &[&str]) -> Option<usize> {
     let mut depth = 0;
     tokens.windows(words.len()).position(|here| {
         depth += i32::from(matches!(here[0].token, Token::LParen)) - i32::from(matches!(here[0].token, Token::RParen));
         depth == 0 && here.iter().zip(words).all(|(token, word)| is_word(token, word))
     })
+}
+
+impl DeepCopy for Insert {
+    fn deep_copy(&self) -> Self {
+        Insert { syntax: self.syntax.deep_copy(), arbiter: self.arbiter.clone() }
+    }
 }
 
 impl Reader<'_> {

@@ -1,6 +1,7 @@
 //! The statements that exist here, in the form in which the planner takes them.
 //!
-//! Queries and row changes keep the library's syntax tree; everything else has a form of its own, with nothing in it that is refused.
+//! Queries and DML keep the library's syntax tree. Every other statement has a type of its own, which cannot represent
+//! unsupported syntax.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use sqlparser::ast;
 
 use super::copy::Copy;
 use super::database::DatabaseStatement;
-use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault};
+use super::syntax::DeepCopy;
+use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault, fold};
 use crate::types::Type;
 
 /// A table as a statement names it.
@@ -18,7 +20,7 @@ pub struct TableName {
     pub schema: Option<String>,
     /// The table.
     pub name: String,
-    /// Where it stands in the text.
+    /// Its position in the text.
     pub position: Option<u32>,
 }
 
@@ -35,9 +37,9 @@ pub enum Statement {
     Delete(Box<ast::Delete>),
     /// MERGE.
     Merge(Box<super::Merge>),
-    /// One of those four behind WITH.
+    /// One of those four after a WITH clause.
     With(Box<ast::With>, Arc<Statement>),
-    /// Whatever changes the catalog.
+    /// A statement that changes the catalog.
     Ddl(Box<Ddl>),
     /// SET CONSTRAINTS.
     SetConstraints {
@@ -96,7 +98,7 @@ pub enum Statement {
         name: String,
         /// Parameter types that were given.
         types: Vec<Type>,
-        /// What to prepare.
+        /// The statement to prepare.
         statement: Arc<Statement>,
     },
     /// EXECUTE.
@@ -139,7 +141,7 @@ pub enum Statement {
     },
     /// A setting for later sessions.
     SetDefault(Box<SetDefault>),
-    /// Whatever changes the roles.
+    /// A statement that changes roles.
     Role(Box<RoleStatement>),
     /// CREATE, DROP or ALTER DATABASE, except for OWNER TO and settings.
     Database(Box<DatabaseStatement>),
@@ -152,7 +154,31 @@ impl Statement {
         matches!(self, Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | With(..))
     }
 
-    /// Whether it may change what queries under way are about to read.
+    /// Whether it is a query with FOR UPDATE or FOR SHARE at its top level.
+    pub fn has_locking_clause(&self) -> bool {
+        fn locks(query: &ast::Query) -> bool {
+            !query.locks.is_empty() || matches!(&*query.body, ast::SetExpr::Query(inner) if locks(inner))
+        }
+        matches!(self, Statement::Query(query) if locks(query))
+    }
+
+    /// The parts of the name that a CALL passes for a parameter; `None` if the argument is not a plain name or `$n`.
+    pub fn call_argument_name(&self, ordinal: usize, parameter: Option<&str>) -> Option<Vec<String>> {
+        let Statement::Call(call) = self else { return None };
+        let ast::FunctionArguments::List(list) = &call.args else { return None };
+        let argument = list.args.iter().enumerate().find_map(|(at, argument)| {
+            let (name, value) = match argument {
+                ast::FunctionArg::Unnamed(value) => (None, value),
+                ast::FunctionArg::Named { name, arg, .. } => (Some(fold(name)), arg),
+                ast::FunctionArg::ExprNamed { name, arg, .. } => (name_in(name)?.pop(), arg),
+            };
+            let is_meant = name.map_or(at == ordinal, |name| Some(name.as_str()) == parameter);
+            if let (true, ast::FunctionArgExpr::Expr(value)) = (is_meant, value) { Some(value) } else { None }
+        });
+        name_in(argument?)
+    }
+
+    /// Whether it may change data that queries in progress have yet to read.
     pub fn may_write(&self) -> bool {
         if let Statement::Explain(explain) = self {
             return explain.options.analyze && explain.statement.may_write();
@@ -176,14 +202,35 @@ impl Statement {
     }
 }
 
-/// DECLARE: a cursor that goes forward.
+/// The parts of the name that an argument consists of.
+fn name_in(argument: &ast::Expr) -> Option<Vec<String>> {
+    match argument {
+        ast::Expr::Identifier(name) => Some(vec![fold(name)]),
+        ast::Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => {
+            Some(vec![number.clone()])
+        }
+        ast::Expr::Nested(inner) => name_in(inner),
+        _ => None,
+    }
+}
+
+/// Meant for DDL, which shares its queries. It does not grow the stack.
+impl DeepCopy for Statement {
+    #[inline(never)]
+    fn deep_copy(&self) -> Self {
+        self.clone()
+    }
+}
+
+/// DECLARE: a forward-only cursor.
 #[derive(Clone, Debug)]
 pub struct Declare {
     /// The cursor's name.
     pub name: String,
     /// WITH HOLD: it outlives its transaction.
     pub hold: bool,
-    /// What it is for.
+    /// The cursor's query.
     pub query: Arc<Statement>,
 }
 
@@ -198,7 +245,7 @@ pub struct Fetch {
     pub moves: bool,
 }
 
-/// Options of BEGIN and SET TRANSACTION; `None` where nothing was said.
+/// Options of BEGIN and SET TRANSACTION; `None` for those that are not given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionModes {
     /// The level's name as SHOW prints it.

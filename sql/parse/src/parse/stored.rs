@@ -3,22 +3,24 @@
 //!
 //! A relation in stored text never depends on the search path: a name without a schema is in `public`.
 //!
-//! Every such text was parsed before it was stored. One that cannot be parsed names nothing here; binding it reports the damage.
+//! Every such text was parsed before it was stored. One that cannot be parsed is treated here as naming nothing, and
+//! binding it reports the corruption.
 
 use std::collections::HashSet;
 
 use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
+pub use super::identifiers::{identifiers, name_parts};
 use super::syntax::{self, DeepCopy, RewriteEvent, Walk, WalkEvent};
-use super::{ALL_FIELDS, Positions, fold, parse_expression};
+use super::{Marker, Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
 use crate::types::Type;
 
 /// The schema of a relation that stored text names without one.
 const IMPLIED_SCHEMA: &str = "public";
 
-/// The text that is kept of an expression.
+/// The stored text of an expression.
 pub fn text(mut expr: ast::Expr) -> String {
     syntax::rewrite_expressions(&mut expr, &mut respell);
     syntax::rewrite(&mut expr, &mut |node| match node {
@@ -57,8 +59,8 @@ fn respell(expr: &mut ast::Expr) {
     }
 }
 
-/// Writes constants without an E. Of plain ones the library takes two quotes in a row for one that is escaped already, so such get one, and so do
-/// control characters.
+/// Writes constants without an E prefix. In a plain constant the library takes two adjacent quotes for one that is
+/// already escaped, so such constants get the prefix, as do those with control characters.
 fn requote_string(literal: &mut ast::ValueWithSpan) {
     if let ast::Value::EscapedStringLiteral(text) | ast::Value::SingleQuotedString(text) = &mut literal.value {
         let text = std::mem::take(text);
@@ -90,7 +92,7 @@ fn is_whole_row(mut expr: &ast::Expr, row: Option<&str>) -> bool {
 fn unqualify(part: &mut ast::Expr, row: Option<&str>) -> bool {
     let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::with_quote('"', fold(name)));
     let field = |access: &ast::AccessExpr| match access {
-        ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value != ALL_FIELDS => Some(column(name)),
+        ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if !Marker::AllFields.is_name(name) => Some(column(name)),
         _ => None,
     };
     match part {
@@ -137,7 +139,7 @@ fn with_columns_replaced(
     replacement: &mut dyn FnMut(&str) -> Option<ast::Expr>,
 ) -> String {
     let Ok(mut expr) = parse_expression(stored) else { return stored.to_owned() };
-    // The library represents a field's name as an expression, which only its place tells from a column.
+    // The library represents a field's name as an expression, which only its position distinguishes from a column.
     let (mut fields, mut has_changed) = (HashSet::new(), false);
     syntax::rewrite(&mut expr, &mut |node| {
         let RewriteEvent::BeforeOperands(part) = node else { return };
@@ -332,7 +334,7 @@ fn cast_argument(argument: &mut FunctionArg, ty: String) {
     }
 }
 
-/// What the column of an index over it is called.
+/// The name of an index column over this expression.
 pub fn column_name(stored: &str) -> String {
     parse_expression(stored).ok().and_then(|expr| super::column_name(&expr)).unwrap_or_else(|| "expr".to_owned())
 }
@@ -367,7 +369,7 @@ pub fn relation_in(literal: &str) -> (String, String) {
     (parts.pop().unwrap_or_else(|| IMPLIED_SCHEMA.to_owned()), name)
 }
 
-/// The default that draws from a sequence.
+/// The default expression that calls `nextval` for a sequence.
 pub fn next_value_of(schema: &str, sequence: &str) -> String {
     format!("nextval('{}'::regclass)", relation_literal(schema, sequence).replace('\'', "''"))
 }
@@ -444,25 +446,6 @@ pub fn relations(stored: &str) -> Vec<(String, String)> {
         None
     });
     names
-}
-
-/// The parts of a relation's name within a string, as `regclass` reads it: `public."A.b"` has two.
-pub fn name_parts(written: &str) -> Vec<String> {
-    identifiers(written, '.')
-}
-
-/// Splits a list of identifiers. Each is unquoted, or else folded to lower case.
-pub fn identifiers(written: &str, separator: char) -> Vec<String> {
-    let mut quoted = false;
-    let parts = written.split(|character| {
-        quoted ^= character == '"';
-        character == separator && !quoted
-    });
-    let folded = |part: &str| match part.strip_prefix('"').and_then(|part| part.strip_suffix('"')) {
-        Some(quoted) => fold(&ast::Ident::with_quote('"', quoted.replace("\"\"", "\""))),
-        None => fold(&ast::Ident::new(part)),
-    };
-    parts.map(str::trim).map(folded).collect()
 }
 
 #[cfg(test)]

@@ -1,17 +1,20 @@
-//! The privileges that a plan needs. They are noted while it is bound, and checked each time that it runs: roles change without the catalog.
+//! The privileges that a plan requires. They are recorded during binding and checked at each execution, because roles
+//! change independently of the catalog.
 //!
-//! A relation that is a stored table notes every column to which its level gives a place, so no clause can forget to.
+//! A relation that is a stored table records every column to which its level assigns an ordinal, so no clause can miss
+//! one.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::binder::Binder;
 use super::level::Relation;
 use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, permission_denied, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
-use crate::session_registry::locked;
 
 /// Positions of the columns of one relation that a statement names, and whether it names a system column.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +22,7 @@ pub struct ReferencedColumns(Arc<Mutex<BTreeSet<usize>>>, Arc<AtomicBool>);
 
 impl ReferencedColumns {
     pub(crate) fn record(&self, columns: impl IntoIterator<Item = usize>) {
-        locked(&self.0).extend(columns);
+        self.0.lock().extend(columns);
     }
 
     /// No column privilege covers a system column.
@@ -28,7 +31,7 @@ impl ReferencedColumns {
     }
 
     pub(crate) fn positions(&self) -> Vec<usize> {
-        locked(&self.0).iter().copied().collect()
+        self.0.lock().iter().copied().collect()
     }
 }
 
@@ -89,7 +92,9 @@ impl RequiredPrivilege {
         else {
             return Vec::new();
         };
-        locked(&named.0)
+        named
+            .0
+            .lock()
             .iter()
             .filter_map(|position| table.columns.get(*position))
             .map(|column| Address { object: table.id, part: Part::Column(column.id) })
@@ -104,10 +109,11 @@ impl RequiredPrivilege {
 
     /// Whether it is needed because a statement names columns of the table that it writes.
     pub(crate) fn names_target_columns(&self) -> bool {
-        matches!(&self.0, PrivilegeTarget::Table { on: PrivilegeScope::OnlyColumns(named), .. } if !locked(&named.0).is_empty())
+        matches!(&self.0, PrivilegeTarget::Table { on: PrivilegeScope::OnlyColumns(named), .. } if !named.0.lock().is_empty())
     }
 
-    /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
+    /// Checks against the privileges in the current catalog, `present`, even if the table is read from a historical
+    /// snapshot. A dropped table is accessible to its former owner, if that role owns the database now.
     pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
         let of_owner = self.1.rights(rights)?;
         let rights = of_owner.as_ref().unwrap_or(rights);
@@ -134,7 +140,9 @@ impl RequiredPrivilege {
                 Some(positions) => positions.iter().position(|base| *base == Some(*position)),
                 None => Some(*position),
             };
-            locked(&named.0)
+            named
+                .0
+                .lock()
                 .iter()
                 .filter_map(own)
                 .all(|at| rights.has(acl, *privileges, |id| id == table.columns[at].id))
@@ -159,7 +167,7 @@ impl Binder<'_> {
     /// Requires a privilege on a table, and on the views through which it is written.
     pub(crate) fn require_privilege(&mut self, table: &Arc<Table>, privileges: Privileges, on: PrivilegeScope) {
         let Some(view) = self.written_view(table) else {
-            return self.require_privilege_as(self.views.checked_as.clone(), table, privileges, on, None);
+            return self.require_privilege_as(self.mode.checked_as.clone(), table, privileges, on, None);
         };
         for layer in &view.layers {
             self.require_privilege_as(
@@ -180,15 +188,16 @@ impl Binder<'_> {
         on: PrivilegeScope,
         base_positions: Option<Vec<Option<usize>>>,
     ) {
-        self.required_privileges.push(RequiredPrivilege(
+        self.dependencies.required_privileges.push(RequiredPrivilege(
             PrivilegeTarget::Table { table: table.clone(), privileges, on, base_positions },
             role,
         ));
     }
 
     pub(crate) fn require_system_table_select(&mut self, name: &str) {
-        self.required_privileges
-            .push(RequiredPrivilege(PrivilegeTarget::SystemTable(name.to_owned()), self.views.checked_as.clone()));
+        self.dependencies
+            .required_privileges
+            .push(RequiredPrivilege(PrivilegeTarget::SystemTable(name.to_owned()), self.mode.checked_as.clone()));
     }
 
     pub(crate) fn require_column_privilege(&mut self, table: &Arc<Table>, privileges: Privileges, columns: &[usize]) {
@@ -199,13 +208,13 @@ impl Binder<'_> {
 
     /// Whether anything that is bound so far reads a table.
     pub(crate) fn reads_table(&self, table: &Table) -> bool {
-        self.required_privileges.iter().any(|privilege| {
+        self.dependencies.required_privileges.iter().any(|privilege| {
             matches!(&privilege.0, PrivilegeTarget::Table { table: read, privileges, .. }
                 if read.id == table.id && *privileges == Privileges::SELECT)
         })
     }
 
-    /// The relation of a table that is read: `on` says whether SELECT is needed even if no column is named.
+    /// The relation of a table that is read. `on` determines whether SELECT is needed even if no column is named.
     pub(crate) fn relation_for_read(
         &mut self,
         table: &Arc<Table>,

@@ -1,7 +1,7 @@
 //! The variables and named relations of a routine, as the statements inside it see them.
 //!
 //! Each variable, or field of a record variable, that a statement names becomes a parameter of its plan. The plan
-//! records their types, and holds only as long as those stay the same.
+//! records their types, and is valid only as long as those stay the same.
 
 use std::sync::Arc;
 
@@ -30,13 +30,13 @@ pub trait Variables: Sync {
     /// The slot of the variable that a folded name begins with, and the number of parts that name it: two with a
     /// label. `$1` is a name too.
     fn resolve(&self, parts: &[String]) -> Option<(usize, usize)>;
-    /// The present type. For a record this includes its fields, unless it has not been assigned.
+    /// The current type. For a record this includes its fields, unless it has not been assigned.
     fn ty(&self, slot: usize) -> Type;
     /// The id of its domain, if it is declared with one.
     fn domain(&self, _slot: usize) -> Option<u32> {
         None
     }
-    /// The present value.
+    /// The current value.
     fn value(&self, slot: usize) -> Value;
     /// A field of a record, by its ordinal.
     fn field(&self, slot: usize, ordinal: usize) -> Value {
@@ -92,7 +92,7 @@ pub(crate) struct UsedVariable {
 pub(crate) struct UsedRelation {
     name: String,
     columns: Arc<[Column]>,
-    /// Among the plan's prerequisites.
+    /// Its index among the plan's InitPlans.
     init_plan: usize,
 }
 
@@ -128,7 +128,7 @@ impl NestedPlan {
         self.variables.iter().map(value).collect()
     }
 
-    /// The rows of its named relations, each with the slot that they fill.
+    /// The rows of its named relations, each with the InitPlan whose result they are.
     pub fn relations(&self, variables: &dyn Variables) -> Vec<(usize, Arc<Vec<Row>>)> {
         self.relations.iter().filter_map(|used| Some((used.init_plan, variables.relation(&used.name)?.rows))).collect()
     }
@@ -153,15 +153,15 @@ fn is_select_list(plan: &BoundQuery) -> bool {
 
 impl<'a> Binder<'a> {
     pub(crate) fn visible_variables(&self) -> Option<&'a dyn Variables> {
-        self.variables.filter(|_| !self.binds_stored_text)
+        self.mode.variables.filter(|_| !self.mode.binds_stored_text)
     }
 
     /// Whether the search path must not affect the names of types and functions.
     pub(crate) fn has_qualified_names(&self) -> bool {
-        self.binds_stored_text || self.visible_variables().is_some_and(Variables::has_qualified_names)
+        self.mode.binds_stored_text || self.visible_variables().is_some_and(Variables::has_qualified_names)
     }
 
-    /// Tells the routine that the statement is in where an unqualified name was found.
+    /// Reports to the enclosing routine the schema in which an unqualified name was found.
     pub(crate) fn found_on_path(&self, position: Option<u32>, schema: &str) {
         if let Some(variables) = self.visible_variables() {
             variables.found_on_path(position, schema);
@@ -173,13 +173,15 @@ impl<'a> Binder<'a> {
         let result = scope.result.map(|result| self.routine_result(result, columns.as_deref())).transpose()?;
         let is_simple = matches!(body, BoundStatement::Select(plan) if is_select_list(plan))
             && self.init_plans.is_empty()
-            && self.tables.is_empty()
+            && self.dependencies.tables.is_empty()
             && self.sequences.is_empty()
-            && self.routines.is_empty()
-            && !self.shows_catalog
+            && self.dependencies.routines.is_empty()
+            && !self.dependencies.shows_catalog
             && !result.as_ref().is_some_and(Expr::must_await);
-        let (variables, relations) =
-            (std::mem::take(&mut self.used_variables), std::mem::take(&mut self.used_relations));
+        let (variables, relations) = (
+            std::mem::take(&mut self.dependencies.used_variables),
+            std::mem::take(&mut self.dependencies.used_relations),
+        );
         Ok(NestedPlan { variables, relations, result, uses: self.uses(), is_simple })
     }
 
@@ -230,12 +232,13 @@ impl<'a> Binder<'a> {
 
     fn variable(&mut self, used: UsedVariable) -> TypedExpr {
         let ty = used.field.zip(used.ty.fields()).map_or(&used.ty, |(ordinal, fields)| &fields[ordinal].ty).clone();
-        let domain = self.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
+        let domain =
+            self.mode.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
         let collation = used.field.and_then(|ordinal| self.attribute_collation(&used.ty, ordinal));
-        let known = self.used_variables.iter().position(|known| *known == used);
-        let number = known.unwrap_or(self.used_variables.len());
+        let known = self.dependencies.used_variables.iter().position(|known| *known == used);
+        let number = known.unwrap_or(self.dependencies.used_variables.len());
         if known.is_none() {
-            self.used_variables.push(used);
+            self.dependencies.used_variables.push(used);
             self.parameters.push(Some(ty.clone()));
         }
         let declaration = domain.map_or(Declaration::Unknown, Declaration::Domain);
@@ -258,7 +261,7 @@ impl<'a> Binder<'a> {
         self.find_record(name).map(|used| self.variable(used))
     }
 
-    /// The expressions that `name.*` stands for, if the name is that of a record variable and not of a relation.
+    /// The expressions that `name.*` expands to, if the name is that of a record variable and not of a relation.
     pub(crate) fn variable_fields(&self, name: &ast::ObjectName) -> Result<Option<Vec<ast::Expr>>, Error> {
         let Some(record) = self.find_record(name).filter(|_| self.relation_of_wildcard(name).is_err()) else {
             return Ok(None);
@@ -281,7 +284,7 @@ impl<'a> Binder<'a> {
     /// The INSERT with each `record.*` in its VALUES replaced by the fields; `None` if it has none.
     pub(crate) fn with_expanded_records(&self, insert: &Insert) -> Result<Option<Insert>, Error> {
         let is_wildcard = |item: &ast::Expr| matches!(item, ast::Expr::QualifiedWildcard(..));
-        let source = insert.syntax.source.as_ref().filter(|_| self.variables.is_some());
+        let source = insert.syntax.source.as_ref().filter(|_| self.mode.variables.is_some());
         let Some(ast::SetExpr::Values(values)) = source.map(|query| &*query.body) else { return Ok(None) };
         if !values.rows.iter().any(|row| row.content.iter().any(is_wildcard)) {
             return Ok(None);
@@ -309,7 +312,11 @@ impl<'a> Binder<'a> {
         let columns = self.visible_variables().filter(|_| name.schema.is_none())?.relation(&name.name)?.columns;
         let slot = self.init_plans.len();
         self.init_plans.push(BoundInitPlan::Unused);
-        self.used_relations.push(UsedRelation { name: name.name.clone(), columns: columns.clone(), init_plan: slot });
+        self.dependencies.used_relations.push(UsedRelation {
+            name: name.name.clone(),
+            columns: columns.clone(),
+            init_plan: slot,
+        });
         let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), columns.iter());
         Some((BoundQuery::of_init_plan(slot, columns).into_source(), relation))
     }

@@ -4,8 +4,8 @@ use sqlparser::tokenizer::Token;
 
 use super::{Change, ColumnDefinition, ConstraintDefinition, Rule, Timing, ValueSource};
 use crate::error::{Error, SqlState};
+use crate::parse::adapter::strings::text_of;
 use crate::parse::roles::RoleName;
-use crate::parse::strings::text_of;
 use crate::parse::type_references::type_or_reference;
 use crate::parse::{ParseError, Reader, TableName};
 
@@ -16,7 +16,7 @@ pub const DOMAIN_VALUE: &str = "value";
 #[derive(Clone, Debug)]
 pub struct TypeName {
     pub name: TableName,
-    /// The statement says DOMAIN, so no other kind of type will do.
+    /// The statement has the keyword DOMAIN, so the type must be a domain.
     pub is_domain: bool,
 }
 
@@ -317,7 +317,7 @@ impl Reader<'_> {
         let (mut schema, mut version) = (None, None);
         self.word("WITH");
         loop {
-            let is_repeated = if self.word("SCHEMA") {
+            let is_duplicate = if self.word("SCHEMA") {
                 schema.replace(self.identifier()?).is_some()
             } else if self.word("VERSION") {
                 version.replace(self.text()?).is_some()
@@ -327,7 +327,7 @@ impl Reader<'_> {
             } else {
                 return Ok(TypeStatement::CreateExtension { name, if_not_exists, schema, version });
             };
-            if is_repeated {
+            if is_duplicate {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options").into());
             }
         }

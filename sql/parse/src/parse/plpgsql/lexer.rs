@@ -1,4 +1,4 @@
-//! Cuts a body into lexemes that keep their place in the text.
+//! Splits a body into lexemes that keep their position in the text.
 //!
 //! The SQL tokenizer reads `1..9` as two numbers and `:=-` as one operator, so this builds on the scanner below it.
 //! Numbers and operators stay in pieces: they only occur in embedded SQL, which is tokenized again from its text.
@@ -9,7 +9,8 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::parse::{Positions, START, fold, strings, tokenize};
+use crate::parse::adapter::{strings, tokenize};
+use crate::parse::{Positions, START, fold};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kind {

@@ -23,7 +23,7 @@ use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::query::BoundQuery;
 use crate::logical::relational::{Member, Subquery, SubqueryKind};
 use crate::logical::volatile::has_side_effects;
-use crate::parse::{fold, is_variadic_marker};
+use crate::parse::{Marker, fold};
 use crate::response::Column;
 use crate::types::{Extended, Type};
 use crate::value::Value;
@@ -182,8 +182,8 @@ impl Binder<'_> {
             return self.call("substring", given);
         }
         let is_corrected = Correction::SubstrPositions.is_active();
-        if self.variables.is_some() {
-            self.names.has_corrected_substr = Some(is_corrected);
+        if self.mode.variables.is_some() {
+            self.dependencies.names.has_corrected_substr = Some(is_corrected);
         }
         match self.call("substr", given.clone()) {
             // The analysis of corrections recognizes this name with a pattern.
@@ -243,7 +243,7 @@ impl Binder<'_> {
         };
         let is_exact = types.iter().zip(&function.arguments).all(is_best);
         self.depend_on_overloads(name, is_exact && procedure.is_some())?;
-        self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
+        self.dependencies.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
         let first = match sources.first() {
             Some(Argument::Given(index)) => Some((types[*index].clone(), given.values[*index].declaration)),
@@ -286,7 +286,7 @@ impl Binder<'_> {
             }
         }
         let ty = function.result.clone();
-        self.has_side_effect_call |= has_side_effects(&function.name);
+        self.laziness.has_side_effect_call |= has_side_effects(&function.name);
         let call = TypedExpr::new(Expr::Function(Box::new(function), arguments), ty);
         match first {
             Some(first) => self.with_domain_of_argument(name, call, first),
@@ -359,7 +359,7 @@ impl Binder<'_> {
                 &list.args[..]
             }
         };
-        let showed_catalog = self.shows_catalog;
+        let showed_catalog = self.dependencies.shows_catalog;
         let bound = self.arguments(arguments)?;
         if name == "nextval" && bound.is_positional() {
             return self.next_value(bound.values, showed_catalog);
@@ -375,7 +375,7 @@ impl Binder<'_> {
                 return Err(Error::syntax("VARIADIC must mark the last argument"));
             }
             let value = match argument {
-                FunctionArg::Named { name, arg, .. } if is_variadic_marker(name) => {
+                FunctionArg::Named { name, arg, .. } if Marker::Variadic.is_name(name) => {
                     arguments.is_variadic = true;
                     arg
                 }
@@ -491,11 +491,11 @@ impl Binder<'_> {
                 Ok(TypedExpr::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
             }
             _ if name.starts_with("pg_advisory_") => {
-                self.may_wait = true;
+                self.effects.may_wait = true;
                 self.call(name, arguments)
             }
             ("pg_cancel_backend" | "pg_terminate_backend", _) => {
-                self.signals = true;
+                self.effects.signals = true;
                 self.call(name, arguments)
             }
             _ => self.call(name, arguments),
@@ -514,7 +514,7 @@ impl Binder<'_> {
         };
         let op = resolve_binary(BinaryOp::Equal, &operand.ty, &value.ty)?;
         let value = self.coerce(value, &op.right, CastContext::Implicit)?;
-        // What is given is what was compared.
+        // The result is the operand as it was converted for the comparison.
         let operand = if operand.ty.same_base(&op.left) {
             operand
         } else {
@@ -525,13 +525,13 @@ impl Binder<'_> {
         Ok(TypedExpr::new(Expr::NullIf(Box::new((operand.expr, comparison))), operand.ty))
     }
 
-    /// A new slot for an InitPlan.
+    /// Adds an InitPlan, and returns a reference to its result.
     fn add_init_plan(&mut self, init_plan: BoundInitPlan) -> Expr {
         self.init_plans.push(init_plan);
         Expr::InitPlan(self.init_plans.len() - 1)
     }
 
-    /// Binds a subquery at a level of its own, from which names of the present level can be seen.
+    /// Binds a subquery at a level of its own, from which names of the current level can be seen.
     fn subquery(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         self.recurse(|binder| binder.nested(|binder| binder.query(query)))
     }
@@ -629,7 +629,8 @@ impl Binder<'_> {
         }
     }
 
-    /// `operand IN (query)`. A short answer of a query on its own is worked out once, as an array; what may be long is left to a join.
+    /// `operand IN (query)`. A short result of an uncorrelated query is computed once, as an array. One that may be
+    /// long is left to a join.
     pub(super) fn in_subquery(
         &mut self,
         operand: &ast::Expr,

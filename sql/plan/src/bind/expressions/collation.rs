@@ -16,6 +16,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{FunctionSig, collation_key, has_collated_strings, value_of_collation_key};
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::parse::{collation_name, is_byte_order};
 use crate::response::Column;
 use crate::types::{Category, Type};
@@ -208,7 +209,7 @@ impl Binder<'_> {
             typed.collation = operands.for_result_type(&typed.ty);
         }
         // As in PostgreSQL, VALUE has the collation of the base type.
-        if self.binds_domain_check {
+        if self.mode.binds_domain_check {
             typed.collation.0.take_if(|derived| !derived.is_explicit);
         }
         if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {
@@ -244,7 +245,7 @@ impl Binder<'_> {
         })
     }
 
-    /// A field of a record, with its collation. An anonymous record does not tell which of its fields have one.
+    /// A field of a record, with its collation. An anonymous record does not record which of its fields have one.
     pub(crate) fn collated_field(&self, record: &TypedExpr, index: usize) -> TypedExpr {
         let name = match &record.ty {
             Type::User(_) => self.attribute_collation(&record.ty, index),
@@ -258,12 +259,12 @@ impl Binder<'_> {
     pub(crate) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<TypedExpr, Error> {
         let (written, name) = (name, collation_name(name)?);
         if written.0.last().and_then(|part| part.as_ident()).is_some_and(|part| crate::parse::fold(part) != name) {
-            self.require_level_to_store(4, format_args!("the collation {written}"))?;
+            self.require_level_to_store(feature_level::COLLATION_ALIASES, format_args!("the collation {written}"))?;
         }
         let operand = self.expression(operand)?;
         let is_icu = icu_collation(Some(&name), &operand.ty)?.is_some();
         if is_icu {
-            self.require_level_to_store(3, "an ICU collation")?;
+            self.require_level_to_store(feature_level::ICU_COLLATIONS, "an ICU collation")?;
         }
         let derived =
             DerivedCollation { name: name.into(), is_icu, is_explicit: true, is_of_record: false, conflict: None };
@@ -328,7 +329,7 @@ pub(crate) fn key_of(value: Expr, ty: &Type, collation: &str) -> Expr {
     with_collation(collation_key(&key_type(ty)), value, collation).expr
 }
 
-/// The value of type `ty` that a sort key was made of.
+/// The value of type `ty` that a sort key was computed from.
 pub(crate) fn value_of_key(key: Expr, ty: &Type) -> Expr {
     Expr::Function(Box::new(value_of_collation_key(ty)), vec![key])
 }

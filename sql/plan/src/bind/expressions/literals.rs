@@ -10,6 +10,7 @@ use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::format::{FormatSettings, IntervalStyle, decode_text, parse_interval_fields, to_text};
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::types::{Category, Extended, IntervalFields, Type};
 use crate::value::{Array, Numeric, Value};
 
@@ -17,7 +18,7 @@ impl Binder<'_> {
     /// A date or time literal of a prepared statement, written so that the session reads it as it did at PREPARE.
     /// Words such as `now` keep following the clock.
     pub(crate) fn as_prepared(&self, literal: &Value, ty: &Type) -> Option<Value> {
-        let (format, text) = (self.literal_format.filter(|_| !self.binds_stored_text)?, literal.as_str()?);
+        let (format, text) = (self.literal_format.filter(|_| !self.mode.binds_stored_text)?, literal.as_str()?);
         let element = ty.element().unwrap_or(ty);
         let may_have_times = matches!(element.category(), Category::DateTime | Category::Timespan | Category::Range)
             || element.fields().is_some();
@@ -26,7 +27,7 @@ impl Binder<'_> {
             return None;
         }
         let value = decode_text(text, ty, format).ok()?;
-        // The ISO form of an interval is the only one that every `IntervalStyle` reads alike.
+        // The ISO form of an interval is the only one that every `IntervalStyle` parses identically.
         let portable = FormatSettings { interval_style: IntervalStyle::Iso8601, ..FormatSettings::default() };
         Some(Value::text(to_text(&value, &portable)))
     }
@@ -75,14 +76,14 @@ impl Binder<'_> {
         // A stored literal keeps the value that its release gave it, because indexes may contain that value.
         let released = Semantics::default().apply(read);
         let mut value = match &released {
-            Ok(value) if self.binds_stored_text || self.binds_new_expression() => *value,
+            Ok(value) if self.mode.binds_stored_text || self.binds_new_expression() => *value,
             _ => read().map_err(|error| self.locate(error, &interval.value))?,
         };
         if released.is_err() {
-            self.require_level_to_store(3, interval)?;
+            self.require_level_to_store(feature_level::INTERVAL_SYNTAX, interval)?;
         }
         if let Some(digits) = precision {
-            self.require_level_to_store(3, "an interval precision")?;
+            self.require_level_to_store(feature_level::INTERVAL_SYNTAX, "an interval precision")?;
             value = value.round_seconds(digits.min(6) as u32)?;
         }
         Ok(TypedExpr::new(Expr::Constant(Value::Interval(value)), Type::INTERVAL))

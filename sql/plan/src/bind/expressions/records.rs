@@ -10,6 +10,7 @@ use super::operators::strip_parentheses;
 use super::user_types::row_type;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::{Level, Relation, RelationColumn};
+use crate::bind::mode::BindMode;
 use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
 use crate::catalog::Catalog;
@@ -18,7 +19,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{ROW_CONSTRUCTOR, field_selector, is_function, row_constructor};
 use crate::logical::expression::Expr;
 use crate::parse::syntax::DeepCopy;
-use crate::parse::{ALL_FIELDS, fold};
+use crate::parse::{Marker, fold};
 use crate::types::{Field, Type};
 use crate::value::Value;
 
@@ -28,7 +29,7 @@ const MAX_FIELDS: usize = 1664;
 /// The untyped literals of a row constructor, in text that is to be stored. They are bound as text, and show their
 /// meaning only when the row is converted.
 pub(crate) struct RowLiterals {
-    /// The place of the first one. With `ty`, it identifies the row.
+    /// The position of the first one. With `ty`, it identifies the row.
     at: u32,
     ty: Type,
     /// Each with the ordinal of its field. A nested row counts as one.
@@ -63,7 +64,7 @@ pub(crate) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {
 /// Whether an expression is `(record).*`.
 pub(crate) fn is_all_fields(expr: &ast::Expr) -> bool {
     matches!(expr, ast::Expr::CompoundFieldAccess { access_chain, .. }
-        if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(name))) if name.value == ALL_FIELDS))
+        if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(name))) if Marker::AllFields.is_name(name)))
 }
 
 /// The field with this index of a record whose fields are known.
@@ -151,7 +152,7 @@ impl Binder<'_> {
                 relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema)
             };
             let mut row = match (level.nameable(true).find(is_named), level.join_named(alias)) {
-                (Some(relation), _) => level.whole_row(relation, self.catalog, self.selects_fields, position),
+                (Some(relation), _) => level.whole_row(relation, self.catalog, self.mode.selects_fields, position),
                 (None, Some(join)) if schema.is_none() => level.joined_row(join, position),
                 _ => continue,
             };
@@ -197,10 +198,7 @@ impl Binder<'_> {
     pub(crate) fn row(&mut self, items: &[ast::Expr]) -> Result<TypedExpr, Error> {
         let (mut fields, mut values, mut literals) = (Vec::new(), Vec::new(), Vec::new());
         for (n, value) in (1..).zip(self.row_values(items)?) {
-            if self.resolved_literals.is_some()
-                && value.at.is_some()
-                && (value.ty == Type::Unknown || value.ty.is_record())
-            {
+            if self.mode.records_literals && value.at.is_some() && (value.ty == Type::Unknown || value.ty.is_record()) {
                 literals.push((values.len(), value.clone()));
             }
             let value = self.resolve_unknown(value)?;
@@ -262,13 +260,11 @@ impl Binder<'_> {
 
     /// Binds an expression whose fields are selected.
     fn record_for_fields(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
-        self.selects_fields = matches!(
+        let selects_fields = matches!(
             strip_parentheses(expr),
             ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) | ast::Expr::QualifiedWildcard(..)
         );
-        let record = self.expression(expr);
-        self.selects_fields = false;
-        record
+        self.in_mode(BindMode { selects_fields, ..self.mode.clone() }, |binder| binder.expression(expr))
     }
 
     /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.
@@ -288,7 +284,7 @@ impl Binder<'_> {
         for run in chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_)))) {
             self.lengthen_chain(1)?;
             value = match run {
-                [AccessExpr::Dot(ast::Expr::Identifier(name))] if name.value == ALL_FIELDS => value,
+                [AccessExpr::Dot(ast::Expr::Identifier(name))] if Marker::AllFields.is_name(name) => value,
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] => {
                     self.record_reference(self.position_of(name), || Reference::Field(value.ty.oid(), fold(name)));
                     self.field_named(value, &fold(name))?

@@ -12,6 +12,7 @@ use crate::extended::tid::Tid;
 use crate::functions::{BinaryOp, Body, FunctionSig, Volatility, key_of_address, written_xmin, xmin_of_address};
 use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::session_registry::locked;
 use crate::types::{Extended, Type};
 use crate::value::Value;
@@ -119,11 +120,11 @@ impl Binder<'_> {
             table.columns.iter().map(|it| it.number()).eq(found.columns.iter().map(|it| it.number).filter(|it| *it > 0))
         };
         let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
-        match (name, table, &self.returned_xmax) {
+        match (name, table, &self.mode.returned_xmax) {
             _ if level.row_versions.contains(&relation) && !matches!(name, "ctid" | "tableoid") => {
                 Err(Error::unsupported(format_args!("the system column {name} of OLD or NEW"), "").located(position))
             }
-            // The present bounds need not be those of the snapshot.
+            // The current bounds need not be those of the snapshot.
             ("tableoid", Some(table), _)
                 if (table.is_partitioned() || table.has_children()) && !self.as_of_snapshots.is_empty() =>
             {
@@ -150,11 +151,13 @@ impl Binder<'_> {
             ("xmin", ..) if found.system_oid.is_some() => {
                 Ok(Some(TypedExpr::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), Type::Oid)))
             }
-            ("xmin", ..) if self.context.grid_semantics() < Semantics::of_level(4) => {
+            ("xmin", ..) if self.context.grid_semantics() < Semantics::of_level(feature_level::ROW_VERSIONS) => {
                 let hint = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
                 Err(Error::unsupported("the system column xmin below feature level 4", hint).located(position))
             }
-            ("xmin", _, xmax) if is_returning && relation == 0 && (xmax.is_some() || self.returns_updated_rows) => {
+            ("xmin", _, xmax)
+                if is_returning && relation == 0 && (xmax.is_some() || self.mode.returns_updated_rows) =>
+            {
                 Ok(Some(TypedExpr::new(Expr::Function(Box::new(written_xmin()), Vec::new()), Extended::Xid.ty())))
             }
             ("xmin", Some(_), _) if !(is_returning && relation == 0) && found.overlay.is_none() => {

@@ -15,6 +15,7 @@ use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::functions::address_as_text;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::types::Type;
 
 /// A set of the functions, as bits.
@@ -63,7 +64,7 @@ pub(crate) fn or_with_text_results<T>(mut bind: impl FnMut() -> Result<T, Error>
     Err(first)
 }
 
-/// Notes a call, and returns whether this attempt gives it the type `text`.
+/// Records a call, and returns whether this attempt gives it the type `text`.
 fn record_call(function: Functions) -> bool {
     let Attempt { as_text, called } = ATTEMPT.get();
     ATTEMPT.set(Attempt { as_text, called: called | function });
@@ -89,22 +90,22 @@ impl Binder<'_> {
         written: &ast::Function,
     ) -> Result<TypedExpr, Error> {
         // The statements of a routine choose anew, like those of a client.
-        let is_in_routine = self.variables.is_some();
-        let pinned = self.views.pinned.as_ref().filter(|_| !self.binds_stored_text && !is_in_routine);
+        let is_in_routine = self.mode.variables.is_some();
+        let pinned = self.mode.pinned.as_ref().filter(|_| !self.mode.binds_stored_text && !is_in_routine);
         // No release that returned text from `json_build_object` had views or policies.
-        let is_in_view = pinned.is_some() || (self.views.recorded.is_some() && !is_in_routine);
+        let is_in_view = pinned.is_some() || (self.mode.records_names && !is_in_routine);
         match &mut call.expr {
             Expr::Function(function, _) if matches!(&function.name[..], "inet_client_addr" | "inet_server_addr") => {
                 let is_too_new = self.context.grid_semantics() < Semantics::of_level(function.feature_level);
                 if pinned.map_or_else(|| is_too_new || record_call(ADDRESSES), |names| !names.has_inet_addresses) {
                     (**function, call.ty) = (address_as_text(&function.name), Type::Text);
-                } else if let Some(names) = &mut self.views.recorded {
-                    names.has_inet_addresses = true;
+                } else if self.mode.records_names {
+                    self.recorded.names.has_inet_addresses = true;
                 }
             }
             _ if is_in_view => {}
             Expr::Function(function, arguments) if function.name == "json_build_object" && record_call(JSON) => {
-                self.require_level_to_store(4, "json_build_object as text")?;
+                self.require_level_to_store(feature_level::JSON_OBJECT_AS_TEXT, "json_build_object as text")?;
                 if let FunctionArguments::List(list) = &written.args {
                     let values = arguments.iter_mut().zip(&mut function.arguments).zip(&list.args).skip(1).step_by(2);
                     values.for_each(|((value, ty), written)| restore_object(value, ty, written));

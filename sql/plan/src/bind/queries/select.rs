@@ -23,14 +23,23 @@ use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
 use crate::types::Type;
 
 impl Binder<'_> {
-    /// Binds a query at the present level.
+    /// Binds a query at the current level.
     ///
     /// # Errors
     /// The errors of binding.
     pub fn query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+        self.query_with_ctes(query, false)
+    }
+
+    /// Binds the outermost query of a statement, whose WITH clause may modify data.
+    pub(crate) fn top_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+        self.query_with_ctes(query, true)
+    }
+
+    fn query_with_ctes(&mut self, query: &ast::Query, is_top_level: bool) -> Result<BoundQuery, Error> {
         refuse_clauses(query)?;
         let visible = self.visible_ctes.len();
-        self.bind_ctes_of(query)?;
+        self.bind_ctes_of(query, is_top_level)?;
         let plan = self.query_body(query).map(|plan| self.end_with(visible, plan));
         self.visible_ctes.truncate(visible);
         plan
@@ -361,7 +370,7 @@ impl Binder<'_> {
     }
 }
 
-/// The places of the sort keys if the query has WITH TIES.
+/// The ordinals of the sort keys if the query has WITH TIES.
 fn tie_keys(query: &ast::Query, order_by: &[SortKey]) -> Result<Vec<usize>, Error> {
     if !query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) {
         return Ok(Vec::new());

@@ -12,7 +12,7 @@ use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
 use crate::parse::sql_json::{has_json_clauses, json_form};
 use crate::parse::syntax::{self, DeepCopy, RewriteEvent};
-use crate::parse::{ALL_FIELDS, FrameExclusion, fold, is_variadic_marker, long_list};
+use crate::parse::{FrameExclusion, Marker, fold, long_list};
 use crate::print::definitions::{Precedence, PrintedExpr, Printer};
 use crate::types::Type;
 
@@ -221,7 +221,7 @@ impl Printer<'_> {
         Some(texts.join(", "))
     }
 
-    /// The names and texts of the fields that `(record).*` stands for.
+    /// The names and texts of the fields that `(record).*` expands to.
     pub(super) fn fields(&mut self, expr: &ast::Expr) -> Option<Vec<(String, String)>> {
         let (ty, record) = (self.bind(expr)?.ty, self.operand(expr, Precedence::Lowest)?);
         let fields = ty.fields()?;
@@ -299,7 +299,7 @@ impl Printer<'_> {
         let mut is_bare = self.column_reference(&value).is_some();
         for (at, access) in chain.iter().enumerate() {
             match access {
-                AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value == ALL_FIELDS => {}
+                AccessExpr::Dot(ast::Expr::Identifier(name)) if Marker::AllFields.is_name(name) => {}
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => {
                     let root = Box::new(ast::Expr::Nested(Box::new(value.deep_copy())));
                     let ty = self
@@ -356,7 +356,7 @@ impl Printer<'_> {
         Some(text + &self.line("END", -4, 0, 0))
     }
 
-    /// The present name of a called function.
+    /// The current name of a called function.
     fn callee(&self, written: &ast::ObjectName) -> Option<String> {
         let parts = Vec::from_iter(parts_of(written).iter().map(fold));
         let (name, schema) = parts.split_last().map(|(name, rest)| (name, rest.last().map(String::as_str)))?;
@@ -379,7 +379,7 @@ impl Printer<'_> {
         for (at, argument) in arguments.iter().enumerate() {
             let (prefix, value) = match argument {
                 FunctionArg::Unnamed(value) => (String::new(), value),
-                FunctionArg::Named { name, arg, .. } if is_variadic_marker(name) => ("VARIADIC ".to_owned(), arg),
+                FunctionArg::Named { name, arg, .. } if Marker::Variadic.is_name(name) => ("VARIADIC ".to_owned(), arg),
                 FunctionArg::Named { name, arg, .. } => (format!("{} => ", quote_ident(&fold(name))), arg),
                 FunctionArg::ExprNamed { .. } => return None,
             };
@@ -459,7 +459,7 @@ impl Printer<'_> {
                 }
                 let (found, types) = self.binder.called_routine(call, &bound).unzip();
                 // The expressions of a table have no pinned names.
-                let found = found.filter(|_| self.binder.views.pinned.is_none());
+                let found = found.filter(|_| self.binder.mode.pinned.is_none());
                 (found.or_else(|| self.callee(&call.name))?, types.unwrap_or_default())
             }
             (_, Expr::Aggregate(at)) if call.within_group.is_empty() => {
@@ -555,7 +555,7 @@ impl Printer<'_> {
         Some(format!("({})", parts.join(" ")))
     }
 
-    /// The present name of a type that the text names.
+    /// The current name of a type that the text names.
     pub(super) fn written_type(&mut self, written: &ast::DataType) -> Option<String> {
         let ty = self.binder.type_named(written).ok()?;
         Some(self.binder.visible_domain_name(written).unwrap_or_else(|| self.binder.visible_type_name(&ty)))

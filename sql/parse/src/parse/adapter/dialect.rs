@@ -1,9 +1,10 @@
-//! PostgreSQL's dialect, with operators that bind as they do there, and bounds where the library takes exponential time.
+//! PostgreSQL's dialect, with PostgreSQL's operator precedence, and limits where the library takes exponential time.
 //!
-//! The library tries things out: it reads a text as one thing, and again as another when that does not fit. Where such places are nested they are
-//! read 2ⁿ times, and thirty levels would occupy a thread for good. One of them (expressions as names of arguments) is switched off here; for all
-//! others the operands read are counted, and a statement that has far more of them than tokens is refused. Joins are seen to before
-//! ([`super::token_checks`]), since they can be nested without any operand.
+//! The library backtracks: it parses a text as one construct, and again as another if that fails. Nested constructs of
+//! this kind are parsed 2ⁿ times, so thirty levels would occupy a thread permanently. One of them (expressions as
+//! argument names) is switched off here. For the others, parsed operands are counted, and a statement is refused if it
+//! has far more of them than tokens. Joins are checked earlier ([`super::token_checks`]), because they can be nested
+//! without any operand.
 
 use std::any::TypeId;
 use std::cell::Cell;
@@ -14,18 +15,14 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
+use super::marker::Marker;
 use super::string_calls;
 use super::syntax::DeepCopy;
+use super::words::{is_isnull, is_word, keyword};
 use crate::keywords;
 
-/// Whether it is the postfix operator ISNULL, which the library would read as an alias.
-pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
-    matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
-}
-
 fn peek_at_local(parser: &Parser) -> bool {
-    parser.peek_keyword(Keyword::AT) && super::is_word(parser.peek_nth_token_ref(1), "LOCAL")
+    parser.peek_keyword(Keyword::AT) && is_word(parser.peek_nth_token_ref(1), "LOCAL")
 }
 
 /// `value AT LOCAL` as the call that it stands for.
@@ -217,10 +214,10 @@ fn continues_query(word: Keyword) -> bool {
     )
 }
 
-/// What a look behind parentheses finds there.
+/// The kind of token that follows a pair of parentheses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AfterParentheses {
-    /// What goes on with a query in parentheses.
+    /// A token that continues a parenthesized query.
     Query,
     Parenthesis,
     Other,
@@ -247,30 +244,33 @@ fn begins_query(parser: &Parser) -> bool {
     }
 }
 
-/// How often each token may be read as the beginning of an operand, on average; and so many more times in all.
+/// How often each token may be parsed as the start of an operand, on average. The base budget is added to that.
 const PARSES_PER_TOKEN: usize = 16;
 const BASE_PARSE_BUDGET: usize = 10_000;
-/// So many tokens looked at ahead count as one operand read.
+/// This many tokens of lookahead count as one parsed operand.
 const LOOKAHEAD_PER_PARSE: usize = 64;
 /// How many joins of a statement may nest without parentheses, and the stack that one more level needs.
 const NESTED_JOINS_MAX: usize = 100;
 const NESTED_JOIN_STACK: usize = 64 << 10;
 
+/// The maximum nesting of parentheses and subqueries.
+pub(super) const MAX_NESTING: usize = 150;
+
 /// The dialect of one statement.
 #[derive(Debug)]
-pub(super) struct QuorateDialect {
+pub(in crate::parse) struct QuorateDialect {
     postgresql: PostgreSqlDialect,
     /// How many more operands may be read.
     parse_budget: Cell<usize>,
     /// The joins parsed so far.
     joins: Cell<usize>,
-    /// Why the reading was stopped, if that was for want of memory.
-    pub(super) exhausted: Cell<Option<quorate_budget::Exhausted>>,
+    /// Set if parsing was stopped for lack of memory.
+    pub(in crate::parse) exhausted: Cell<Option<quorate_budget::Exhausted>>,
 }
 
 impl QuorateDialect {
-    /// For a statement of so many tokens.
-    pub(super) fn new(tokens: usize) -> QuorateDialect {
+    /// The dialect for a statement with this many tokens.
+    pub(in crate::parse) fn new(tokens: usize) -> QuorateDialect {
         let left = Cell::new(tokens.saturating_mul(PARSES_PER_TOKEN).saturating_add(BASE_PARSE_BUDGET));
         QuorateDialect {
             postgresql: PostgreSqlDialect {},
@@ -280,7 +280,11 @@ impl QuorateDialect {
         }
     }
 
-    /// Looks behind the parentheses that open after so many further tokens. Reads no further than that.
+    pub(in crate::parse) fn parser(&self, tokens: Vec<TokenWithSpan>) -> Parser<'_> {
+        Parser::new(self).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens)
+    }
+
+    /// Classifies the token after the parentheses that open this many tokens ahead. Reads no further than that token.
     fn peek_after_parentheses(&self, parser: &mut Parser, ahead: usize) -> AfterParentheses {
         let (mut read, mut open) = (0, 0);
         loop {
@@ -341,7 +345,7 @@ impl Dialect for QuorateDialect {
         false
     }
 
-    /// False enables `a JOIN b JOIN c ON … ON …`. The library asks once for each join and then recurses without a
+    /// False enables `a JOIN b JOIN c ON … ON …`. The library calls this once for each join and then recurses without a
     /// limit, so the form is switched off, and becomes a syntax error, before the stack can overflow.
     fn supports_left_associative_joins_without_parens(&self) -> bool {
         self.joins.set(self.joins.get() + 1);
@@ -353,7 +357,7 @@ impl Dialect for QuorateDialect {
         let begins_clause = match keyword {
             Keyword::FOR => true,
             Keyword::ON => parser.peek_keyword(Keyword::CONFLICT),
-            Keyword::WINDOW => super::is_word(parser.peek_nth_token_ref(1), "AS"),
+            Keyword::WINDOW => is_word(parser.peek_nth_token_ref(1), "AS"),
             _ => false,
         };
         // The library also reserves the clauses of other dialects. Of these, MINUS works as EXCEPT.
@@ -363,7 +367,7 @@ impl Dialect for QuorateDialect {
     }
 
     fn is_identifier_generating_function_name(&self, name: &Ident, _: &[ObjectNamePart]) -> bool {
-        super::target_subscripts::is_marker(name)
+        Marker::Subscript.is_name(name)
     }
 
     fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
@@ -417,9 +421,11 @@ impl Dialect for QuorateDialect {
         self.postgresql.is_custom_operator_part(ch)
     }
 
-    /// A sign binds tighter than any operator between two operands; other prefixes bind as loosely as operators without a rank of their own.
+    /// A sign binds tighter than any binary operator. Other prefix operators bind as loosely as operators without a
+    /// precedence of their own.
     ///
-    /// Parentheses that begin with others are a subquery where these go on as one; the library sees one only at SELECT.
+    /// Nested opening parentheses begin a subquery if the inner ones are continued as a query. The library recognizes a
+    /// subquery only at SELECT.
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         if let Err(exhausted) = quorate_budget::check() {
             self.exhausted.set(Some(exhausted));
@@ -427,7 +433,7 @@ impl Dialect for QuorateDialect {
         }
         match self.parse_budget.get().checked_sub(1) {
             Some(left) => self.parse_budget.set(left),
-            // The one error behind which nothing else is tried.
+            // The only error after which the library does not backtrack.
             None => return Some(Err(ParserError::RecursionLimitExceeded)),
         }
         // The library would read `path @ q` as the name of a type before a placeholder.
@@ -442,7 +448,7 @@ impl Dialect for QuorateDialect {
             if is_after_any(parser) && self.peek_after_parentheses(parser, 0) == AfterParentheses::Query {
                 return Some(parser.parse_query().map(Expr::Subquery));
             }
-            let is_values = super::is_word(parser.peek_nth_token_ref(1), "VALUES") && is_parenthesis(parser, 2);
+            let is_values = is_word(parser.peek_nth_token_ref(1), "VALUES") && is_parenthesis(parser, 2);
             if is_values
                 || is_parenthesis(parser, 1) && self.peek_after_parentheses(parser, 1) == AfterParentheses::Query
             {
@@ -533,7 +539,7 @@ impl Dialect for QuorateDialect {
         if string_calls::peek_similar_clause(parser) || peek_operator_as_alias(parser) {
             return Some(Ok(self.prec_unknown()));
         }
-        if super::json_members::is_separator(&parser.peek_token_ref().token) {
+        if Marker::JsonMember.is_token(&parser.peek_token_ref().token) {
             return Some(Ok(self.prec_unknown() + 1));
         }
         if is_isnull(parser.peek_token_ref()) {

@@ -1,24 +1,26 @@
-//! `AS OF SYSTEM TIME moment`, which the library does not know: its tokens are taken out before the rest is read.
+//! `AS OF SYSTEM TIME value`, which the library does not know: its tokens are removed before the rest is parsed.
 //!
-//! In a query it follows FROM, and holds for all tables that are named in that SELECT, its subqueries and its WITH; not for those beyond a UNION.
+//! In a query it follows FROM, and applies to all tables that are named in that SELECT, its subqueries and its CTEs. It
+//! does not apply to the other side of a UNION.
 
 use std::ops::Range;
 
 use sqlparser::ast;
 use sqlparser::keywords::Keyword;
-use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::dialect::QuorateDialect;
-use super::{MAX_NESTING, Positions, at, first_word, grammar_error, is_word};
+use super::grammar_error;
+use super::words::{first_word, is_word};
 use crate::error::{Error, SqlState};
+use crate::parse::{Positions, at};
 
 const WORDS: [&str; 4] = ["AS", "OF", "SYSTEM", "TIME"];
 /// The most in one statement.
 const CLAUSES_MAX: usize = 32;
 
 const SET_OPERATORS: [&str; 3] = ["UNION", "INTERSECT", "EXCEPT"];
-/// What may come behind FROM within a SELECT.
+/// The clauses that may follow FROM in a SELECT.
 const LATER_CLAUSES: [&str; 9] = ["WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "FETCH", "FOR"];
 
 /// One clause.
@@ -26,7 +28,7 @@ const LATER_CLAUSES: [&str; 9] = ["WHERE", "GROUP", "HAVING", "WINDOW", "ORDER",
 pub struct AsOf {
     /// An epoch's number, a time or an interval.
     pub expr: ast::Expr,
-    /// The characters of the text in which tables are those of the past.
+    /// The character positions at which table names refer to the historical snapshot.
     pub scope: Range<u32>,
 }
 
@@ -35,7 +37,7 @@ fn is_any(token: &TokenWithSpan, words: &[&str]) -> bool {
 }
 
 /// Takes the clauses out of a statement's tokens.
-pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Result<Vec<AsOf>, Error> {
+pub(in crate::parse) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Result<Vec<AsOf>, Error> {
     let mut clauses: Vec<AsOf> = Vec::new();
     let begins = |here: &[TokenWithSpan]| here.iter().zip(WORDS).all(|(token, word)| is_word(token, word));
     while let Some(start) = tokens.windows(WORDS.len()).position(begins) {
@@ -44,7 +46,7 @@ pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Re
             let message = format!("a statement may have AS OF SYSTEM TIME at most {CLAUSES_MAX} times");
             return refuse(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let (moment, length) = parse_expr(&tokens[start + WORDS.len()..], positions)?;
+        let (expr, length) = parse_expr(&tokens[start + WORDS.len()..], positions)?;
         let mut end = start + WORDS.len() + length;
         let scope = if controls_transaction(tokens) {
             end += usize::from(tokens.get(end).is_some_and(|next| next.token == Token::Comma));
@@ -61,7 +63,7 @@ pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Re
         if clauses.iter().any(|other| other.scope == scope) {
             return refuse(Error::syntax("multiple AS OF SYSTEM TIME clauses not allowed"));
         }
-        clauses.push(AsOf { expr: moment, scope });
+        clauses.push(AsOf { expr, scope });
         tokens.drain(start..end);
     }
     Ok(clauses)
@@ -78,17 +80,16 @@ fn controls_transaction(tokens: &[TokenWithSpan]) -> bool {
 /// The expression at the beginning of some tokens, and how many of them it takes.
 fn parse_expr(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr, usize), Error> {
     let dialect = QuorateDialect::new(tokens.len());
-    let mut parser =
-        Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens.to_vec());
-    let moment = parser.parse_expr().map_err(|error| grammar_error(&error, tokens, positions))?;
-    Ok((moment, parser.index().min(tokens.len())))
+    let mut parser = dialect.parser(tokens.to_vec());
+    let expr = parser.parse_expr().map_err(|error| grammar_error(&error, tokens, positions))?;
+    Ok((expr, parser.index().min(tokens.len())))
 }
 
-/// The places, outside all inner parentheses, of the tokens that are met in this order until the level ends.
-fn top_level_tokens(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
+/// The indexes of the tokens outside inner parentheses, in the given order, up to the end of the current level.
+fn top_level_tokens(tokens: &[TokenWithSpan], indexes: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
     let mut depth = 0;
     let mut met = Vec::new();
-    for index in places {
+    for index in indexes {
         match &tokens[index].token {
             token if token == opens => depth += 1,
             Token::LParen | Token::RParen if depth > 0 => depth -= 1,
@@ -100,7 +101,7 @@ fn top_level_tokens(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize
     met
 }
 
-/// The SELECT whose FROM a clause ends; `None` if it stands elsewhere.
+/// The SELECT whose FROM a clause ends; `None` if it is elsewhere.
 fn scope(tokens: &[TokenWithSpan], clause: Range<usize>, positions: &Positions) -> Option<Range<u32>> {
     let is_border = |index: &usize| {
         let token = &tokens[*index];

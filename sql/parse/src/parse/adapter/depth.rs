@@ -7,9 +7,8 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
-use super::dialect::is_isnull;
 use super::strings::text_of;
+use super::words::{is_isnull, keyword};
 use crate::error::{Error, SqlState};
 
 /// Unoptimized code has much larger stack frames.
@@ -26,7 +25,7 @@ const LIGHT: usize = 1;
 /// The weight of a level that takes more stack or time. The binder accepts far fewer of these than fit.
 const HEAVY: usize = 16;
 
-/// Runs `work` with enough stack for a whole statement, on a new stack if the present one is too short.
+/// Runs `work` with enough stack for a whole statement, on a new stack if the current one is too short.
 pub fn with_statement_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STATEMENT_STACK, THREAD_STACK, work)
 }

@@ -130,7 +130,7 @@ pub fn rewrite_expressions(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     });
 }
 
-/// Takes the place of `Clone` for nodes that can contain an expression. Even names and types can.
+/// Replaces `Clone` for nodes that can contain an expression. Even names and types can.
 pub trait DeepCopy {
     /// The same as `clone`.
     #[must_use]
@@ -166,20 +166,6 @@ fn with_stack_for<T: ast::Visit>(node: &T, copy: impl FnOnce() -> T) -> T {
     }
     let needed = deepest * CLONE_FRAME + super::depth::STATEMENT_STACK;
     stacker::maybe_grow(needed, needed, copy)
-}
-
-/// Meant for DDL, which shares its queries. It does not grow the stack.
-impl DeepCopy for super::Statement {
-    #[inline(never)]
-    fn deep_copy(&self) -> Self {
-        self.clone()
-    }
-}
-
-impl DeepCopy for super::Insert {
-    fn deep_copy(&self) -> Self {
-        super::Insert { syntax: self.syntax.deep_copy(), arbiter: self.arbiter.clone() }
-    }
 }
 
 macro_rules! deep_copy {
