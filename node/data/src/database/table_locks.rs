@@ -312,6 +312,21 @@ impl TableLocks {
         });
     }
 
+    /// Panics if an invariant is broken. Assumes that no claim was lost on its way to this gateway.
+    #[cfg(test)]
+    fn check(&self) {
+        let state = self.state.lock();
+        assert_eq!(self.has_ddl_locks(), !state.owners.is_empty(), "the flag must match the owners");
+        for (owner, OwnerState { granted, requested, stage, .. }) in &state.owners {
+            assert_eq!(state.users(*owner, granted), [0; 0], "users conflict with the granted locks of {owner}");
+            if *stage == Stage::Claimed {
+                assert_eq!(state.users(*owner, requested), [0; 0], "users conflict with the claim of {owner}");
+            }
+            let missing = missing_ddl_locks(granted, requested.clone());
+            assert_eq!(missing, *requested, "a request of {owner} must be stronger than the lock that it replaces");
+        }
+    }
+
     /// Serves an encoded request of any gateway.
     pub(super) async fn handle_request(&self, request: &[u8]) -> Option<Bytes> {
         let response = match postcard::from_bytes(request).ok()? {

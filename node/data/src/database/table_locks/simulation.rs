@@ -116,6 +116,7 @@ fn no_usage_is_held_together_with_a_conflicting_ddl_lock() {
         for step in 3..1000 {
             let at = world.rng.random_range(0..transactions.len());
             world.step(&mut transactions[at], step);
+            world.gateways.iter().for_each(TableLocks::check);
             for owner in &transactions {
                 for user in transactions.iter().filter(|user| user.id != owner.id) {
                     let is_violated = |ddl_lock: &&(u32, DdlLock)| exclude(&[**ddl_lock].into(), &user.assumed_usages);
