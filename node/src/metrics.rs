@@ -99,6 +99,14 @@ metrics! {
         COMPACTIONS_DEFERRED: gauge quorate_compactions_put_off()
             "1 while compactions are deferred because this instance is standing in for a preferred leader.";
     }
+    "Background tasks" {
+        TASK_LAST_SUCCESS: gauge quorate_task_last_success_timestamp_seconds(task, database)
+            "Unix time at which a background task, or a round of its work, last ended without an error. Absent until \
+             then. The database is empty for tasks of the whole instance.";
+        TASK_LAST_FAILURE: gauge quorate_task_last_failure_timestamp_seconds(task, database)
+            "Unix time at which a background task, or a round of its work, last failed or panicked. Absent until \
+             then. A failed round is retried, and is normal while a replica set has no leader.";
+    }
     "Grid and databases" {
         MANAGEMENT_AVAILABLE: gauge quorate_management_available()
             "1 if this instance is reporting to an active management instance.";

@@ -2,13 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_platform::{Pause, RetryPolicy};
+
 use crate::session::Session;
 use crate::{Error, print_line};
 
 /// The total pause after which a statement is given up.
 const TOTAL_PAUSE_MAX: Duration = Duration::from_secs(60);
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const RETRIES: RetryPolicy = RetryPolicy {
+    pause: Pause::Cumulative(Duration::from_millis(100), Duration::from_secs(5)),
+    total_pause_max: Some(TOTAL_PAUSE_MAX),
+    ..RetryPolicy::UNLIMITED
+};
 const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -16,31 +21,29 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) const OUTCOME_UNKNOWN: &str = "40003";
 const UNAVAILABLE: &str = "58000";
 
-/// The pauses between the attempts at one statement.
-#[derive(Default)]
+/// The pauses between the attempts at one statement, which are announced to the user.
 pub(crate) struct Backoff {
-    paused: Duration,
+    pauses: quorate_platform::Backoff,
     /// The SQLSTATE that was last shown.
     shown: String,
 }
 
 impl Backoff {
+    pub(crate) fn new() -> Self {
+        Self { pauses: quorate_platform::Backoff::new(RETRIES), shown: String::new() }
+    }
+
     /// Pauses after an error that may pass, and returns any other. The caller deals with an unknown outcome.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
-        if self.paused >= TOTAL_PAUSE_MAX
-            || !matches!(error.code(), Some("40001" | "40P01" | OUTCOME_UNKNOWN | UNAVAILABLE))
-        {
-            return Err(error);
-        }
+        let is_transient = matches!(error.code(), Some("40001" | "40P01" | OUTCOME_UNKNOWN | UNAVAILABLE));
+        let Some(pause) = self.pauses.next_pause().filter(|_| is_transient) else { return Err(error) };
         if let Error::Statement { report, .. } = &error
             && report.code() != self.shown
         {
             report.code().clone_into(&mut self.shown);
             print_line(&format!("  Retrying: {}", report.field(b'M').unwrap_or_default()));
         }
-        let pause = self.paused.clamp(FIRST_PAUSE, PAUSE_MAX);
         tokio::time::sleep(pause).await;
-        self.paused += pause;
         Ok(())
     }
 }
@@ -58,7 +61,7 @@ fn is_duplicate(sql: &str, code: Option<&str>) -> bool {
 impl Session {
     /// Runs a query with one value that can safely run twice.
     pub(crate) async fn value_with_retries(&mut self, sql: &str) -> Result<String, Error> {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new();
         loop {
             match self.row(sql).await {
                 Ok([value]) => return Ok(value),
@@ -69,7 +72,7 @@ impl Session {
 
     /// Runs a query with `N` columns that can safely run twice.
     pub(crate) async fn rows_with_retries<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>, Error> {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new();
         loop {
             match self.rows(sql).await {
                 Ok(rows) => return Ok(rows),
@@ -83,7 +86,7 @@ impl Session {
     /// A dump names every object, and nobody else uses the database. So an object that exists after an attempt with an
     /// unknown outcome is the result of that attempt. `may_exist` says that an earlier run may have made one.
     pub(crate) async fn run_ddl(&mut self, sql: &str, mut may_exist: bool) -> Result<(), Error> {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new();
         loop {
             match self.query(sql).await {
                 Ok(_) => return Ok(()),
@@ -106,7 +109,7 @@ impl Session {
 
     /// Runs a statement in a transaction that is rolled back.
     pub(crate) async fn try_and_roll_back(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<(), Error> {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new();
         loop {
             self.query("BEGIN").await?;
             let result = self.execute(sql, copy_data).await;

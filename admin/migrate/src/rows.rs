@@ -116,7 +116,7 @@ async fn read_batch(source: &mut Session, table: &Table, digest: &mut Digest) ->
 
 /// Writes a batch, after which the table has `total` rows.
 async fn write_batch(target: &mut Session, table: &Table, batch: &[u8], total: u64) -> Result<(), Error> {
-    let (name, mut backoff) = (&table.name, Backoff::default());
+    let (name, mut backoff) = (&table.name, Backoff::new());
     while let Err(error) = target.execute(&table.copy_in(), Some(batch)).await {
         let may_be_written = error.code() == Some(OUTCOME_UNKNOWN);
         backoff.pause(error).await.map_err(|error| with_refused_row(error, table, batch))?;
@@ -162,7 +162,7 @@ async fn read_digest(session: &mut Session, limit: u64, reporter: &mut Reporter<
 }
 
 async fn read_back(target: &mut Session, table: &Table, reporter: &mut Reporter<'_>) -> Result<Digest, Error> {
-    let mut backoff = Backoff::default();
+    let mut backoff = Backoff::new();
     loop {
         target.send(&table.copy_out("")).await?;
         match read_digest(target, u64::MAX, reporter).await {

@@ -269,7 +269,7 @@ impl Staging {
     /// Gives the database a name that outlasts the run. Fails if the name was taken meanwhile.
     pub(crate) async fn publish(&mut self, name: &str) -> Result<(), Error> {
         let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&self.name), identifier(name));
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new();
         while let Err(error) = self.administer(&rename).await {
             if matches!(error.code(), None | Some(OUTCOME_UNKNOWN)) {
                 return Err(Error::Invalid(format!("{error}; if the database {name:?} exists now, it is complete")));

@@ -12,9 +12,9 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
+use quorate_platform::{RetryPolicy, retry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::Error;
@@ -29,9 +29,8 @@ pub(crate) const DESCRIPTIONS: &str = "grid";
 /// The progress of an unfinished backup.
 pub(crate) const PENDING: &str = "pending";
 const PROBE: &str = "probe";
-/// A failed read is retried this often, unless it has already taken [`RETRY_TIME`].
-const RETRIES: usize = 2;
-const RETRY_TIME: Duration = Duration::from_secs(10);
+const READ_RETRIES: RetryPolicy =
+    RetryPolicy { attempts_max: Some(3), timeout: Some(Duration::from_secs(10)), ..RetryPolicy::UNLIMITED };
 
 static UPLOADED_BYTES: AtomicU64 = AtomicU64::new(0);
 
@@ -65,14 +64,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 /// Retries a read. The library does not retry a listing or an error response that is cut off, and checking a chain
 /// takes thousands of reads that must all succeed.
 pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(read: impl Fn() -> F) -> Result<T, Error> {
-    let began = Instant::now();
-    for _ in 0..RETRIES {
-        match read().await {
-            Err(Error::Storage(_)) if began.elapsed() < RETRY_TIME => {}
-            ended => return ended,
-        }
-    }
-    read().await
+    retry(READ_RETRIES, |error| matches!(error, Error::Storage(_)), read).await
 }
 
 impl Repository {

@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use quorate_platform::{Pause, RetryPolicy, retry};
 use quorate_proto::Refused;
 use quorate_proto::admin::{
     AdminClient, DatabaseStatus, DbCreateRequest, DbOpenRequest, DbStatusRequest, GridCreateRequest, GridDisplayRequest,
@@ -189,24 +190,18 @@ async fn connect(url: &str) -> Result<tokio_postgres::Client, tokio_postgres::Er
 }
 
 /// Repeats what a grid that is still electing its leaders may refuse; a statement that is wrong stays wrong and is not repeated.
-async fn with_retries<F>(until: Instant, mut attempt: impl FnMut() -> F) -> anyhow::Result<()>
+async fn with_retries<F>(until: Instant, attempt: impl FnMut() -> F) -> anyhow::Result<()>
 where
     F: Future<Output = Result<(), tokio_postgres::Error>>,
 {
-    loop {
-        let error = match attempt().await {
-            Ok(()) => return Ok(()),
-            Err(error) => error,
-        };
-        // No SQLSTATE: no connection. Class 40: try again; 57P03: not open yet; 58000: a set without leader.
-        let passing =
-            error.code().is_none_or(|code| code.code().starts_with("40") || ["57P03", "58000"].contains(&code.code()));
-        if !passing || Instant::now() >= until {
-            return Err(match error.as_db_error() {
-                Some(refused) => anyhow::anyhow!("{} ({})", refused.message(), refused.code().code()),
-                None => error.into(),
-            });
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let timeout = Some(until.saturating_duration_since(Instant::now()));
+    let policy = RetryPolicy { pause: Pause::Fixed(POLL_INTERVAL), timeout, ..RetryPolicy::UNLIMITED };
+    // No SQLSTATE: no connection. Class 40: a conflict. 57P03: not open yet. 58000: a set without a leader.
+    let is_transient = |error: &tokio_postgres::Error| {
+        error.code().is_none_or(|code| code.code().starts_with("40") || ["57P03", "58000"].contains(&code.code()))
+    };
+    retry(policy, is_transient, attempt).await.map_err(|error| match error.as_db_error() {
+        Some(refused) => anyhow::anyhow!("{} ({})", refused.message(), refused.code().code()),
+        None => error.into(),
+    })
 }

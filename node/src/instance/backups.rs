@@ -22,13 +22,14 @@ use quorate_management::model::backup_identity::DatabaseIdentity;
 use quorate_management::model::descriptor::GridDescriptor;
 use quorate_management::model::options::Locale;
 use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
+use quorate_platform::Tasks;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
 use super::distributor::Throttle;
-use super::panics;
 use super::uploads::LeaderUploads;
+use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 
@@ -115,14 +116,21 @@ impl Backups {
         self.tasks.lock().get(&(run, false)).map(|(job_task, _)| job_task.progress.lock().clone())
     }
 
-    /// Runs until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>, management: Arc<ManagementMembership>, databases: Arc<DatabaseRegistry>) {
-        // The tasks end with this, whoever else asks for their progress.
-        let this = scopeguard::guard(self, |this| this.tasks.lock().clear());
-        loop {
-            quorate_raft::aligned_tick(POLL_INTERVAL).await;
-            this.reconcile(management.member().filter(|member| member.group().term().is_some()), &databases);
-        }
+    /// Starts the task that starts and ends the jobs' tasks.
+    pub(crate) fn start(
+        tasks: &Tasks,
+        management: &Arc<ManagementMembership>,
+        databases: &Arc<DatabaseRegistry>,
+    ) -> Arc<Self> {
+        let this = Arc::new(Self::default());
+        // The jobs' tasks must end with this one, although other references to `this` remain.
+        let guard = scopeguard::guard(this.clone(), |this| this.tasks.lock().clear());
+        let (state, tick) =
+            ((guard, management.clone(), databases.clone()), |_: &_| quorate_raft::aligned_tick(POLL_INTERVAL));
+        tasks.every("backups", END_PROCESS, state, tick, |(this, management, databases)| {
+            Box::pin(async { this.reconcile(management.active_member(), databases) })
+        });
+        this
     }
 
     /// Has a task at work for each open job, and no others.

@@ -95,7 +95,7 @@ impl Bootstrap {
                     if model.is_some_and(|model| !is_unfinished(&self.config, &running.membership, model)) {
                         return;
                     }
-                    let is_active = running.management.member().is_some_and(|member| member.group().term().is_some());
+                    let is_active = running.management.active_member().is_some();
                     if is_active { self.take_step(&port, &running.membership).await } else { Ok(()) }
                 }
             };

@@ -18,6 +18,7 @@ use quorate_management::service::Port as _;
 use quorate_management::service::{LiveView, SILENT, Unreachable, status};
 use quorate_management::service::{failovers, instance_query};
 use quorate_management::{InstanceNumber, Model};
+use quorate_platform::{OnPanic, Tasks};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Service};
 use serde::{Deserialize, Serialize};
@@ -90,9 +91,12 @@ impl Console {
         Arc::new(Console { history: History::new(&monitor.gateway), config, monitor, port })
     }
 
-    /// Takes samples until it is dropped.
-    pub(super) async fn record_history(self: Arc<Self>) {
-        self.history.run(&self.monitor.gateway).await;
+    /// Starts the task that samples the load.
+    pub(super) fn record_history(self: Arc<Self>, tasks: &Tasks) {
+        let tick = |_: &_| quorate_raft::aligned_tick(history::SAMPLE_INTERVAL);
+        tasks.every("load_history", OnPanic::EndTask, self, tick, |this| {
+            Box::pin(async { this.history.take_sample(&this.monitor.gateway) })
+        });
     }
 
     fn summary(&self, is_long: bool) -> InstanceSummary {

@@ -11,10 +11,11 @@ use quorate_data::Database;
 use quorate_management::commands::databases::Change;
 use quorate_management::model::options::{Creation, RequestId};
 use quorate_management::{Command, DatabaseNumber, Model};
+use quorate_platform::Tasks;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
-use super::panics;
+use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 
@@ -23,31 +24,37 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two looks at the model while a creation is in progress.
 const POLL: Duration = Duration::from_millis(25);
 
-/// Runs until it is dropped.
-pub(super) async fn run(management: Arc<ManagementMembership>, databases: Arc<DatabaseRegistry>) {
-    let mut tasks: BTreeMap<RequestId, AbortOnDropHandle<()>> = BTreeMap::new();
-    loop {
-        quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
-        let Some(manager) = management.member().filter(|member| member.group().term().is_some()) else {
-            tasks.clear();
-            continue;
-        };
-        tasks.retain(|_, task| !task.is_finished());
-        let model = manager.last_known();
-        for database in model.databases.values().filter_map(|database| model.being_created(database.request?)) {
-            let (Some(request), Some(creation)) = (database.request, &database.creation) else { continue };
-            tasks.entry(request).or_insert_with(|| {
-                let task = Task {
-                    manager: manager.clone(),
-                    databases: databases.clone(),
-                    request,
-                    number: database.number,
-                    name: database.name.clone(),
-                    creation: creation.clone(),
-                };
-                AbortOnDropHandle::new(tokio::spawn(task.run()))
-            });
-        }
+/// Starts the task that starts and ends the creations' tasks.
+pub(super) fn start(tasks: &Tasks, management: &Arc<ManagementMembership>, databases: &Arc<DatabaseRegistry>) {
+    let (state, tick) = ((BTreeMap::new(), management.clone(), databases.clone()), |_: &_| {
+        quorate_raft::aligned_tick(quorate_raft::IDLE_TICK)
+    });
+    tasks.every("database_creation", END_PROCESS, state, tick, |(running, management, databases)| {
+        Box::pin(async { reconcile(running, management, databases) })
+    });
+}
+
+fn reconcile(
+    tasks: &mut BTreeMap<RequestId, AbortOnDropHandle<()>>,
+    management: &ManagementMembership,
+    databases: &Arc<DatabaseRegistry>,
+) {
+    let Some(manager) = management.active_member() else { return tasks.clear() };
+    tasks.retain(|_, task| !task.is_finished());
+    let model = manager.last_known();
+    for database in model.databases.values().filter_map(|database| model.being_created(database.request?)) {
+        let (Some(request), Some(creation)) = (database.request, &database.creation) else { continue };
+        tasks.entry(request).or_insert_with(|| {
+            let task = Task {
+                manager: manager.clone(),
+                databases: databases.clone(),
+                request,
+                number: database.number,
+                name: database.name.clone(),
+                creation: creation.clone(),
+            };
+            AbortOnDropHandle::new(tokio::spawn(task.run()))
+        });
     }
 }
 

@@ -16,6 +16,7 @@ use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::{DatabaseDirectory, DesiredState};
 use quorate_management::service::SlotReport;
 use quorate_management::{DatabaseNumber, DisconnectMode};
+use quorate_platform::{OnPanic, TaskStatus, Tasks};
 use quorate_raft::peers::{Identity, Peers, Service};
 use quorate_sql::databases::{DatabaseInfo, Locale};
 use quorate_sql::error::{Error, SqlState};
@@ -170,6 +171,11 @@ impl DatabaseRegistry {
         all.filter(|(.., slots)| !slots.is_empty()).map(|(number, name, slots)| (number, name.clone(), slots)).collect()
     }
 
+    /// The statuses of the background tasks of each database, by its name.
+    pub fn task_statuses(&self) -> BTreeMap<String, BTreeMap<&'static str, TaskStatus>> {
+        self.state.read().by_name.iter().map(|(name, entry)| (name.clone(), entry.database.task_statuses())).collect()
+    }
+
     /// The sessions of a database.
     pub fn connections(&self, database: &str) -> Vec<ConnectionInfo> {
         let all = self.gateway().map(|gateway| gateway.connections()).unwrap_or_default();
@@ -284,36 +290,39 @@ impl DatabaseRegistry {
         self.state.read().is_cut_off
     }
 
-    /// Keeps [`Self::is_cut_off`] up to date. Never returns.
-    pub async fn watch_reachability(self: Arc<Self>) {
-        loop {
-            quorate_raft::aligned_tick(if self.is_cut_off() {
+    /// Starts the task that keeps [`Self::is_cut_off`] up to date.
+    pub fn watch_reachability(self: Arc<Self>, tasks: &Tasks) {
+        let tick = |this: &Arc<Self>| {
+            quorate_raft::aligned_tick(if this.is_cut_off() {
                 quorate_raft::IDLE_TICK / 6
             } else {
                 2 * quorate_raft::IDLE_TICK
             })
-            .await;
-            let routers: Vec<Arc<Router>> = {
-                let state = self.state.read();
-                state
-                    .by_name
-                    .values()
-                    .filter(|it| it.open)
-                    .filter_map(|it| state.routers.get(&it.number))
-                    .cloned()
-                    .collect()
-            };
-            let mut responses: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
-            let mut is_cut_off = !routers.is_empty();
-            while is_cut_off && let Some(is_reached) = responses.next().await {
-                is_cut_off = !is_reached;
-            }
-            if is_cut_off != self.is_cut_off() {
-                self.state.write().is_cut_off = is_cut_off;
-                match is_cut_off {
-                    true => tracing::warn!("no replica set can be reached, so new sessions are refused"),
-                    false => tracing::info!("a replica set can be reached again"),
-                }
+        };
+        tasks.every("reachability", OnPanic::EndTask, self, tick, |this| Box::pin(this.check_reachability()));
+    }
+
+    async fn check_reachability(&self) {
+        let routers: Vec<Arc<Router>> = {
+            let state = self.state.read();
+            state
+                .by_name
+                .values()
+                .filter(|it| it.open)
+                .filter_map(|it| state.routers.get(&it.number))
+                .cloned()
+                .collect()
+        };
+        let mut responses: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
+        let mut is_cut_off = !routers.is_empty();
+        while is_cut_off && let Some(is_reached) = responses.next().await {
+            is_cut_off = !is_reached;
+        }
+        if is_cut_off != self.is_cut_off() {
+            self.state.write().is_cut_off = is_cut_off;
+            match is_cut_off {
+                true => tracing::warn!("no replica set can be reached, so new sessions are refused"),
+                false => tracing::info!("a replica set can be reached again"),
             }
         }
     }

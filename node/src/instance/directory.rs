@@ -20,6 +20,7 @@ use quorate_files::{CreatedDirectories, file_context, make_private, may_exist, r
 use quorate_levels::{FIRST_LEVEL, FeatureLevel, NEWEST_LEVEL};
 use quorate_management::InstanceSpec;
 use quorate_management::model::generation::{Generation, Position};
+use quorate_platform::{OnPanic, Tasks};
 use quorate_raft::peers::random_start_number;
 use quorate_supervisor::presence;
 use serde::{Deserialize, Serialize};
@@ -340,17 +341,19 @@ impl DataDirectory {
         anyhow::bail!("{} was {what} while the instance was running", path.display())
     }
 
-    /// Ends the process once the identity file is removed or replaced: the instance could not start again, and would
-    /// meanwhile count as a healthy copy.
-    pub(super) async fn watch_identity(self: Arc<Self>) {
-        loop {
-            quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
-            // A change in progress checks the file itself, and may wait for the disk.
-            if let Some(written) = self.written.try_lock()
-                && let Err(error) = self.check_identity(written.as_deref())
-            {
-                quorate_raft::fatal(&error.to_string());
-            }
+    /// Starts the task that ends the process once the identity file is removed or replaced: the instance could not
+    /// start again, and would meanwhile count as a healthy copy.
+    pub(super) fn watch_identity(self: Arc<Self>, tasks: &Tasks) {
+        let tick = |_: &_| quorate_raft::aligned_tick(quorate_raft::IDLE_TICK);
+        tasks.every("identity_check", OnPanic::EndTask, self, tick, |this| Box::pin(async { this.exit_if_lost() }));
+    }
+
+    fn exit_if_lost(&self) {
+        // A change in progress checks the file itself, and may wait for the disk.
+        if let Some(written) = self.written.try_lock()
+            && let Err(error) = self.check_identity(written.as_deref())
+        {
+            quorate_raft::fatal(&error.to_string());
         }
     }
 

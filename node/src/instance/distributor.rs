@@ -16,13 +16,14 @@ use quorate_management::model::lifecycle::Target;
 use quorate_management::model::{self, DatabaseNumber};
 use quorate_management::planning::planner::{self, NextStep};
 use quorate_management::{Command, Model};
+use quorate_platform::Tasks;
 use quorate_txn::distribution::{Goal, MoveObserver, Phase};
 use quorate_txn::traits::SetRouter as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
-use super::panics;
+use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 
@@ -86,35 +87,32 @@ impl Distributor {
         Some(goal_task.goal_progress.lock().progress.clone())
     }
 
-    /// Runs until it is dropped.
-    pub(crate) async fn run(
-        self: Arc<Self>,
-        management: Arc<ManagementMembership>,
-        databases: Arc<DatabaseRegistry>,
+    /// Starts the task that starts and ends the goals' tasks, and the task that releases outcomes after `retention`.
+    pub(crate) fn start(
+        tasks: &Tasks,
+        management: &Arc<ManagementMembership>,
+        databases: &Arc<DatabaseRegistry>,
         retention: Duration,
-    ) {
-        // The tasks end with this, whoever else holds the distributor.
-        let this = scopeguard::guard(self, |this| this.tasks.lock().clear());
-        let active = || management.member().filter(|member| member.group().term().is_some());
-        let distributing = async {
-            loop {
-                quorate_raft::aligned_tick(POLL_INTERVAL).await;
-                this.reconcile(active(), &databases);
-            }
-        };
-        let releasing = async {
-            for round in (1..=RELEASES_PER_RETENTION).cycle() {
-                tokio::time::sleep(retention / RELEASES_PER_RETENTION).await;
-                if let Some(model) = active().map(|manager| manager.last_known()) {
-                    // The panic hook logs a panic, and the next round retries.
-                    drop(
-                        panics::catch(release_outcomes(&model, &databases, retention, round == RELEASES_PER_RETENTION))
-                            .await,
-                    );
-                }
-            }
-        };
-        tokio::join!(distributing, releasing);
+    ) -> Arc<Self> {
+        let this = Arc::new(Self::default());
+        // The goals' tasks must end with this one, although other references to `this` remain.
+        let guard = scopeguard::guard(this.clone(), |this| this.tasks.lock().clear());
+        let (state, tick) =
+            ((guard, management.clone(), databases.clone()), |_: &_| quorate_raft::aligned_tick(POLL_INTERVAL));
+        tasks.every("distribution", END_PROCESS, state, tick, |(this, management, databases)| {
+            Box::pin(async { this.reconcile(management.active_member(), databases) })
+        });
+
+        let (state, tick) = ((0, management.clone(), databases.clone()), move |_: &_| {
+            tokio::time::sleep(retention / RELEASES_PER_RETENTION)
+        });
+        tasks.every("outcome_release", END_PROCESS, state, tick, move |(round, management, databases)| {
+            *round = (*round + 1) % RELEASES_PER_RETENTION;
+            let release = release_outcomes(management, databases, retention, *round == 0);
+            // The panic hook logs a panic, and the next round retries.
+            Box::pin(async { panics::catch(release).await.unwrap_or(Err(())) })
+        });
+        this
     }
 
     /// Has a task at work for each goal, and no others.
@@ -160,9 +158,16 @@ fn loaded<'m>(model: &'m Model, databases: &DatabaseRegistry) -> Vec<(&'m model:
 
 /// A database of one replica set keeps outcomes only from when it had more. A release would wake it if it is idle, so
 /// it takes part only in a round `for_all`.
-async fn release_outcomes(model: &Model, databases: &DatabaseRegistry, retention: Duration, for_all: bool) {
+async fn release_outcomes(
+    management: &ManagementMembership,
+    databases: &DatabaseRegistry,
+    retention: Duration,
+    for_all: bool,
+) -> Result<(), ()> {
+    let Some(model) = management.active_member().map(|manager| manager.last_known()) else { return Ok(()) };
+    let mut result = Ok(());
     for (recorded, database) in
-        loaded(model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
+        loaded(&model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
     {
         let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
         if (for_all || sets.len() > 1)
@@ -170,8 +175,10 @@ async fn release_outcomes(model: &Model, databases: &DatabaseRegistry, retention
         {
             tracing::debug!(database = recorded.name, %error, "keeping transaction outcomes until all replica sets \
                  respond");
+            result = Err(());
         }
     }
+    result
 }
 
 impl GoalTask {

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_data::SpaceLevel;
 use quorate_files::bytes_of;
@@ -10,6 +11,7 @@ use quorate_gateway::metrics::BOUNDS;
 use quorate_management::planning::desired_state::{DesiredState, Goal};
 use quorate_management::service::{LiveView, SlotReport, status};
 use quorate_management::{Instance, Status, Target};
+use quorate_platform::{TaskStatus, Tasks};
 use quorate_proto::admin::{DatabaseStatus, ElementDetails};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
@@ -35,6 +37,8 @@ pub(super) struct Monitor {
     pub was_member: bool,
     pub config: Config,
     pub consensus: tokio::runtime::Handle,
+    /// The groups of tasks that belong to no database.
+    pub tasks: [Tasks; 2],
 }
 
 #[derive(Default)]
@@ -176,6 +180,7 @@ impl Monitor {
         self.write_elements(&mut text);
         self.write_grid(&mut text);
         self.write_slots(&mut text);
+        self.write_tasks(&mut text);
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
         text.gauge(metrics::SPILLED, Some(self.scratch.spilled()));
@@ -235,7 +240,7 @@ impl Monitor {
             (metrics::COMPACTIONS_DEFERRED, disk.is_deferred()),
         ];
         flags.into_iter().for_each(|(metric, is)| text.gauge(metric, Some(u8::from(is))));
-        let manager = running.management.member().filter(|member| member.group().term().is_some());
+        let manager = running.management.active_member();
         let warnings = manager.map(|manager| status::warnings(&manager.last_known(), &manager.live()).len());
         text.gauge(metrics::GRID_WARNINGS, warnings);
         let desired_state = running.management.desired_state();
@@ -273,6 +278,24 @@ impl Monitor {
             it.elements.iter().filter(|element| element.replica_set != 0 && element.status.ends_with("failed")).count()
         });
         each(metrics::DATABASE_WARNINGS, |it| it.warnings.len());
+    }
+
+    fn write_tasks(&self, text: &mut Text) {
+        let own = self.tasks.iter().map(|tasks| (String::new(), tasks.statuses()));
+        let mut all = Vec::new();
+        for (database, statuses) in own.chain(self.databases.task_statuses()) {
+            all.extend(
+                statuses
+                    .into_iter()
+                    .map(|(task, status)| (format!("{{task=\"{task}\",database=\"{database}\"}}"), status)),
+            );
+        }
+        let mut each = |metric, time: fn(&TaskStatus) -> Option<SystemTime>| {
+            let seconds = |status| Some(time(status)?.duration_since(UNIX_EPOCH).ok()?.as_secs_f64());
+            text.family(metric, all.iter().filter_map(|(labels, status)| Some((labels.clone(), seconds(status)?))));
+        };
+        each(metrics::TASK_LAST_SUCCESS, |status| status.last_success);
+        each(metrics::TASK_LAST_FAILURE, |status| status.last_failure);
     }
 
     fn write_slots(&self, text: &mut Text) {

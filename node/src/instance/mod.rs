@@ -47,7 +47,8 @@ use futures::future::BoxFuture;
 use quorate_data::{Disk, Elements, TransactionSettings};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
-use quorate_platform::Listener;
+use quorate_platform::OnPanic::{self, EndTask};
+use quorate_platform::{Listener, Tasks};
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimeouts};
@@ -59,7 +60,6 @@ use quorate_txn::failpoint;
 use quorate_txn::protocol::GatewayId;
 use quorate_txn::store::StoreMemory;
 use tokio::sync::{oneshot, watch};
-use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, PeerTls};
 use crate::management::agent::{self, Agent};
@@ -78,6 +78,9 @@ use runtimes::Runtimes;
 
 /// How long operators' requests may take to end when the instance stops.
 const OPERATOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The panic rule for tasks without which the instance must not run.
+const END_PROCESS: OnPanic = OnPanic::EndProcess(quorate_raft::fatal);
 
 /// What runs once the instance belongs to a grid.
 pub(crate) struct Services {
@@ -168,9 +171,9 @@ async fn run_in(
         ),
         databases: Arc::new(DatabaseRegistry::new(identity.grid.is_some())),
         running: watch::channel(None).0,
+        tasks: Tasks::until(stop.now.clone()),
+        management_tasks: Tasks::until(stop.now.clone()),
         stop,
-        tasks: TaskTracker::new(),
-        management_tasks: TaskTracker::new(),
     };
     let serving = tokio::runtime::Handle::current();
     instance.peers.set_bulk_runtime(serving.clone());
@@ -206,15 +209,15 @@ struct Instance {
     databases: Arc<DatabaseRegistry>,
     running: watch::Sender<Option<Arc<Services>>>,
     stop: Stop,
-    tasks: TaskTracker,
+    tasks: Tasks,
     /// The work of the seat, which ends before the peers do.
-    management_tasks: TaskTracker,
+    management_tasks: Tasks,
 }
 
 impl Instance {
     async fn run(self, mut identity: Identity, listeners: Listeners) -> anyhow::Result<()> {
         let bootstrap = bootstrap::Bootstrap::new(&self.config, identity.grid.is_some())?;
-        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.directory.clone().watch_identity()));
+        self.directory.clone().watch_identity(&self.tasks);
         // Before any door opens.
         if let Some(credentials) = &self.credentials
             && let Some(model) = crate::management::desired_state_store::read(&self.directory)?
@@ -252,13 +255,14 @@ impl Instance {
             ..quorate_gateway::Config::default()
         };
         let scratch = spill::open(self.directory.spill(), self.memory.queries(), &self.disk)?;
-        self.tasks.spawn(
-            self.stop.now.clone().run_until_cancelled_owned(spill::keep_updating(self.disk.clone(), scratch.clone())),
-        );
+        spill::keep_updating(&self.tasks, self.disk.clone(), scratch.clone());
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), scratch.clone()));
         self.databases.serve(&gateway, scratch.clone());
-        let stop_listeners = self.stop.now.child_token();
-        self.tasks.spawn(gateway.clone().serve(listeners.sql, stop_listeners.clone()));
+        self.tasks.spawn_graceful(
+            "sql_listener",
+            EndTask,
+            gateway.clone().serve(listeners.sql, self.stop.now.child_token()),
+        );
         let serving = listener::serve(
             listeners.peer,
             self.consensus.clone(),
@@ -273,7 +277,7 @@ impl Instance {
             },
             self.stop.now.clone(),
         );
-        let serving = self.tasks.spawn(serving);
+        let serving = self.tasks.spawn_graceful("peer_listener", EndTask, serving);
         let monitor = metrics::Monitor {
             running: self.running.subscribe(),
             gateway: gateway.clone(),
@@ -285,21 +289,22 @@ impl Instance {
             was_member: identity.grid.is_some(),
             config: self.config.clone(),
             consensus: self.consensus.clone(),
+            tasks: [self.tasks.clone(), self.management_tasks.clone()],
         };
         let console = console::Console::new(self.config.clone(), monitor, port.clone());
         self.peers.register(
             console::SERVICE,
             Arc::new(console::Receiver(Arc::downgrade(&console), tokio::runtime::Handle::current())),
         );
-        self.tasks.spawn(stop_listeners.clone().run_until_cancelled_owned(console.clone().record_history()));
+        console.clone().record_history(&self.tasks);
         if let Some(listener) = listeners.http {
-            self.tasks.spawn(stop_listeners.run_until_cancelled_owned(http::serve(listener, console)));
+            self.tasks.spawn("http_listener", EndTask, http::serve(listener, console));
         }
         // Not later: without a grid it would wait for an operator, who waits for it.
         systemd::notify("READY=1");
 
         if let Some(bootstrap) = bootstrap {
-            self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(bootstrap.run(port.clone())));
+            self.tasks.spawn("bootstrap", EndTask, bootstrap.run(port.clone()));
         }
         let entered = self.start_when_member(&mut identity, port, on_bootstrap).await;
         if let Ok(Some(running)) = &entered {
@@ -318,7 +323,6 @@ impl Instance {
         if let Ok(Some(running)) = &entered {
             running.elements.shut_down().await;
         }
-        self.management_tasks.close();
         self.management_tasks.wait().await;
         self.peers.shut_down().await;
         let abandoned = serving.abort_handle();
@@ -326,7 +330,6 @@ impl Instance {
             // Some operator's tool is stopped, or its host is gone.
             abandoned.abort();
         }
-        self.tasks.close();
         self.tasks.wait().await;
         tracing::info!("stopped");
         entered.map(drop)
@@ -384,19 +387,21 @@ impl Instance {
         // Before anything more is in it on which others rely.
         (identity.has_log, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
-        self.tasks.spawn(self.disk.clone().maintain_log(log.clone(), self.stop.now.clone()));
+        self.tasks.spawn_graceful(
+            "log_maintenance",
+            EndTask,
+            self.disk.clone().maintain_log(log.clone(), self.stop.now.clone()),
+        );
         let raft = self.start_raft(log).await?;
         let superseded = agent::exit_if_superseded(self.peers.clone(), self.directory.clone());
-        let stop = self.stop.now.clone();
-        self.tasks.spawn(async move { stop.run_until_cancelled(superseded).await });
+        self.tasks.spawn("superseded_check", EndTask, superseded);
         let desired_state = DesiredStateStore::load(membership.instance, self.directory.clone())?;
         let failovers =
             failovers::Failovers::load(self.directory.failovers(), desired_state.clone(), 3 * self.config.election_max);
-        self.tasks
-            .spawn(self.stop.now.clone().run_until_cancelled_owned(failovers.clone().run(raft.watch_failovers())));
+        self.tasks.spawn("failover_log", EndTask, failovers.clone().run(raft.watch_failovers()));
         let management = self.start_management(&raft, &membership, &desired_state, identity).await?;
         let marking = bootstrap_service.mark().clone().maintain(management.clone());
-        self.management_tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(marking));
+        self.management_tasks.spawn("bootstrap_mark", EndTask, marking);
         let elements = self.start_elements(&raft, &membership, incarnation)?;
         bootstrap_service.joined(membership.clone(), &management);
         let (roles, runtime) = (self.databases.role_cache(), tokio::runtime::Handle::current());
@@ -422,25 +427,12 @@ impl Instance {
             mark: (!bootstrap::awaits_grid_create()).then(|| bootstrap_service.mark().clone()),
             bootstraps_alone: self.config.bootstraps_alone(),
         };
-        self.tasks
-            .spawn(quorate_raft::abort_on_panic("the management agent panicked", agent.run(self.stop.now.clone())));
-        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.databases.clone().watch_reachability()));
-        let distributor = Arc::new(Distributor::default());
-        let distributing =
-            distributor.clone().run(management.clone(), self.databases.clone(), self.config.outcome_retention);
-        let distributing = self.stop.now.clone().run_until_cancelled_owned(distributing);
-        self.management_tasks
-            .spawn(quorate_raft::abort_on_panic("the distribution of databases panicked", distributing));
-        let backups = Arc::new(backups::Backups::default());
-        let backing_up = self
-            .stop
-            .now
-            .clone()
-            .run_until_cancelled_owned(backups.clone().run(management.clone(), self.databases.clone()));
-        self.management_tasks.spawn(quorate_raft::abort_on_panic("the work on backups panicked", backing_up));
-        let creating = creations::run(management.clone(), self.databases.clone());
-        let creating = self.stop.now.clone().run_until_cancelled_owned(creating);
-        self.management_tasks.spawn(quorate_raft::abort_on_panic("the creation of databases panicked", creating));
+        self.tasks.spawn_graceful("management_agent", END_PROCESS, agent.run(self.stop.now.clone()));
+        self.databases.clone().watch_reachability(&self.tasks);
+        let (tasks, databases) = (&self.management_tasks, &self.databases);
+        let distributor = Distributor::start(tasks, &management, databases, self.config.outcome_retention);
+        let backups = backups::Backups::start(tasks, &management, databases);
+        creations::start(tasks, &management, databases);
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
         let running = Arc::new(Services {
             membership,
@@ -537,16 +529,10 @@ impl Instance {
             peer_poll::SERVICE,
             Arc::new(peer_poll::Receiver { management: Arc::downgrade(&management), runtime }),
         );
-        self.management_tasks
-            .spawn(quorate_raft::abort_on_panic("management panicked", management.clone().run(self.stop.now.clone())));
+        self.management_tasks.spawn_graceful("management", END_PROCESS, management.clone().run(self.stop.now.clone()));
         let configured = self.config.management_peers.iter().map(ToString::to_string).collect();
-        let looking = futures::future::join(
-            management.clone().watch_for_newer_model(),
-            management.clone().discover_peers(configured),
-        );
-        let looking = self.stop.now.clone().run_until_cancelled_owned(looking);
-        self.management_tasks
-            .spawn(quorate_raft::abort_on_panic("the task that fetches the desired state panicked", looking));
+        self.management_tasks.spawn("model_fetch", END_PROCESS, management.clone().watch_for_newer_model());
+        self.management_tasks.spawn("peer_discovery", END_PROCESS, management.clone().discover_peers(configured));
         Ok(management)
     }
 

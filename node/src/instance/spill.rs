@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorate_data::Disk;
+use quorate_platform::{OnPanic, Tasks};
 use quorate_sql::scratch::Scratch;
 
 /// Empties the directory, in which an earlier release may have left files.
@@ -28,10 +29,10 @@ fn update_limit(disk: &Disk, scratch: &Scratch) {
     }
 }
 
-/// Calls [`update_limit`] periodically. Never returns.
-pub(super) async fn keep_updating(disk: Arc<Disk>, scratch: Arc<Scratch>) {
-    loop {
-        quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
-        update_limit(&disk, &scratch);
-    }
+/// Starts the task that calls [`update_limit`] periodically.
+pub(super) fn keep_updating(tasks: &Tasks, disk: Arc<Disk>, scratch: Arc<Scratch>) {
+    let tick = |_: &_| quorate_raft::aligned_tick(quorate_raft::IDLE_TICK);
+    tasks.every("spill_limit", OnPanic::EndTask, (disk, scratch), tick, |(disk, scratch)| {
+        Box::pin(async { update_limit(disk, scratch) })
+    });
 }

@@ -79,6 +79,11 @@ impl ManagementMembership {
         self.member.lock().clone().filter(|member| member.generation() >= era)
     }
 
+    /// The member that runs here, if it leads the management group.
+    pub fn active_member(&self) -> Option<Arc<ManagementGroup>> {
+        self.member().filter(|member| member.group().term().is_some())
+    }
+
     /// Where this instance is, as long as its orders say otherwise.
     pub(super) fn unrecorded_move(&self) -> Option<Location> {
         let (here, desired_state) = (self.dependencies.moved_to.as_ref()?, self.dependencies.desired_state.newest()?);

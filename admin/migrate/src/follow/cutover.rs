@@ -199,7 +199,7 @@ pub(super) async fn copy_sequences(
 
 /// The inner error means that the copy certainly keeps its name, and the outer one that the outcome is unknown.
 async fn rename(migration: &Migration<'_>, deadline: Instant, reopen_sql: &str) -> Result<Result<(), Error>, Error> {
-    let (name, mut backoff) = (&migration.staging.target().database, Backoff::default());
+    let (name, mut backoff) = (&migration.staging.target().database, Backoff::new());
     let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&migration.database), identifier(name));
     let unknown = |cause: &dyn std::fmt::Display| {
         Error::Invalid(format!(

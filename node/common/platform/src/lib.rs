@@ -1,4 +1,5 @@
-//! Sockets and threads: the parts of the operating system that the deterministic simulation replaces.
+//! Sockets and threads: the parts of the operating system that the deterministic simulation replaces. Also the
+//! runner of background [`Tasks`], and [`retry()`].
 //!
 //! Everything here does the ordinary thing, unless a [`simulation::Simulator`] is installed on the calling thread.
 //! The choice is made at run time, so the simulation runs the same compiled code as a server. Clocks, random numbers
@@ -8,7 +9,9 @@
 
 mod net;
 mod pending;
+mod retry;
 pub mod simulation;
+mod tasks;
 
 use std::num::NonZeroUsize;
 use std::pin::Pin;
@@ -16,7 +19,9 @@ use std::time::Duration;
 
 pub use net::{Listener, Socket};
 pub use pending::PendingConnections;
+pub use retry::{Backoff, Pause, RetryPolicy, retry, retry_with_timer};
 use simulation::installed;
+pub use tasks::{OnPanic, TaskResult, TaskStatus, Tasks};
 use tokio::task::JoinHandle;
 
 /// Whether the calling thread runs a simulation. It must then not leave work to other threads.

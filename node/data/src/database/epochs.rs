@@ -22,6 +22,8 @@ use super::errors::recovering_error;
 use super::state::DatabaseState;
 use crate::store::catalog::{CatalogSnapshot, MAP, table_key};
 
+/// The name of the task that creates periodic epochs.
+pub(crate) const TASK: &str = "epochs";
 /// The number of attempts at an epoch while the sets respond, and the longest pause between two.
 const ATTEMPTS: (u32, Duration) = (50, Duration::from_millis(20));
 /// The default epoch interval at durability 0.
@@ -52,10 +54,12 @@ pub(crate) async fn create_epochs_periodically(database: Arc<DatabaseState>, int
         }
         // The failure must be detected even if the first set has no leader.
         let is_failing = desired.has_lost_set && matches!(desired.phase, Phase::Changing | Phase::Relaxed);
-        if (is_failing || database.router.leads(database.catalog_for_new_transaction().await.sets[0].0))
-            && let Err(error) = database.create_epoch_now(!is_awaited).await
-        {
-            tracing::debug!(database = database.name, %error, "cannot create an epoch yet; will retry");
+        if is_failing || database.router.leads(database.catalog_for_new_transaction().await.sets[0].0) {
+            let created = database.create_epoch_now(!is_awaited).await;
+            database.tasks.record(TASK, created.is_ok());
+            if let Err(error) = created {
+                tracing::debug!(database = database.name, %error, "cannot create an epoch yet; will retry");
+            }
         }
     }
 }

@@ -11,6 +11,7 @@ use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_management::service::SlotReport;
+use quorate_platform::Tasks;
 use quorate_sql::catalog::ObjectDescriptor;
 use quorate_sql::databases::{Ctype, Stemmers, default_collation};
 use quorate_sql::error::{Error, SqlState};
@@ -90,6 +91,8 @@ pub(crate) struct DatabaseState {
     pub(crate) has_auto_placement: AtomicBool,
     pub(crate) sequence_ranges: storage::SequenceRanges,
     pub(crate) sequence_bounds: SequenceBounds,
+    /// The background tasks. The database's handle aborts them, because they keep this state alive.
+    pub(crate) tasks: Tasks,
 }
 
 /// State that all databases of an instance share.
@@ -189,6 +192,7 @@ impl DatabaseState {
             has_auto_placement: AtomicBool::new(directory.options.has_auto_placement),
             sequence_ranges: storage::SequenceRanges::default(),
             sequence_bounds: SequenceBounds::default(),
+            tasks: Tasks::default(),
         };
         inner.durability.set_desired(directory.durability);
         inner

@@ -18,6 +18,7 @@ use quorate_management::model::moves::Outcome;
 use quorate_management::planning::desired_state::{DesiredElement, Goal};
 use quorate_management::service::messages::{SurvivingCopy, TransactionLocks};
 use quorate_management::{ElementNumber, ElementReport, Status};
+use quorate_platform::{OnPanic, Tasks};
 use quorate_proto::admin::ElementDetails;
 use quorate_raft::GroupId;
 use quorate_txn::protocol::SetId;
@@ -25,7 +26,6 @@ use quorate_txn::traits::SetRouter;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::context::ElementContext;
 use super::survivor_bootstrap;
@@ -45,7 +45,7 @@ pub struct Elements {
     confirmed: Mutex<Option<Instant>>,
     changed: watch::Sender<u64>,
     stop: CancellationToken,
-    tasks: TaskTracker,
+    tasks: Tasks,
 }
 
 struct Entry {
@@ -98,7 +98,7 @@ impl Elements {
             confirmed: Mutex::default(),
             changed: watch::channel(0).0,
             stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
+            tasks: Tasks::default(),
         })
     }
 
@@ -176,10 +176,8 @@ impl Elements {
                 lagging_replicas: Mutex::default(),
             });
             entries.insert(desired.element, entry.clone());
-            self.tasks.spawn(quorate_raft::abort_on_panic(
-                "the work of an element panicked",
-                lifecycle::run(self.clone(), entry),
-            ));
+            let on_panic = OnPanic::EndProcess(quorate_raft::fatal);
+            self.tasks.spawn_graceful("element", on_panic, lifecycle::run(self.clone(), entry));
         }
         // An element that management does not know any more was destroyed long ago.
         let known: BTreeSet<_> = desired_elements.iter().map(|desired| desired.element).collect();
@@ -342,7 +340,6 @@ impl Elements {
             let _entries = self.entries.lock();
             self.stop.cancel();
         }
-        self.tasks.close();
         self.tasks.wait().await;
         // The machine may be switched off next.
         quorate_budget::run_blocking(|| self.apply_durability(&[]));
@@ -374,9 +371,9 @@ impl Elements {
         }
         let (database, element, set) = (&desired.database_name, desired.element, desired.set);
         if status.is_failed() {
-            tracing::error!(database, set, element, status = status.as_str(), message, "element");
+            tracing::error!(database, set, element, status = status.as_str(), message, "element status changed");
         } else {
-            tracing::info!(database, set, element, status = status.as_str(), message, "element");
+            tracing::info!(database, set, element, status = status.as_str(), message, "element status changed");
         }
         self.changed.send_modify(|version| *version += 1);
     }

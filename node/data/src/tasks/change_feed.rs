@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_levels::Feature;
 use quorate_management::service::SlotReport;
+use quorate_platform::OnPanic;
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_prefix;
 use quorate_sql::replication::{Feed, Maintenance, SlotStatus, expired_ranges};
@@ -15,6 +16,7 @@ use quorate_sql::storage::changes::{CHUNKS, RECORDS, STORAGE_IDS};
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
+use tokio::task::JoinHandle;
 
 use crate::database::state::DatabaseState;
 use crate::sql::database::Database;
@@ -45,37 +47,50 @@ fn leads_feed(database: &DatabaseState, set: SetId) -> bool {
     matches!(head, Some(Ok(Some(_))))
 }
 
-/// Never returns.
-pub(crate) async fn run_maintenance(database: Arc<DatabaseState>) {
+struct FeedTask {
+    feed: Feed,
+    maintenance: Maintenance,
+    /// For each set, the time of the last removal and the LSN up to which records are removed.
+    removed: BTreeMap<SetId, (Instant, u64)>,
+}
+
+/// Starts the task.
+pub(super) fn spawn(database: &Arc<DatabaseState>) -> JoinHandle<()> {
     let feed =
         Feed::new(Arc::new(Database::with_tasks(database.clone(), Vec::new())), Arc::new(quorate_platform::sleep));
-    let (mut maintenance, mut removed) = (Maintenance::default(), BTreeMap::<SetId, (Instant, u64)>::new());
-    loop {
-        quorate_raft::aligned_tick(INTERVAL).await;
-        let known = database.catalog_snapshot();
-        let is_ready =
-            database.is_loaded_at_level_2() && database.feature_level() >= Feature::LogicalReplication.level();
-        if is_ready && leads_feed(&database, known.sets[0].0) {
-            let has_full_disk = known.sets_from(0).any(|set| database.router.has_full_disk(set));
-            match maintenance.run(&feed, has_full_disk).await {
-                Ok(slots) => note_slots(&database, slots.into_iter().map(report).collect()),
-                Err(error) => {
-                    tracing::debug!(database = database.name, %error, "cannot maintain slots yet; will retry")
-                }
+    let task = FeedTask { feed, maintenance: Maintenance::default(), removed: BTreeMap::new() };
+    let tick = |_: &_| quorate_raft::aligned_tick(INTERVAL);
+    database.tasks.every("change_feed", OnPanic::EndTask, (database.clone(), task), tick, |(database, task)| {
+        Box::pin(maintain(database, task))
+    })
+}
+
+async fn maintain(database: &Arc<DatabaseState>, task: &mut FeedTask) -> Result<(), Error> {
+    let (snapshot, mut result) = (database.catalog_snapshot(), Ok(()));
+    let is_ready = database.is_loaded_at_level_2() && database.feature_level() >= Feature::LogicalReplication.level();
+    if is_ready && leads_feed(database, snapshot.sets[0].0) {
+        let has_full_disk = snapshot.sets_from(0).any(|set| database.router.has_full_disk(set));
+        match task.maintenance.run(&task.feed, has_full_disk).await {
+            Ok(slots) => note_slots(database, slots.into_iter().map(report).collect()),
+            Err(error) => {
+                tracing::debug!(database = database.name, %error, "cannot maintain slots yet; will retry");
+                result = Err(error);
             }
-        } else {
-            database.slots.write().clear();
         }
-        for set in known.sets_from(0).filter(|set| is_ready && leads_feed(&database, *set)) {
-            let (at, floor) = removed.entry(set).or_insert((Instant::now(), 0));
-            if at.elapsed() >= REMOVAL_INTERVAL || database.router.has_full_disk(set) {
-                *at = Instant::now();
-                if let Err(error) = remove_expired(&database, set, floor).await {
-                    tracing::debug!(database = database.name, set, %error, "cannot remove change records yet; will retry");
-                }
+    } else {
+        database.slots.write().clear();
+    }
+    for set in snapshot.sets_from(0).filter(|set| is_ready && leads_feed(database, *set)) {
+        let (at, floor) = task.removed.entry(set).or_insert((Instant::now(), 0));
+        if at.elapsed() >= REMOVAL_INTERVAL || database.router.has_full_disk(set) {
+            *at = Instant::now();
+            if let Err(error) = remove_expired(database, set, floor).await {
+                tracing::debug!(database = database.name, set, %error, "cannot remove change records yet; will retry");
+                result = Err(error);
             }
         }
     }
+    result
 }
 
 fn note_slots(database: &DatabaseState, slots: Vec<SlotReport>) {

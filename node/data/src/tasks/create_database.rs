@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_backup::{Destination as _, Error as BackupError, Origin, Record, Source as _};
 use quorate_management::model::options::RequestId;
+use quorate_platform::{Pause, RetryPolicy, retry};
 use quorate_sql::catalog::{Rights, oids};
 use quorate_sql::error::Error;
 use quorate_sql::keywords::quote_ident;
@@ -15,29 +16,16 @@ use quorate_sql::session::{Environment, Session};
 use quorate_sql::session_registry::SessionDefault;
 use quorate_sql::storage::system_rows::{self, SystemRow};
 use quorate_sql::storage::{self, Database as _, TransactionOptions};
-use tokio::time::Instant;
 
 use super::backup::{BackupSource, RestoreDestination};
 use crate::sql::database::Database;
 
-/// How long one step is retried: long enough for a replica set to elect a leader, or an instance to restart.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
-/// Retries an idempotent step until it succeeds or [`RETRY_TIMEOUT`] has passed.
-async fn retry<T, E, F: Future<Output = Result<T, E>>>(
-    is_transient: fn(&E) -> bool,
-    mut step: impl FnMut() -> F,
-) -> Result<T, E> {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
-    loop {
-        match step().await {
-            Err(error) if is_transient(&error) && Instant::now() < deadline => {}
-            result => return result,
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-}
+/// Each step is idempotent, and is retried long enough for a replica set to elect a leader or an instance to restart.
+const RETRIES: RetryPolicy = RetryPolicy {
+    pause: Pause::Fixed(Duration::from_millis(200)),
+    timeout: Some(Duration::from_secs(60)),
+    ..RetryPolicy::UNLIMITED
+};
 
 fn is_unavailable(error: &BackupError) -> bool {
     matches!(error, BackupError::Database(_))
@@ -69,16 +57,16 @@ impl Database {
     ) -> BoxFuture<'a, Result<(), BackupError>> {
         Box::pin(async move {
             let source = template.as_template(request);
-            let epoch = retry(is_unavailable, || source.create_epoch()).await?;
+            let epoch = retry(RETRIES, is_unavailable, || source.create_epoch()).await?;
             let held = [&epoch];
-            if !retry(is_unavailable, || source.hold(&held)).await? {
+            if !retry(RETRIES, is_unavailable, || source.hold(&held)).await? {
                 return Err(BackupError::EpochGone);
             }
-            let view = retry(is_unavailable, || source.view(&epoch)).await?;
+            let view = retry(RETRIES, is_unavailable, || source.view(&epoch)).await?;
             let destination = RestoreDestination::at(self, &epoch, view.layout());
             let (mut cursor, mut end) = (Some(Vec::new()), 0);
             while let Some(from) = cursor {
-                let (page, next) = retry(is_unavailable, || view.page(None, &from)).await?;
+                let (page, next) = retry(RETRIES, is_unavailable, || view.page(None, &from)).await?;
                 let is_slot = |record: &Record| record.key.starts_with(&SystemRow::replication_slot("").key);
                 let page = page
                     .into_iter()
@@ -87,9 +75,9 @@ impl Database {
                     .collect::<Result<Vec<_>, _>>()?;
                 let records: Vec<(u64, Record)> = (end..).zip(page).collect();
                 (cursor, end) = (next, end + records.len() as u64);
-                retry(is_unavailable, || destination.write(records.clone(), end)).await?;
+                retry(RETRIES, is_unavailable, || destination.write(records.clone(), end)).await?;
             }
-            retry(is_unavailable, || destination.finish(view.catalog())).await
+            retry(RETRIES, is_unavailable, || destination.finish(view.catalog())).await
         })
     }
 
@@ -110,7 +98,7 @@ impl Database {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let is_transient = |error: &Error| matches!(error.code.class(), "40" | "57" | "58" | "08");
-            retry(is_transient, || self.try_initialize(name, owner)).await
+            retry(RETRIES, is_transient, || self.try_initialize(name, owner)).await
         })
     }
 

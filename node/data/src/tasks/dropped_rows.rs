@@ -12,11 +12,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_levels::Feature;
+use quorate_platform::OnPanic;
 use quorate_sql::error::Error;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::SetId;
 use quorate_txn::{ReplicaSet, StoreError};
+use tokio::task::JoinHandle;
 
 use crate::database::state::DatabaseState;
 use crate::store::catalog::{CatalogSnapshot, FIRST_STORAGE_ID, VersionRow, range_of, release_key};
@@ -45,22 +47,34 @@ struct CleanupState {
     unpinned_bytes: u64,
 }
 
-/// Never returns. Unless `makes_epochs` is set, rows remain until two epochs have been created otherwise.
-pub(crate) async fn run_cleanup(database: Arc<DatabaseState>, makes_epochs: bool) {
-    let mut sets: BTreeMap<SetId, CleanupState> = BTreeMap::new();
-    loop {
-        quorate_raft::aligned_tick(POLL_INTERVAL).await;
-        let catalog_snapshot = database.catalog_snapshot();
-        sets.retain(|set, _| has_complete_catalog(&catalog_snapshot, *set));
-        for set in catalog_snapshot
-            .sets_from(0)
-            .filter(|set| has_complete_catalog(&catalog_snapshot, *set) && database.is_loaded_at_level_2())
-        {
-            if let Err(error) = sets.entry(set).or_default().clean_up(&database, set, makes_epochs).await {
-                tracing::debug!(database = database.name, set, %error, "cannot remove dropped rows yet; will retry");
-            }
+/// Starts the task. Unless `makes_epochs` is set, rows remain until two epochs have been created otherwise.
+pub(super) fn spawn(database: &Arc<DatabaseState>, makes_epochs: bool) -> JoinHandle<()> {
+    let tick = |_: &_| quorate_raft::aligned_tick(POLL_INTERVAL);
+    database.tasks.every(
+        "dropped_rows",
+        OnPanic::EndTask,
+        (database.clone(), BTreeMap::new()),
+        tick,
+        move |(database, sets)| Box::pin(clean_up_sets(database, sets, makes_epochs)),
+    )
+}
+
+async fn clean_up_sets(
+    database: &DatabaseState,
+    sets: &mut BTreeMap<SetId, CleanupState>,
+    makes_epochs: bool,
+) -> Result<(), Error> {
+    let (snapshot, mut result) = (database.catalog_snapshot(), Ok(()));
+    sets.retain(|set, _| has_complete_catalog(&snapshot, *set));
+    for set in
+        snapshot.sets_from(0).filter(|set| has_complete_catalog(&snapshot, *set) && database.is_loaded_at_level_2())
+    {
+        if let Err(error) = sets.entry(set).or_default().clean_up(database, set, makes_epochs).await {
+            tracing::debug!(database = database.name, set, %error, "cannot remove dropped rows yet; will retry");
+            result = Err(error);
         }
     }
+    result
 }
 
 /// This instance's replica, if it leads. Must not be held across remote calls, which would delay unloading.

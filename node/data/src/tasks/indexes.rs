@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate_platform::OnPanic;
 use quorate_sql::error::Error;
 use quorate_sql::exec::{Build, IndexReport};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
+use tokio::task::JoinHandle;
 
 use super::outdated_objects::OutdatedObjects;
 use super::placement_advisor::leads_home;
@@ -38,29 +40,43 @@ async fn verify(database: &Arc<DatabaseState>) -> Result<Vec<IndexReport>, Error
     internal_session(database, Access::Open)?.verify_indexes().await
 }
 
-/// Resumes stalled index builds. Never returns.
-pub(crate) async fn resume_stalled_builds(database: Arc<DatabaseState>) {
-    let (mut seen, mut checked_writes, mut outdated) = (Vec::new(), None, OutdatedObjects::default());
-    loop {
+/// The findings of the last check for stalled builds.
+#[derive(Default)]
+struct LastCheck {
+    builds: Vec<Build>,
+    writes: Option<Vec<(SetId, Timestamp)>>,
+    outdated: OutdatedObjects,
+}
+
+/// Starts the task that resumes stalled index builds.
+pub(super) fn spawn(database: &Arc<DatabaseState>) -> JoinHandle<()> {
+    let tick = |_: &_| async {
         // With jitter, usually one instance resumes a build and the others see its progress.
         tokio::time::sleep(POLL_INTERVAL.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
         quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
-        if !database.is_loaded_at_level_2() {
-            continue;
-        }
-        // Reads make a leader advance its horizon through the log, so polling would keep an idle database busy.
-        let written = last_writes(&database).await;
-        if written.is_some() && written == checked_writes && seen.is_empty() && !outdated.is_due(&database) {
-            continue;
-        }
-        match check_builds(&database, &mut seen, &mut outdated).await {
-            Ok(()) => checked_writes = written,
-            Err(error) => {
-                tracing::debug!(database = database.name, %error, "cannot check for stalled index builds yet; will \
-                     retry");
-            }
-        }
+    };
+    database.tasks.every(
+        "index_builds",
+        OnPanic::EndTask,
+        (database.clone(), LastCheck::default()),
+        tick,
+        |(database, last)| Box::pin(check_if_due(database, last)),
+    )
+}
+
+async fn check_if_due(database: &Arc<DatabaseState>, last: &mut LastCheck) -> Result<(), Error> {
+    if !database.is_loaded_at_level_2() {
+        return Ok(());
     }
+    // Reads make a leader advance its horizon through the log, so polling would keep an idle database busy.
+    let writes = last_writes(database).await;
+    if writes.is_none() || writes != last.writes || !last.builds.is_empty() || last.outdated.is_due(database) {
+        check_builds(database, &mut last.builds, &mut last.outdated).await.inspect_err(|error| {
+            tracing::debug!(database = database.name, %error, "cannot check for stalled index builds yet; will retry");
+        })?;
+        last.writes = writes;
+    }
+    Ok(())
 }
 
 /// When each set was last written; `None` unless all respond in time.

@@ -9,11 +9,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use quorate_platform::OnPanic;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::HOME_SLOT;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::PlacementReviews;
 use quorate_sql::statistics::advice::{PlacementAdvice, PredictedCost, SlotAdvice};
+use tokio::task::JoinHandle;
 
 use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, internal_session};
@@ -76,25 +78,34 @@ pub(super) fn leads_home(database: &DatabaseState) -> bool {
     database.router.leads(database.catalog_snapshot().map.owner(HOME_SLOT))
 }
 
-/// Makes the automatic moves of a database with automatic placement. Never returns.
-pub(crate) async fn run_automatic_placement(database: Arc<DatabaseState>) {
-    let mut reviews = PlacementReviews::default();
-    loop {
-        quorate_raft::aligned_tick(REVIEW_INTERVAL).await;
-        let is_in_charge = database.has_auto_placement.load(Ordering::Relaxed)
-            && database.catalog_snapshot().sets.len() > 1
-            && leads_home(&database);
-        if !is_in_charge {
-            reviews.reset();
-        } else if let Err(error) = review(&database, &mut reviews).await {
-            tracing::info!(
-                database = database.name,
-                error = ?error.message,
-                detail = ?error.detail,
-                "automatic table moves were interrupted"
-            );
-        }
+/// Starts the task that moves the tables of a database with automatic placement.
+pub(super) fn spawn(database: &Arc<DatabaseState>) -> JoinHandle<()> {
+    let tick = |_: &_| quorate_raft::aligned_tick(REVIEW_INTERVAL);
+    database.tasks.every(
+        "placement",
+        OnPanic::EndTask,
+        (database.clone(), PlacementReviews::default()),
+        tick,
+        |(database, reviews)| Box::pin(review_if_in_charge(database, reviews)),
+    )
+}
+
+async fn review_if_in_charge(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -> Result<(), Error> {
+    let is_in_charge = database.has_auto_placement.load(Ordering::Relaxed)
+        && database.catalog_snapshot().sets.len() > 1
+        && leads_home(database);
+    if !is_in_charge {
+        reviews.reset();
+        return Ok(());
     }
+    review(database, reviews).await.inspect_err(|error| {
+        tracing::info!(
+            database = database.name,
+            error = ?error.message,
+            detail = ?error.detail,
+            "automatic table moves were interrupted"
+        );
+    })
 }
 
 async fn review(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -> Result<(), Error> {

@@ -10,14 +10,17 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_levels::Feature;
+use quorate_platform::OnPanic;
 use quorate_sql::error::Error;
 use quorate_sql::sequences::renew_bound;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::database::state::DatabaseState;
 use crate::sql::database::Database;
 use crate::store::catalog::CatalogSnapshot;
 
+pub(super) const WRITER_TASK: &str = "sequence_bounds";
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A gateway that stops loses the bounds that it held for a set that was down, so all are checked this often.
@@ -30,7 +33,9 @@ pub(crate) async fn run_writer(database: Arc<DatabaseState>) {
     loop {
         for set in database.sets_with_pending_bounds().into_iter().filter(|set| busy.insert(*set)) {
             writes.push(async move {
-                if let Err(error) = database.write_bounds(set).await {
+                let written = database.write_bounds(set).await;
+                database.tasks.record(WRITER_TASK, written.is_ok());
+                if let Err(error) = written {
                     tracing::debug!(database = database.name, set, %error, "cannot write sequence bounds; will retry");
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
@@ -83,22 +88,25 @@ impl Review {
     }
 }
 
-/// Requests the bounds of all sequences while this instance leads the first set. Never returns.
-pub(crate) async fn run_review(database: Arc<DatabaseState>) {
-    let mut last: Option<Review> = None;
-    loop {
-        quorate_raft::aligned_tick(POLL_INTERVAL).await;
-        let leads = database.catalog_snapshot().sets_from(0).next().is_some_and(|first| database.router.leads(first));
-        if !leads || !database.is_loaded_at_level_2() || database.feature_level() < Feature::SequenceBounds.level() {
-            continue;
-        }
-        let catalog_snapshot = database.catalog_for_new_transaction().await;
-        let (routing, writes) = (catalog_snapshot.map.routing_version, database.router.transactions_ended());
-        // Reads would keep an idle database busy.
-        last.take_if(|last| last.routing != routing || (last.writes != writes && last.began.elapsed() > RECHECK_AFTER));
-        let new = || Review { routing, began: Instant::now(), writes, version: None, counters: BTreeSet::new() };
-        if let Err(error) = last.get_or_insert_with(new).advance(&catalog_snapshot, &database).await {
-            tracing::debug!(database = database.name, %error, "cannot review sequence bounds yet; will retry");
-        }
+/// Starts the task that requests the bounds of all sequences while this instance leads the first set.
+pub(super) fn spawn_review(database: &Arc<DatabaseState>) -> JoinHandle<()> {
+    let tick = |_: &_| quorate_raft::aligned_tick(POLL_INTERVAL);
+    database.tasks.every("sequence_review", OnPanic::EndTask, (database.clone(), None), tick, |(database, last)| {
+        Box::pin(review(database, last))
+    })
+}
+
+async fn review(database: &Arc<DatabaseState>, last: &mut Option<Review>) -> Result<(), Error> {
+    let leads = database.catalog_snapshot().sets_from(0).next().is_some_and(|first| database.router.leads(first));
+    if !leads || !database.is_loaded_at_level_2() || database.feature_level() < Feature::SequenceBounds.level() {
+        return Ok(());
     }
+    let catalog_snapshot = database.catalog_for_new_transaction().await;
+    let (routing, writes) = (catalog_snapshot.map.routing_version, database.router.transactions_ended());
+    // Reads would keep an idle database busy.
+    last.take_if(|last| last.routing != routing || (last.writes != writes && last.began.elapsed() > RECHECK_AFTER));
+    let new = || Review { routing, began: Instant::now(), writes, version: None, counters: BTreeSet::new() };
+    last.get_or_insert_with(new).advance(&catalog_snapshot, database).await.inspect_err(|error| {
+        tracing::debug!(database = database.name, %error, "cannot review sequence bounds yet; will retry");
+    })
 }

@@ -20,6 +20,7 @@ use quorate_txn::protocol::SetId;
 use crate::database::state::DatabaseState;
 use source::ReplicaSource;
 
+pub(super) const TASK: &str = "statistics";
 const TICK: Duration = Duration::from_millis(500);
 /// How long the replica sets may take to report their last writes.
 const LAST_WRITES_TIMEOUT: Duration = Duration::from_millis(500);
@@ -76,6 +77,7 @@ async fn sample_due(database: &DatabaseState, schedule: &mut Schedule, due: &[(u
         }
         let mut source = ReplicaSource::new(database, table, last_writes.as_ref());
         let result = sampling::table_statistics(table, &mut source).await;
+        database.tasks.record(TASK, result.is_ok());
         let time = started.elapsed();
         SAMPLING_MICROS.fetch_add(time.as_micros() as u64, Ordering::Relaxed);
         let (rows, stored, charge) = match result {

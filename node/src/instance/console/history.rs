@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::instance::metrics::{cpu_seconds, process_status_bytes};
 use crate::management::group::now_ms;
 
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_MAX: usize = 720;
 
 /// The load of a few seconds.
@@ -97,18 +97,14 @@ impl History {
         History { counters: Mutex::new([Counters::now(gateway), Counters::now(gateway)]), samples: Mutex::default() }
     }
 
-    /// Never ends.
-    pub(super) async fn run(&self, gateway: &Gateway) {
-        loop {
-            quorate_raft::aligned_tick(SAMPLE_INTERVAL).await;
-            let (mut counted, mut samples) = (self.counters.lock(), self.samples.lock());
-            counted.swap(0, 1);
-            counted[1] = Counters::now(gateway);
-            if samples.len() == SAMPLES_MAX {
-                samples.pop_front();
-            }
-            samples.push_back(counted[1].since(&counted[0], gateway));
+    pub(super) fn take_sample(&self, gateway: &Gateway) {
+        let (mut counted, mut samples) = (self.counters.lock(), self.samples.lock());
+        counted.swap(0, 1);
+        counted[1] = Counters::now(gateway);
+        if samples.len() == SAMPLES_MAX {
+            samples.pop_front();
         }
+        samples.push_back(counted[1].since(&counted[0], gateway));
     }
 
     /// Of the last five to ten seconds.
