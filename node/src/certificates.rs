@@ -1,4 +1,4 @@
-//! `quorate cert`: a small authority, and certificates from it.
+//! `quorate cert`: creates a certificate authority and issues certificates.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use quorate_tls::authority::{self, Request, for_days};
 use quorate_tls::{Credentials, Kind};
 
-/// What is made.
+/// The subcommands of `quorate cert`.
 #[derive(Debug, Subcommand)]
 pub enum Certificate {
     /// Create a grid's certificate authority (CA). Keep it off the instances: its key can impersonate anyone
@@ -42,7 +42,7 @@ pub enum Certificate {
     },
 }
 
-// No text here: it would be the help of the commands.
+// No doc comment: clap would use it as the help of the commands.
 #[allow(missing_docs, reason = "see above")]
 #[derive(Debug, Args)]
 pub struct Holder {
@@ -69,7 +69,7 @@ pub(crate) fn host(text: &str) -> Result<String, String> {
     }
 }
 
-/// Does it, and gives what is to be said.
+/// Runs a subcommand, and returns the text to print.
 pub fn run(command: Certificate) -> anyhow::Result<String> {
     let (kind, holder, addresses) = match command {
         Certificate::Authority { directory, renew, retire } => {

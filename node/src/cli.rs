@@ -1,4 +1,4 @@
-//! The grammar of the command line of `quorate`, and with it the help and the manual pages.
+//! The command line of `quorate`, from which the help and the manual pages are generated.
 
 use clap::{Parser, Subcommand};
 

@@ -1,12 +1,11 @@
 //! `quorate demo`: a whole grid on this machine, from one command.
 //!
-//! It lays out a directory ([`layout`]), runs each instance as a child process and starts it again when it dies ([`children`]),
-//! makes the grid and the database `demo` through the same service that `quorate-admin` uses ([`setup`]), loads a small
-//! sample schema, says where everything is, and opens the SQL prompt or waits in the foreground.
+//! The demo prepares a directory ([`layout`]), and runs each instance as a child process that it restarts when it dies
+//! ([`children`]). It creates the grid and the database `demo` through the admin service, and loads a sample schema
+//! ([`setup`]). Then it prints the addresses, and opens the SQL prompt or waits in the foreground.
 //!
-//! Everything that it does is repeatable: a demo that was cut off half way, or stopped and started again on its
-//! directory, goes on where it was. The children end when it ends, however it ends, because each watches the pipe that is
-//! its standard input.
+//! Every step is idempotent, so an interrupted or stopped demo resumes on its directory. The children end whenever the
+//! demo ends, because each watches the pipe that is its standard input.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -23,7 +22,7 @@ mod children;
 pub mod layout;
 mod setup;
 
-/// The database that the demo makes.
+/// The name of the demo's database.
 pub const DATABASE: &str = "demo";
 
 /// Command line of `quorate demo`.
@@ -55,10 +54,10 @@ pub struct DemoArgs {
     pub no_shell: bool,
 }
 
-/// Runs the demo until its prompt is left or a signal ends it. All children have ended when this returns.
+/// Runs the demo until the user leaves the prompt or a signal ends it. All children have ended when this returns.
 ///
 /// # Errors
-/// Says what is wrong with the arguments, the directory or the ports, or which instance cannot run, with the end of its log.
+/// Invalid arguments, an unusable directory or port, or an instance that cannot run, with the end of its log.
 pub fn run(args: DemoArgs) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(run_demo(args))
 }
@@ -109,7 +108,7 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
                     quorate_shell::run(shell).await;
                 }
             };
-            // An instance that is given up does not end the demo: seeing the others go on is what it is for.
+            // An instance that stays down does not end the demo, whose purpose is to show the others continuing.
             let report = async {
                 while let Some(event) = events.recv().await {
                     report_event(&event);
@@ -134,10 +133,10 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
     ended
 }
 
-/// What a URL says to get the level that applications are written for.
+/// The URL option that selects READ COMMITTED, which most applications expect.
 const READ_COMMITTED: &str = "options=-c%20default_transaction_isolation%3Dread%5C%20committed";
 
-/// Waits until an instance is given up, and says so as an error; restarts are reported on the way.
+/// Reports restarts until an instance stays down, and returns that as an error.
 async fn wait_for_failure(events: &mut mpsc::UnboundedReceiver<Event>) -> anyhow::Error {
     loop {
         match events.recv().await {
@@ -148,10 +147,10 @@ async fn wait_for_failure(events: &mut mpsc::UnboundedReceiver<Event>) -> anyhow
     }
 }
 
-/// A line for whoever started the demo, scripts included: it is out before anything else happens.
+/// Prints and flushes a line, so that a script that reads the output gets it at once.
 fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
-    // A closed terminal is no reason to stop the grid; the hangup signal is.
+    // A closed terminal does not stop the grid; the hangup signal does.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 

@@ -1,7 +1,8 @@
-//! `quorate init`: writes all that a secured grid needs, and one script for each host that configures and starts it.
+//! `quorate init`: writes the files that a secured grid needs, and a script for each host that configures and starts
+//! it.
 //!
-//! Both can be repeated. The command keeps the keys and the password that it finds, and a script keeps the files that
-//! its host has. Only checked names and our own PEM and verifier texts go into a script.
+//! Both are idempotent. The command keeps existing keys and the password, and a script keeps the existing files of its
+//! host. A script contains only validated names and generated PEM and verifier texts.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ const CERTIFICATE_DAYS: u32 = 825;
 /// About 140 bits.
 const PASSWORD_LENGTH: usize = 24;
 
-// No text here: it would be the help of the command.
+// No doc comment: clap would use it as the help of the command.
 #[allow(missing_docs, reason = "see above")]
 #[derive(Debug, Args)]
 pub struct InitArgs {
@@ -70,7 +71,7 @@ impl InitArgs {
     }
 
     fn managers(&self) -> Vec<String> {
-        // Also both of two hosts: a sole manager asks no other instance before it creates a grid.
+        // With two hosts both are managers, because a sole manager creates a grid without asking another instance.
         self.hosts.iter().take(self.k().max(3) as usize).map(|host| Address::new(host, PEER_PORT).to_string()).collect()
     }
 
@@ -113,7 +114,7 @@ fn ensure_certificate(signer: &Path, kind: Kind, name: &str, directory: &Path) -
     Ok(())
 }
 
-/// The braces make the shell read all of it first, so a transfer that breaks off changes nothing.
+/// The script of one host. Its braces make the shell read all of it first, so a truncated transfer changes nothing.
 fn script(grid: &str, host: &str, keys: &toml::Table, files: &[(String, String)]) -> String {
     let put = |(name, text): &(String, String)| format!("put {name} <<'END OF FILE'\n{}\nEND OF FILE\n", text.trim());
     let files: String = files.iter().map(put).collect();

@@ -1,10 +1,10 @@
-//! The log of the process: lines go to standard error by way of a thread of their own.
+//! The log of the process. A dedicated thread writes its lines to standard error.
 //!
-//! Who logs never waits for whoever reads the log, and never fails with it: a reader may hang or leave, a disk may be full. Lines wait in a buffer of
-//! [`BUFFER_BYTES_MAX`] bytes. Those that find no room in it, or cannot be written, are counted, and their number is logged once lines get through again.
-//! Only what ends the process waits until its reason is out, and for [`FLUSH_TIMEOUT`] at most.
+//! Logging never blocks or fails, even if the reader hangs or exits or the disk is full. Lines wait in a buffer of
+//! [`BUFFER_BYTES_MAX`] bytes. Lines that do not fit or cannot be written are counted, and the count is logged once
+//! writing works again. Only the message that ends the process is waited for, for at most [`FLUSH_TIMEOUT`].
 //!
-//! The thread lives as long as the process, since the log does.
+//! The thread lives as long as the process.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use parking_lot::{Condvar, Mutex};
 use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Most bytes of lines that wait to be written.
+/// The maximum size of the lines that wait to be written.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// How long the end of the process waits for the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Between two attempts to write to what takes nothing at the moment and does not block.
+/// The pause before a write is retried on a non-blocking descriptor that is full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The way into the log. Clones share it.
+/// A handle to the log. Clones share it.
 #[derive(Clone)]
 pub struct Log {
     shared: Arc<Shared>,
@@ -40,19 +40,19 @@ struct Shared {
 struct Queue {
     /// Whole lines.
     waiting: Vec<u8>,
-    /// Lines that found no room behind those that wait.
+    /// The number of lines after `waiting` that did not fit.
     lost: u64,
-    /// Counts what was logged.
+    /// The number of messages logged.
     logged: u64,
-    /// Up to where that was written or given up.
+    /// The number of those that were written or dropped.
     done: u64,
 }
 
 impl Log {
-    /// A log that is written to `out`.
+    /// Starts a log that is written to `out`.
     ///
     /// # Errors
-    /// When there can be no further thread.
+    /// If the thread cannot be started.
     pub fn start(out: impl Write + Send + 'static) -> io::Result<Log> {
         let shared = Arc::<Shared>::default();
         let writer = Writer { out, torn: false, lost: 0 };
@@ -61,12 +61,12 @@ impl Log {
         Ok(Log { shared })
     }
 
-    /// Logs a text as it is, which begins a line and ends one.
+    /// Logs a text unchanged, followed by a line break.
     pub fn write_raw(&self, text: &str) {
         self.push(format!("{text}\n").as_bytes());
     }
 
-    /// Waits until everything logged so far was written or given up, for half a second at most: for the end of the process.
+    /// Waits up to half a second until everything logged so far is written or dropped. Call it before exiting.
     pub fn flush(&self) {
         let mut queue = self.shared.queue.lock();
         let logged = queue.logged;
@@ -98,10 +98,10 @@ impl<'a> MakeWriter<'a> for Log {
     }
 }
 
-/// Takes the text of one event.
+/// The writer for the text of one event.
 pub struct Event<'a> {
     log: &'a Log,
-    /// The process ends with it.
+    /// The process exits after this event.
     is_last: bool,
 }
 
@@ -119,12 +119,12 @@ impl Write for Event<'_> {
     }
 }
 
-/// The thread's work.
+/// The loop of the writer thread.
 fn write_all(shared: &Shared, mut writer: Writer<impl Write>) {
     let mut lines = Vec::new();
     loop {
         let mut queue = shared.queue.lock();
-        // Lost lines alone are no news: while nothing can be written there is no end of them.
+        // Lost lines alone must not wake the thread, which would spin while nothing can be written.
         shared.queued.wait_while(&mut queue, |queue| queue.waiting.is_empty());
         lines.clear();
         std::mem::swap(&mut lines, &mut queue.waiting);
@@ -138,14 +138,14 @@ fn write_all(shared: &Shared, mut writer: Writer<impl Write>) {
 
 struct Writer<W> {
     out: W,
-    /// A line was cut off, and what follows must not run into it.
+    /// A line was written in part, so the next must begin with a line break.
     torn: bool,
-    /// Lines lost since their number was last told.
+    /// The number of lines lost since the last notice.
     lost: u64,
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes lines, behind which others were lost.
+    /// Writes `lines`, after which `lost` further lines were dropped.
     fn write(&mut self, lines: &[u8], lost: u64) {
         self.report_lost();
         self.lost += self.put(lines);
@@ -162,7 +162,7 @@ impl<W: Write> Writer<W> {
         }
     }
 
-    /// How many of the lines did not get out whole.
+    /// Writes lines, and returns how many were not written completely.
     fn put(&mut self, lines: &[u8]) -> u64 {
         if self.torn {
             self.torn = self.send(b"\n") == 0;
@@ -175,7 +175,7 @@ impl<W: Write> Writer<W> {
         count(&lines[sent..])
     }
 
-    /// How many bytes got out.
+    /// Returns the number of bytes written.
     #[allow(
         clippy::disallowed_methods,
         reason = "a thread of its own asks again, and there is no condition to wait for"
@@ -187,7 +187,7 @@ impl<W: Write> Writer<W> {
                 Ok(0) => break,
                 Ok(more) => sent += more,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // Whoever started the process, or shares its terminal, may have made it so.
+                // The parent, or another process on the terminal, may have made the descriptor non-blocking.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(RETRY_INTERVAL),
                 Err(_) => break,
             }
@@ -206,7 +206,7 @@ mod tests {
 
     use super::*;
 
-    /// A reader that takes one write at a time, when it is asked to.
+    /// A pipe whose writes block until the test reads them.
     struct Pipe(SyncSender<Vec<u8>>);
 
     impl Write for Pipe {
@@ -234,7 +234,7 @@ mod tests {
         let (pipe, reader) = sync_channel(0);
         let log = Log::start(Pipe(pipe)).expect("started");
         let line = "x".repeat(999);
-        // More than twice what may wait: one buffer may be on its way already.
+        // More than two buffers, because the thread may already be writing one.
         let all = 2 * BUFFER_BYTES_MAX / 1000 + 500;
         (0..all).for_each(|_| log.write_raw(&line));
         let before = std::time::Instant::now();
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(read_until(&reader, "\n"), "again\n");
     }
 
-    /// A disk with room for so many bytes.
+    /// A disk with a limited number of free bytes.
     struct Disk(Arc<Mutex<(usize, Vec<u8>)>>);
 
     impl Write for Disk {

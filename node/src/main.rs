@@ -1,4 +1,4 @@
-//! `quorate`: starts an instance, a supervisor, a demo, or the SQL prompt; makes certificates and checks configurations.
+//! `quorate`: starts an instance, a supervisor, a demo or the SQL prompt; creates certificates; checks configurations.
 
 mod cpp_allocator;
 
@@ -21,11 +21,11 @@ use tracing_subscriber::EnvFilter;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// What an instance logs. Of openraft nothing: its errors are about its own channels closing while a group stops, and what is wrong with a replica
-/// ends the process with a reason of ours.
+/// The default log filter. It silences openraft, whose errors are about its channels closing while a group stops. A
+/// real fault of a replica ends the process with a message of its own.
 const DEFAULT_LOG_FILTER: &str = "info,openraft=off";
 
-/// How long the tasks that are left when an instance has ended may take to end too: what they do at that moment, since they are not waited for.
+/// How long the remaining tasks may take to finish their current step after the instance has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     report_panics(log.clone(), is_server);
     let code = run(arguments.command).unwrap_or_else(|error| {
         log.write_raw(&format!("quorate: {error:#}"));
-        // As for flags that clap refuses.
+        // Exit code 2, as for flags that clap refuses.
         let is_usage = error.is::<ConfigError>() || error.is::<demo::layout::UsageError>();
         if is_usage { ExitCode::from(2) } else { ExitCode::FAILURE }
     });
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
     code
 }
 
-/// What `QUORATE_LOG` asks for.
+/// The filter from `QUORATE_LOG`.
 fn filter_from_env(log: &Log) -> EnvFilter {
     let Ok(wanted) = std::env::var("QUORATE_LOG") else { return EnvFilter::new(DEFAULT_LOG_FILTER) };
     EnvFilter::try_new(quorate_node::log_filter::expand(&wanted)).unwrap_or_else(|error| {
@@ -67,8 +67,9 @@ fn filter_from_env(log: &Log) -> EnvFilter {
     })
 }
 
-/// Has panics reported in the log: the usual report is written by the thread that panicked, which then waits for whoever reads it. In a server, a panic
-/// in apply or consensus leaves a replica that nobody may trust; the supervisor starts the process again.
+/// Sends panic messages to the log, because the default hook blocks the panicking thread until its output is read. In a
+/// server, a panic in apply or consensus leaves a replica that cannot be trusted, so the process exits and the
+/// supervisor restarts it.
 fn report_panics(log: Log, is_server: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
@@ -80,7 +81,7 @@ fn report_panics(log: Log, is_server: bool) {
         }
         match name {
             "consensus" | "log-writer" if is_server => quorate_raft::fatal("a Raft thread panicked"),
-            // The process ends with it.
+            // The process is about to exit.
             "main" => log.flush(),
             _ => {}
         }
@@ -116,11 +117,11 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             let _ = nix::sys::prctl::set_thp_disable(true);
             let result = runtime.block_on(async {
                 let stop = instance::Stop::default();
-                // Before there is anything that has to end in order.
+                // Install the handlers before starting anything that needs an orderly stop.
                 tokio::spawn(watch_stop_signals(exit_with_parent, stop.clone())?);
                 instance::run(config, stop).await
             });
-            // Not in the background: what still used a store while the process ends would crash it.
+            // Wait for the tasks: one that still uses a store while the process exits would crash it.
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             result.map(|()| ExitCode::SUCCESS)
         }
@@ -161,15 +162,15 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Watches from now on for what ends an instance: SIGTERM, which drains it first; a second one, SIGINT, or the end of its parent. SIGUSR1 is
-/// its supervisor's: as SIGTERM, but the instance does not stay stopped.
+/// Installs the handlers that stop an instance. SIGTERM drains it first. A second SIGTERM, SIGINT or the end of the
+/// parent stops it at once. SIGUSR1 is for the supervisor: it acts as SIGTERM, but the instance is restarted.
 fn watch_stop_signals(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for SIGINT")?;
     let mut supervisor = signal(SignalKind::user_defined1()).context("watch for SIGUSR1")?;
     let (lifeline, parent_gone) = oneshot::channel::<()>();
     if exit_with_parent {
-        // Not tokio's standard input: the runtime would wait for the parent when it ends.
+        // With tokio's standard input, the runtime's shutdown would wait for the parent.
         let read = move || {
             drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
             drop(lifeline);

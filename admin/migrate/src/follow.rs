@@ -1,4 +1,4 @@
-//! `--follow`, `--cutover` and `--abort`: a migration whose source stays in use. `reverse` is the way back.
+//! `--follow`, `--cutover` and `--abort`: a migration whose source stays in use. `reverse` replicates back to it.
 //!
 //! ```text
 //! check -> publication, slot -> copy at the slot's snapshot -> apply changes ... -> verify -> pause -> rename

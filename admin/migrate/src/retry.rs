@@ -83,8 +83,8 @@ impl Session {
 
     /// Runs a statement of a dump, and returns when its effect is complete.
     ///
-    /// A dump names every object, and nobody else uses the database. So an object that exists after an attempt with an
-    /// unknown outcome is the result of that attempt. `may_exist` says that an earlier run may have made one.
+    /// A dump names every object, and no other client uses the database. So an object that exists after an attempt with
+    /// an unknown outcome is the result of that attempt. `may_exist` is set if an earlier run may have created it.
     pub(crate) async fn run_ddl(&mut self, sql: &str, mut may_exist: bool) -> Result<(), Error> {
         let mut backoff = Backoff::new();
         loop {

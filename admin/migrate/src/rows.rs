@@ -15,7 +15,7 @@ use crate::source::Table;
 use crate::staging::Progress;
 use crate::{Error, pluralize, print_line};
 
-/// Each batch is a transaction, so a conflict or failover repeats only one.
+/// Each batch is a transaction, so only one is retried after a conflict or failover.
 const BATCH_BYTES: usize = 4 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const BUCKETS: usize = 256;

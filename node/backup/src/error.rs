@@ -1,6 +1,6 @@
-//! How backups fail. The texts are for operators.
+//! The errors of backups and restores. Their messages are for operators.
 
-/// Why work on a backup has stopped.
+/// The reason why a backup or a restore has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The text of the location is not valid.
@@ -12,19 +12,19 @@ pub enum Error {
     /// A panic, with its message.
     #[error("internal error: {0} (see the log of the active management instance)")]
     Internal(String),
-    /// The location has not answered, or has refused.
+    /// The location did not respond, or refused a request.
     #[error("could not access the backup location: {0}")]
     Storage(String),
-    /// The database has not.
+    /// The database did not respond, or refused a request.
     #[error("{0}")]
     Database(String),
-    /// The epoch that was being read cannot be any more.
+    /// The epoch that was being read is no longer available.
     #[error("the epoch that was being backed up has expired")]
     EpochGone,
-    /// An object that a backup needs is not there.
+    /// An object that a backup needs is missing.
     #[error("{0} is missing from the backup location")]
     Missing(String),
-    /// An object is not as it was written.
+    /// An object differs from what was written.
     #[error("{0} is damaged")]
     Damaged(String),
     /// An object, and why the key does not fit it.
@@ -41,13 +41,13 @@ pub enum Error {
         /// The grid's level.
         level: u32,
     },
-    /// An object is of a later format.
+    /// An object has a newer format.
     #[error("backup file {0} was written by a newer version of Quorate")]
     Newer(String),
 }
 
 impl Error {
-    /// Whether another attempt may succeed although no backup is touched meanwhile.
+    /// Whether a retry may succeed without any change to the stored backups.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Error::Configuration(_) | Error::Storage(_) | Error::Database(_) | Error::EpochGone)

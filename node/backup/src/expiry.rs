@@ -25,7 +25,7 @@ pub struct Retention {
     pub time: Duration,
 }
 
-/// The evictions, revivals and rollbacks of a database.
+/// The evictions, bootstraps from a survivor, and rollbacks of a database.
 ///
 /// A loss is identified twice. Its replica set identifies it independently of clocks, and its time does so for a
 /// replica set that no backup contains.

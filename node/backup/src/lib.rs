@@ -1,11 +1,12 @@
-//! Backups: a database as it was at an epoch, in a directory or a bucket.
+//! Backups of a database at an epoch, in a directory or a bucket.
 //!
-//! A backup is a [`Manifest`] that names *chunks* of rows as they are stored, each with its slot; so it can be put into any number of replica sets, and by
-//! any later program. An incremental one has what differs from the one before it. It exists once its manifest does, which is written last.
+//! A backup is a [`Manifest`] that names *chunks* of rows in their on-disk format. Each row has its slot, so any later
+//! version can restore it into any number of replica sets. An incremental backup has the differences from the previous
+//! one. A backup exists once its manifest does, which is written last.
 //!
-//! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order: `manifest` (what is stored), `seal`
-//! (each object's bytes), `location`, `cloud`, `repository`, `listing` and `origins` (where), `take`, `upload`,
-//! `restore`, and then `check`, `expiry` and `maintenance`.
+//! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order:
+//! `manifest` (the stored types), `seal` (each object's bytes), `location`, `cloud`, `repository`, `listing` and
+//! `origins` (storage), `take`, `upload`, `restore`, and then `check`, `expiry` and `maintenance`.
 
 mod check;
 mod cloud;
@@ -34,16 +35,16 @@ pub use restore::{Chain, Destination};
 pub use take::{BackupWriter, Kind, Source, View};
 pub use upload::{Assignment, Replicas, UploadResult};
 
-/// Whoever watches a backup or a restore, and may hold it back.
+/// Observes a backup or a restore, and may throttle it.
 #[async_trait]
 pub trait JobMonitor: Send + Sync {
-    /// It begins with a backup, of which so many rows are `done` before; `rows` are all, if that is known.
+    /// Work on a backup begins, with `done` rows already processed. `rows` is the total, if it is known.
     fn begin(&self, epoch: &Epoch, done: u64, rows: Option<u64>);
 
-    /// So many rows, and bytes of the repository, were gone through since the last call. The work goes on when this returns.
+    /// Reports the rows and repository bytes processed since the last call. The work continues when this returns.
     async fn throttle(&self, rows: u64, bytes: u64);
 
-    /// Whether somebody reads backups of this repository, so that none may expire now.
+    /// Whether another job reads backups of this repository, so that none may expire now.
     fn has_readers(&self) -> bool {
         false
     }

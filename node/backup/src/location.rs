@@ -1,4 +1,4 @@
-//! From what an operator names to a store of objects: a directory, S3, Google Cloud Storage or Azure.
+//! Turns an operator's location into an object store: a directory, S3, Google Cloud Storage or Azure.
 //!
 //! A location is recorded and shown, so it holds no secrets: credentials come from the environment of the process.
 
@@ -19,7 +19,7 @@ use url::Url;
 
 use crate::{Error, cloud};
 
-/// What may stand behind `?`.
+/// The options that may follow `?`.
 const OPTIONS: [&str; 7] = [
     "endpoint",
     "region",
@@ -38,7 +38,7 @@ thread_local! {
     static SIMULATED: RefCell<BTreeMap<PathBuf, Arc<InMemory>>> = RefCell::default();
 }
 
-/// Where objects are.
+/// An object store, and the root of the backups in it.
 pub(crate) struct Location {
     pub(crate) store: Arc<dyn ObjectStore>,
     /// A second client for reading and writing objects, whose time limit depends on their size. The library's own
@@ -128,13 +128,13 @@ impl Location {
         tokio::time::timeout(limit, transfer).await.map_err(timed_out)
     }
 
-    /// To be called before something is written: the library would make a directory anew that is gone.
+    /// Must be called before a write, because the library would recreate a directory that is gone.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.directory.as_deref().map_or(Ok(()), check_directory)
     }
 }
 
-/// It has to exist: where a volume is not mounted, backups must not go to the disk below it.
+/// The directory must exist: if a volume is not mounted, backups must not go to the disk below it.
 fn check_directory(path: &std::path::Path) -> Result<(), Error> {
     if path.is_dir() { Ok(()) } else { Err(Error::Storage(format!("directory {} does not exist", path.display()))) }
 }

@@ -1,4 +1,4 @@
-//! What a backup consists of. Everything here is stored, as postcard: it may be changed only with the version in `seal`.
+//! The parts of a backup. These types are stored as postcard, so they may change only with the version in `seal`.
 
 use std::fmt;
 use std::ops::Range;
@@ -7,23 +7,23 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A moment of a database.
+/// A consistent point in a database's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch {
-    /// As operators know it.
+    /// The number that operators see.
     pub number: u64,
     /// Its timestamp.
     pub at: u64,
-    /// When it was made, in milliseconds since 1970.
+    /// Its creation time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The replica sets that it goes through.
+    /// The replica sets that it spans.
     pub sets: Vec<u32>,
 }
 
-/// Which database a backup is of.
+/// Identifies the database that was backed up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// Differs from that of any other database, whatever their names.
+    /// Unique among all databases, whatever their names.
     pub identity: String,
     /// How many restores lie between it and a database that was created empty.
     pub lineage: u16,
@@ -32,11 +32,11 @@ pub struct Origin {
 /// A row, or its deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Where it belongs; `None`: into every replica set.
+    /// The row's slot; `None` for a row that every replica set holds.
     pub slot: Option<u16>,
     /// Its key.
     pub key: Bytes,
-    /// `None`: it is deleted.
+    /// `None` for a deletion.
     pub value: Option<Bytes>,
 }
 
@@ -54,22 +54,22 @@ pub(crate) struct Chunk {
     /// Begins with the sequence number of the backup that has written it.
     pub(crate) name: String,
     pub(crate) records: u64,
-    /// Of the object.
+    /// The size of the object.
     pub(crate) bytes: u64,
-    /// Of the records, as they are encoded.
+    /// The hash of the encoded records.
     pub(crate) hash: u128,
 }
 
-/// Names a backup, and says enough to choose one without reading any.
+/// The name of a backup, which has enough information to choose one without reading a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Name {
-    /// Its place among the backups of its repository, from 1.
+    /// Its position among the backups of its repository, from 1.
     pub sequence: u64,
     /// The number of its epoch.
     pub epoch: u64,
-    /// The time of that, in milliseconds since 1970.
+    /// The time of the epoch, in milliseconds since 1970.
     pub time_ms: u64,
-    /// It needs no other.
+    /// Whether it is a full backup.
     pub is_full: bool,
 }
 
@@ -100,24 +100,25 @@ impl FromStr for Name {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub(crate) sequence: u64,
-    /// Which wish of an operator it was taken for.
+    /// The id of the operator's request that it was taken for.
     pub run: u64,
-    /// Whose it is.
+    /// The database that was backed up.
     pub origin: Origin,
-    /// What it shows.
+    /// The epoch that it contains.
     pub epoch: Epoch,
     /// Changes whenever rows may have gone to other replica sets.
     pub layout: u64,
-    /// The backup that it has the differences from.
+    /// The backup that an incremental one builds on.
     pub(crate) parent: Option<Name>,
-    /// The keys that the catalog knows of, ascending. Earlier backups have rows of others, which were dropped since.
+    /// The key ranges that the catalog names, ascending. Earlier backups may have rows in others, which were dropped
+    /// since.
     pub(crate) extents: Vec<Range<Bytes>>,
     /// All rows of the catalog; perhaps a chunk of an earlier backup.
     pub(crate) catalog: Chunk,
     pub(crate) chunks: Vec<Chunk>,
-    /// Bytes of the full backup that it goes back to, if it is incremental.
+    /// The size of its chain's full backup, if it is incremental.
     pub(crate) full_bytes: u64,
-    /// Number and bytes of the incremental ones between that and this.
+    /// The number and size of the incremental backups between the full one and this one.
     pub(crate) increments: (u64, u64),
 }
 
@@ -135,13 +136,13 @@ impl Manifest {
         if self.parent.is_none() { self.sequence } else { self.sequence.saturating_sub(self.increments.0 + 1) }
     }
 
-    /// Its own records: rows, entries of indexes, and deletions.
+    /// The number of its own records: rows, index entries and deletions.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.records).sum()
     }
 
-    /// What those take in the repository.
+    /// The size of those records in the repository.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.bytes).sum()

@@ -1,8 +1,8 @@
-//! One folder of a backup location: `NAME/backups/` has the manifests, `NAME/chunks/` the rows, and
-//! `NAME/grid/` the latest description of the grid.
+//! One folder of a backup location: `NAME/backups/` has the manifests, `NAME/chunks/` the rows, and `NAME/grid/` the
+//! latest description of the grid.
 //!
-//! An object is written whole or not at all, and is durable when that is said. One writer at a time is expected; a second one that has not noticed its
-//! end yet adds backups that are as good as any.
+//! An object is written atomically, and is durable when the write returns. One writer at a time is expected, but a
+//! deposed writer that has not noticed it yet still adds valid backups.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(crate) fn chunk_name(sequence: u64) -> String {
     format!("{sequence:010}-{:016x}", rand::random::<u64>())
 }
 
-/// See the module's text. Cheap to clone.
+/// The backups of one database name at a location. Cheap to clone.
 #[derive(Clone)]
 pub struct Repository {
     pub(crate) location: Arc<Location>,
@@ -52,7 +52,7 @@ pub struct Repository {
     key: Option<Arc<Key>>,
 }
 
-/// Work for a processor or a disk, beside the threads that serve.
+/// Runs CPU-bound or disk-bound work off the serving threads.
 async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
     quorate_platform::spawn_blocking(work).await?
 }
@@ -68,7 +68,7 @@ pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(read: 
 }
 
 impl Repository {
-    /// Of the database with this name at `location`, encrypted with what is in `key_file`. Nothing is asked of a bucket yet.
+    /// Opens the folder of `database` at `location`, with the key in `key_file`. Sends no request to a bucket.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a malformed location, [`Error::Configuration`] for unusable credentials or key files,
@@ -243,7 +243,7 @@ impl Repository {
         run_blocking(move || seal::open(&name, &object, key.as_deref())).await
     }
 
-    /// Gives the size of the object.
+    /// Writes an object, and returns its size.
     pub(crate) async fn put(&self, name: &str, content: Vec<u8>) -> Result<u64, Error> {
         let (path, name, key) = (self.path(name), name.to_owned(), self.key.clone());
         let object = run_blocking(move || seal::seal(&name, &content, key.as_deref())).await?;

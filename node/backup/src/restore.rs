@@ -1,6 +1,7 @@
-//! Reading a backup back: a full one, and the incremental ones up to it, in their order.
+//! Restores a backup: the full one first, and then the incremental ones in their order.
 //!
-//! Their records are numbered through. A destination remembers up to which it has them, so a restore goes on where another has stopped.
+//! Their records are numbered consecutively. A destination stores the position that it has reached, so a restore
+//! resumes where another has stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,15 +14,16 @@ use crate::{Error, JobMonitor, Repository};
 
 /// Objects that are read at once.
 const READS_MAX: usize = 16;
-/// But no more when so many of their bytes are on the way; they take several times that once they are open.
+/// No further read starts while this many bytes are in flight. They take several times as much once decoded.
 const READ_BYTES_MAX: u64 = 4 << 20;
-/// Small chunks are gathered to so many bytes of keys and values.
+/// Small chunks are combined into writes of this many bytes of keys and values.
 const WRITE_BYTES: usize = if cfg!(test) { 1 << 9 } else { 4 << 20 };
 
-/// An empty database that is being restored. Whoever has been overtaken by another restore of the same backup must change nothing.
+/// An empty database that is being restored. A restore that another restore of the same backup has overtaken must
+/// change nothing.
 #[async_trait]
 pub trait Destination: Send + Sync {
-    /// It has all records with lower numbers than this.
+    /// The number of the first record that the destination lacks.
     async fn position(&self) -> Result<u64, Error>;
 
     /// Refuses a catalog that the destination could not use, before any row is written.
@@ -32,11 +34,11 @@ pub trait Destination: Send + Sync {
     /// Writes numbered records in their order, and moves the position to `end`.
     async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error>;
 
-    /// Writes the catalog, by which the rows become tables.
+    /// Writes the catalog, which makes the rows visible as tables.
     async fn finish(&self, catalog: Vec<Record>) -> Result<(), Error>;
 }
 
-/// A backup with all that it needs.
+/// A backup, and all the backups that it builds on.
 pub struct Chain {
     repository: Repository,
     /// The full one first.
@@ -44,12 +46,12 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// That of the backup `name`.
+    /// The chain that ends with the backup `name`.
     ///
     /// # Errors
     /// Any that names an object.
     pub async fn of(repository: &Repository, name: Name) -> Result<Chain, Error> {
-        // Each names the one before it, but there may be thousands: those that are most likely needed are read at once.
+        // Each manifest names its parent, but there may be thousands, so the likely ones are read concurrently.
         let last = repository.manifest(name).await?;
         let likely = repository.list_range(last.first_sequence()..name.sequence).await?;
         let reads = futures::stream::iter(likely).map(|name| async move {

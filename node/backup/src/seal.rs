@@ -1,11 +1,12 @@
-//! The bytes of every object: compressed, encrypted if there is a key, and with a checksum that tells damage from a wrong key.
+//! The format of every object: compressed, encrypted if there is a key, and with a checksum that distinguishes damage
+//! from a wrong key.
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 8 | `QUORBACK` |
 //! | 1 | version |
 //! | 1 | 0 plain, 1 encrypted |
-//! | 32, if encrypted | salt, from which and the key HKDF-SHA256 makes this object's own key |
+//! | 32, if encrypted | salt; HKDF-SHA256 derives this object's own key from it and the key |
 //! | any | the content in zstd; if encrypted in AES-256-GCM, which also covers all before it and the object's name |
 //! | 16 | XXH3 of all before |
 
@@ -23,18 +24,18 @@ const MAGIC: &[u8] = b"QUORBACK";
 const VERSION: u8 = 1;
 const SALT_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 16;
-/// zstd's quickest: a backup shares its processor with clients.
+/// zstd's fastest level, because a backup shares the CPU with clients.
 const LEVEL: i32 = 1;
 /// Far more than any content that is written.
 const CONTENT_MAX: u64 = 1 << 30;
-/// Bounds of a key. It is used as it is, so it has to be random: a pass phrase could be guessed.
+/// The allowed sizes of a key. It is not stretched, so it must be random: a pass phrase could be guessed.
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
-/// What backups are encrypted with.
+/// The encryption key of backups.
 pub(crate) struct Key(Vec<u8>);
 
 impl Key {
-    /// The content of a file, without blanks around it.
+    /// Reads a key file, ignoring surrounding white space.
     pub(crate) fn read(path: &Path) -> Result<Key, Error> {
         let invalid = |why: String| Error::Configuration(format!("the key file {} {why}", path.display()));
         let mut bytes = Vec::new();
@@ -60,7 +61,7 @@ impl Key {
     }
 }
 
-/// The object `name` with this content.
+/// Encodes the object `name` with this content.
 pub(crate) fn seal(name: &str, content: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
     let failed = |what: &str| Error::Storage(format!("{name} cannot be {what}"));
     let mut body = zstd::bulk::compress(content, LEVEL).map_err(|_| failed("compressed"))?;

@@ -1,8 +1,8 @@
-//! Taking backups of a database that goes on serving.
+//! Takes backups of a database while it serves clients.
 //!
-//! The epoch is held while it is read, and for an incremental backup the one before it too. A backup that takes long notes how far it is, so that whoever
-//! works for the same wish next goes on from there. A backup of more than one chunk is divided among the
-//! [replicas](crate::upload).
+//! The epoch is held while it is read, and for an incremental backup the previous one too. A long backup stores its
+//! progress, so that the next writer for the same request resumes it. A backup of more than one chunk is divided among
+//! the [replicas](crate::upload).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,25 +24,25 @@ use crate::repository::{CHUNKS, PENDING, Repository, chunk_name, encode};
 use crate::upload::{Assignment, ChunkBuilder, Replicas, UPLOADS_MAX, UploadResult};
 use crate::{Error, JobMonitor, Losses, Retention};
 
-/// Between two notes of how far a backup is, at least; and for each chunk that it has, since the note names them all.
+/// The minimum time between two progress records, and the additional time per chunk, since a record names all chunks.
 const PROGRESS_INTERVAL: (Duration, Duration) =
     (Duration::from_secs(if cfg!(test) { 0 } else { 1 }), Duration::from_micros(if cfg!(test) { 0 } else { 500 }));
 /// Manifests that a continuous backup reads before it ships. It checks the rest of its chain in the background.
 const READS_BEFORE_SHIPPING: usize = if cfg!(test) { 4 } else { 256 };
 /// Time limit for deleting the chunks of a failed attempt.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A chain ends with so many incremental backups.
+/// The maximum number of incremental backups in a chain.
 const CHAIN_MAX: u64 = 20_000;
-/// Or once they are larger than their full one, and than this.
+/// A chain also ends once its incremental backups are larger than both its full one and this size.
 const CHAIN_BYTES_MIN: u64 = 64 << 20;
 
-/// A chunk on its way, and where the rows go on behind it, if they do.
+/// A chunk's upload, and the cursor after the chunk unless it is the last.
 type Upload = (AbortOnDropHandle<Result<Chunk, Error>>, Option<Vec<u8>>);
 
 /// A database that is backed up.
 #[async_trait]
 pub trait Source: Send + Sync {
-    /// Which it is.
+    /// The identity of the database.
     fn origin(&self) -> Origin;
 
     /// An epoch with all that was committed before the call.
@@ -51,7 +51,7 @@ pub trait Source: Send + Sync {
     /// A recent epoch, unless nothing has changed since `last`.
     async fn epoch_after(&self, last: &Epoch) -> Result<Option<Epoch>, Error>;
 
-    /// Keeps these epochs readable in the place of those that were, the newest last. `false` if one is gone.
+    /// Keeps these epochs readable in place of those held before, the newest last. `false` if one is gone.
     async fn hold(&self, epochs: &[&Epoch]) -> Result<bool, Error>;
 
     /// The database at an epoch.
@@ -67,21 +67,22 @@ pub trait View: Send + Sync {
     /// All rows of its catalog.
     fn catalog(&self) -> Vec<Record>;
 
-    /// The keys that those know of, ascending.
+    /// The key ranges that the catalog names, ascending.
     fn extents(&self) -> Vec<Range<Bytes>>;
 
-    /// A piece of the other rows that differ from those at `since`, and the cursor for the next one. The first cursor is empty.
+    /// A page of the other rows that differ from those at `since`, and the cursor of the next page. The first cursor is
+    /// empty.
     async fn page(&self, since: Option<&Epoch>, cursor: &[u8]) -> Result<(Vec<Record>, Option<Vec<u8>>), Error>;
 }
 
-/// What backups are taken.
+/// The kind of backups to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// One with all rows, after which nothing is held unless there are incremental ones too.
+    /// A backup of all rows. No epoch stays held afterwards, unless there are incremental backups too.
     Full,
-    /// One with what has changed since the newest, if that can be told; else a full one.
+    /// A backup of the changes since the newest one if they can be determined, and otherwise a full one.
     Incremental,
-    /// Such ones, again and again.
+    /// Incremental backups, one after another.
     Continuous,
 }
 
@@ -90,7 +91,7 @@ pub enum Kind {
 struct PendingBackup {
     manifest: Manifest,
     since: Option<Epoch>,
-    /// Behind its chunks.
+    /// The cursor after its chunks.
     cursor: Option<Vec<u8>>,
 }
 
@@ -105,7 +106,7 @@ struct Attempt {
     progress_saved_at: Instant,
 }
 
-/// Takes the backups of one wish. After an error it may be called again, and so may another for the same wish.
+/// Takes the backups of one request. After an error, this or another writer for the same request may be called again.
 pub struct BackupWriter<'a> {
     repository: &'a Repository,
     source: &'a dyn Source,
@@ -114,13 +115,13 @@ pub struct BackupWriter<'a> {
     run: u64,
     kind: Kind,
     keep: Option<Retention>,
-    /// What it has written last, while nothing has failed since.
+    /// The last backup written, if nothing has failed since.
     last: Option<Manifest>,
     maintenance: Maintenance,
 }
 
 impl<'a> BackupWriter<'a> {
-    /// `run` tells the wish from all others for this database. Without `keep` no backup expires.
+    /// `run` identifies the request within this database. Without `keep` no backup expires.
     pub fn new(
         repository: &'a Repository,
         source: &'a dyn Source,
@@ -131,16 +132,16 @@ impl<'a> BackupWriter<'a> {
         BackupWriter { repository, source, monitor, replicas: None, run, kind, keep, last: None, maintenance }
     }
 
-    /// The same, with instances that upload their own rows.
+    /// Lets instances upload their own rows.
     #[must_use]
     pub fn with_replicas(self, replicas: &'a dyn Replicas) -> Self {
         BackupWriter { replicas: Some(replicas), ..self }
     }
 
-    /// Takes a backup, and gives it. A continuous one gives the last again while nothing has changed.
+    /// Takes a backup and returns it. A continuous backup returns the last one again while nothing has changed.
     ///
     /// # Errors
-    /// Those of the repository and the database; nothing is lost by them.
+    /// Those of the repository and the database. They lose no data.
     pub async fn take(&mut self) -> Result<&Manifest, Error> {
         let taken = match self.last.take() {
             Some(last) => self.next(last).await?,
@@ -169,13 +170,13 @@ impl<'a> BackupWriter<'a> {
         self.keep.filter(|_| !self.monitor.has_readers()).map(|keep| (keep, self.monitor.losses()))
     }
 
-    /// The backup after one that this taker has written.
+    /// Takes the backup that follows one of this writer's.
     async fn next(&mut self, last: Manifest) -> Result<Manifest, Error> {
         if self.maintenance.has_found_damage(&last).await || self.monitor.rejects_base(&last) {
             return self.start(false).await;
         }
         let Some(epoch) = self.source.epoch_after(&last.epoch).await? else { return Ok(last) };
-        // Somebody else may remove backups, or the volume that they are on.
+        // An operator may have removed backups, or their volume.
         if !self.repository.has(last.name()).await? {
             return self.start(true).await;
         }
@@ -190,7 +191,7 @@ impl<'a> BackupWriter<'a> {
         let sequence = name.map_or(1, |name| name.sequence + 1);
         let latest = match name {
             Some(name) => match self.repository.manifest(name).await {
-                // A key that was forgotten must not put the rows there in the open.
+                // A forgotten key must not cause the rows to be stored unencrypted.
                 Err(error @ Error::Key(..)) if !self.repository.has_key() => return Err(error),
                 // An unreadable backup, such as one with another key, is no base.
                 read => readable(read)?,
@@ -251,7 +252,7 @@ impl<'a> BackupWriter<'a> {
         self.fill((pending, view, true)).await
     }
 
-    /// A backup without rows, what they are read from, and whether it is noted.
+    /// Returns a backup without rows, the view to read them from, and whether it has a progress record.
     async fn begin(
         &self,
         sequence: u64,
@@ -427,7 +428,7 @@ impl<'a> BackupWriter<'a> {
         None
     }
 
-    /// Adds uploaded chunks to a backup, which goes on at `behind`.
+    /// Adds uploaded chunks to a backup, which continues at `behind`.
     async fn record(
         &self,
         chunks: Vec<Chunk>,
@@ -467,7 +468,7 @@ impl<'a> BackupWriter<'a> {
     }
 }
 
-/// `None` for an object that will not be read however often that is tried.
+/// `None` for an object that no retry would make readable.
 pub(crate) fn readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Err(error) if error.is_transient() => Err(error),

@@ -30,7 +30,7 @@ struct State {
 
 struct Database {
     rng: Mutex<StdRng>,
-    /// Of so many calls in a hundred one fails.
+    /// The percentage of calls that fail.
     failures: u32,
     now: Mutex<State>,
     epochs: Mutex<Vec<State>>,

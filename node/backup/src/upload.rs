@@ -1,8 +1,8 @@
 //! Reads rows into chunks, and lets the instances that hold the rows upload them.
 //!
-//! The taker of a backup hands out [`Assignment`]s, and alone writes the progress record and the manifest. An instance
-//! uploads nothing unless it can read a probe that the taker has just written, so both use the same storage and key: a
-//! directory of the same name on another host is not enough. The taker uploads whatever an instance does not.
+//! The writer of a backup hands out [`Assignment`]s, and alone writes the progress record and the manifest. An instance
+//! uploads nothing unless it can read a probe that the writer has just stored, so both use the same storage and key: a
+//! directory of the same name on another host is not enough. The writer uploads whatever an instance does not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,14 +38,14 @@ pub trait Replicas: Send + Sync {
     /// As [`Replicas::split_cursor`].
     fn merge_cursors(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error>;
 
-    /// Has an instance [carry out](Assignment::carry_out) an assignment. `None` if it fails or takes too long.
+    /// Has an instance [execute](Assignment::execute) an assignment. `None` if it fails or takes too long.
     async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<UploadResult>;
 }
 
 /// The records of a chunk that is being filled.
 pub(crate) struct ChunkBuilder {
     pub(crate) records: Vec<Record>,
-    /// Behind the records; `None` at the end.
+    /// The cursor after the records; `None` at the end.
     pub(crate) cursor: Option<Vec<u8>>,
     bytes: usize,
 }
@@ -74,7 +74,7 @@ pub struct Assignment {
     since: Option<Epoch>,
     cursor: Vec<u8>,
     probe: Chunk,
-    /// Chosen by the taker, so that it can delete the chunks of an instance that does not respond.
+    /// Chosen by the writer, so that it can delete the chunks of an instance that does not respond.
     pub(crate) names: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ pub struct Assignment {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct UploadResult {
     pub(crate) chunks: Vec<Chunk>,
-    /// Behind the chunks; `None` at the end.
+    /// The cursor after the chunks; `None` at the end.
     pub(crate) cursor: Option<Vec<u8>>,
 }
 
@@ -109,7 +109,7 @@ impl Assignment {
     /// Uploads the chunks. `view` shows the database at [`Assignment::epoch`].
     ///
     /// # Errors
-    /// [`Error::Missing`] or [`Error::Key`] if `repository` is not the taker's; those of the repository and the view.
+    /// [`Error::Missing`] or [`Error::Key`] if `repository` is not the writer's; those of the repository and the view.
     pub async fn execute(&self, repository: &Repository, view: &dyn View) -> Result<UploadResult, Error> {
         repository.chunk(&self.probe).await?;
         let (mut cursor, mut uploads) = (Some(self.cursor.clone()), Vec::new());
@@ -124,7 +124,7 @@ impl Assignment {
                 uploads.push(AbortOnDropHandle::new(upload));
             }
         }
-        // All end before an error is reported, so that none appears after the taker has deleted them.
+        // All end before an error is reported, so that none appears after the writer has deleted them.
         let uploaded = futures::future::join_all(uploads).await;
         let chunks = uploaded.into_iter().map(|chunk| chunk?).collect::<Result<_, Error>>()?;
         Ok(UploadResult { chunks, cursor })

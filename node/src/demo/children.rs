@@ -1,8 +1,8 @@
-//! The instances as child processes: started, started again when they die, ended together with the demo.
+//! Runs the instances as child processes, restarts them when they die, and stops them with the demo.
 //!
-//! A child watches its standard input (`--exit-with-parent`) and ends itself when that closes, which the kernel does when
-//! this process ends in any way, `kill -9` included. Closing it is also how a child is asked to stop. Each child has a process group
-//! of its own, so that Ctrl-C in the terminal reaches the prompt and not the instances.
+//! A child exits when its standard input closes (`--exit-with-parent`). The kernel closes it whenever this process
+//! ends, even by `kill -9`, and closing it is also the way to stop a child. Each child has its own process group, so
+//! that Ctrl-C in the terminal reaches the prompt and not the instances.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,19 +21,19 @@ use tokio::task::JoinHandle;
 use super::layout::{Instance, Layout};
 use crate::config::INSTANCES_VARIABLE;
 
-/// Restarts of one instance within [`RESTART_WINDOW`] before it is given up.
+/// The maximum number of restarts of one instance within [`RESTART_WINDOW`].
 const RESTARTS_MAX: usize = 5;
 /// See [`RESTARTS_MAX`].
 const RESTART_WINDOW: Duration = Duration::from_secs(300);
 /// How long an instance may take to stop cleanly before it is ended by force.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// Bytes of a log's end that an error shows.
+/// The number of bytes from the end of a log that an error shows.
 const LOG_TAIL_BYTES: u64 = 1500;
 
-/// What happened to a child.
+/// An event of a child process.
 #[derive(Debug)]
 pub enum Event {
-    /// It ended without having been asked, and runs again.
+    /// The child exited unexpectedly, and was restarted.
     Restarted {
         /// Its name.
         instance: String,
@@ -42,11 +42,11 @@ pub enum Event {
         /// Its new process id.
         pid: u32,
     },
-    /// It ended too often, or could not be started; it stays down.
+    /// The child exited too often or could not be started, and stays down.
     GivenUp {
         /// Its name.
         instance: String,
-        /// Why.
+        /// The reason.
         reason: String,
         /// Its log.
         log: PathBuf,
@@ -89,7 +89,7 @@ impl Children {
     pub fn start(layout: &Layout) -> anyhow::Result<(Children, mpsc::UnboundedReceiver<Event>)> {
         let program = std::env::current_exe().context("cannot locate this program to start the instances")?;
         let (stop, stopped) = watch::channel(false);
-        // Unbounded is bounded here: each child makes at most RESTARTS_MAX + 1 events in a window of minutes.
+        // Each child sends at most RESTARTS_MAX + 1 events in a window of minutes, so the channel stays small.
         let (events, received) = mpsc::unbounded_channel();
         let mut supervised = Vec::new();
         for instance in layout.instances() {
@@ -146,16 +146,16 @@ async fn supervise(
     events: mpsc::UnboundedSender<Event>,
 ) {
     let mut restarts: VecDeque<Instant> = VecDeque::new();
-    // Held apart from the child, since waiting for a child closes its standard input, which would ask it to end.
+    // Held apart from the child, because waiting for a child closes its standard input, which would stop it.
     let mut lifeline = child.stdin.take();
     let give_up = |reason: String| {
-        // Nobody listens any more only when the demo is ending.
+        // The receiver is gone only when the demo is ending.
         let _ = events.send(Event::GivenUp { instance: instance.name.clone(), reason, log: instance.log.clone() });
     };
     loop {
         let ended = tokio::select! {
             ended = child.wait() => Some(ended),
-            // Also when the sender is gone: then nobody is left to run for.
+            // This also completes when the sender is gone, because the demo has then ended.
             () = async { drop(stop.wait_for(|stop| *stop).await) } => None,
         };
         let Some(ended) = ended else { return stop_child(child, lifeline).await };
@@ -190,7 +190,7 @@ async fn supervise(
 async fn stop_child(mut child: Child, lifeline: Option<ChildStdin>) {
     drop(lifeline);
     if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        // It can only fail when the child has ended, which is what is wanted.
+        // This fails only if the child has already exited.
         let _ = child.kill().await;
     }
 }

@@ -1,15 +1,15 @@
 //! The demo's directory: what is in it, which ports its instances have, and the configuration files.
 //!
 //! ```text
-//! DIR/demo.toml                  how the demo was made, and whether it is complete
+//! DIR/demo.toml                  the demo's parameters, and whether it is complete
 //! DIR/demo.lock                  locked as long as a demo runs on DIR
 //! DIR/instance1/quorate.toml     configuration, written again at every start
-//! DIR/instance1/data/            the instance's own
-//! DIR/instance1/instance.log     what it says, appended
+//! DIR/instance1/data/            the instance's data directory
+//! DIR/instance1/instance.log     its log, appended to
 //! ```
 //!
-//! Number of instances, replica sets and ports are fixed when the directory is made: the grid remembers them. Asking for
-//! others later is refused with the reason, never ignored.
+//! The numbers of instances and replica sets, and the ports, are fixed when the directory is created, because the grid
+//! records them. Different values are refused later with the reason, never ignored.
 
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
@@ -27,15 +27,15 @@ use crate::config::single_host::InstanceConfig;
 
 /// Version of `demo.toml`.
 const FORMAT: u32 = 1;
-/// From the SQL ports to those for operators and peers, which bounds the number of instances.
+/// The distance from the SQL ports to the peer ports, which limits the number of instances.
 const PEER_PORT_OFFSET: u16 = DEFAULT_PEER_PORT - DEFAULT_SQL_PORT;
-/// More would run into the ports for operators and peers, and no laptop is amused.
+/// The SQL ports of more instances would overlap the peer ports.
 const INSTANCES_MAX: u16 = PEER_PORT_OFFSET - 1;
 
 /// One instance of the demo.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// From 1.
+    /// Its number, from 1.
     pub number: u16,
     /// `instance1` and so on.
     pub name: String,
@@ -52,12 +52,12 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Where SQL clients reach the demo's database through this instance.
+    /// The URL of the demo's database at this instance.
     pub fn url(&self) -> String {
         format!("postgres://127.0.0.1:{}/{DATABASE}", self.sql_port)
     }
 
-    /// Where operators reach this instance.
+    /// The address for operators and peers.
     pub fn peer_address(&self) -> String {
         format!("127.0.0.1:{}", self.peer_port)
     }
@@ -70,11 +70,11 @@ struct Record {
     instances: u16,
     replica_sets: u32,
     base_port: u16,
-    /// The database is there with its sample schema. Until then, setting up goes on where it was.
+    /// The database and its sample schema exist. Until then, each start resumes the setup.
     complete: bool,
 }
 
-/// The arguments make no grid, or not the one that the directory holds.
+/// The arguments describe no valid grid, or not the one in the directory.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UsageError(String);
@@ -84,7 +84,7 @@ pub struct UsageError(String);
 pub struct Layout {
     folder: PathBuf,
     record: Record,
-    /// By instance, where its port for HTTP was free: a demo does without.
+    /// The HTTP address of each instance whose port was free. The others run without a console.
     consoles: Vec<(u16, String)>,
     read_lease: bool,
     memory_limit: Option<String>,
@@ -92,8 +92,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Makes the directory, or takes an existing one over, and writes the configuration files. Fails before anything is started when
-    /// the arguments do not fit, another demo runs here, or a port is taken.
+    /// Creates or reuses the directory, and writes the configuration files. Fails before anything is started if the
+    /// arguments do not fit, another demo runs here, or a port is taken.
     pub fn open(args: &DemoArgs) -> anyhow::Result<Layout> {
         let folder = match &args.data {
             Some(folder) => std::path::absolute(folder).with_context(|| format!("resolve {}", folder.display()))?,
@@ -105,7 +105,7 @@ impl Layout {
         let lock = lock(&folder)?;
         let layout = Self::record(args, asked, folder.clone(), lock).inspect_err(|_| {
             if !may_exist(&folder.join("demo.toml")) {
-                // There is no demo in it, and a refused one leaves nothing behind.
+                // The directory holds no demo, and a refused start must leave nothing behind.
                 drop(std::fs::remove_file(folder.join("demo.lock")));
                 made.remove();
             }
@@ -117,8 +117,8 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Decides about what was asked for, and what is there, and records it. That comes first, because it tells the directory of a demo that was cut off here from
-    /// somebody else's.
+    /// Combines the arguments with an existing record, and writes the result. The record is written first, because it
+    /// distinguishes the directory of an interrupted demo from a foreign one.
     fn record(args: &DemoArgs, asked: Record, folder: PathBuf, lock: File) -> anyhow::Result<Layout> {
         let record = match Record::read(&folder)? {
             Some(found) => found.adopt(args, &folder).map_err(|error| UsageError(error.to_string()))?,
@@ -147,7 +147,7 @@ impl Layout {
         &self.folder
     }
 
-    /// Where a browser sees the grid.
+    /// The URL of the console.
     pub fn console(&self) -> Option<String> {
         self.consoles.first().map(|(_, address)| format!("http://{address}/"))
     }
@@ -162,12 +162,12 @@ impl Layout {
         self.record.replica_sets
     }
 
-    /// Whether the database with its sample schema is there.
+    /// Whether the database and its sample schema exist.
     pub fn is_complete(&self) -> bool {
         self.record.complete
     }
 
-    /// Notes that the database with its sample schema is there.
+    /// Records that the database and its sample schema exist.
     pub fn set_complete(&mut self) -> anyhow::Result<()> {
         self.record.complete = true;
         self.record.write(&self.folder)
@@ -178,14 +178,14 @@ impl Layout {
         (1..=self.record.instances).map(|number| self.instance(number)).collect()
     }
 
-    /// Where SQL clients reach the demo's database through any instance.
+    /// The URL of the demo's database, with all instances as hosts.
     pub fn url(&self) -> String {
         let hosts: Vec<String> =
             self.instances().iter().map(|instance| format!("127.0.0.1:{}", instance.sql_port)).collect();
         format!("postgres://{}/{DATABASE}", hosts.join(","))
     }
 
-    /// An odd number of instances manages the grid, five at most: more voters make it slower and no safer.
+    /// An odd number of instances manages the grid, at most five: more voters are slower and no safer.
     fn is_management(&self, number: u16) -> bool {
         let voters = self.record.instances.min(5);
         number <= voters - u16::from(voters.is_multiple_of(2))
@@ -218,7 +218,7 @@ impl Layout {
         }
     }
 
-    /// Refuses ports that somebody listens on, while there is still somebody to tell.
+    /// Refuses ports that are in use, before any child starts, so that the user sees the error.
     fn check_ports(&self) -> anyhow::Result<()> {
         for instance in self.instances() {
             for (port, purpose) in [(instance.sql_port, "SQL"), (instance.peer_port, "operators and peers")] {
@@ -235,7 +235,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Writes what an instance needs before it starts.
+    /// Creates an instance's directory and configuration file.
     fn prepare(&self, instance: &Instance) -> anyhow::Result<()> {
         let folder = self.folder.join(&instance.name);
         CreatedDirectories::directory(&folder)?;
@@ -266,7 +266,7 @@ impl Layout {
 }
 
 impl Record {
-    /// What the arguments ask for, with the defaults.
+    /// The record that the arguments describe, with defaults.
     fn from_args(args: &DemoArgs) -> anyhow::Result<Record> {
         let instances = args.instances.unwrap_or(3);
         ensure!(instances != 0, "--instances 0: a grid needs at least one instance");
@@ -302,7 +302,7 @@ impl Record {
         Ok(Record { format: FORMAT, instances, replica_sets, base_port, complete: false })
     }
 
-    /// This record, unless the arguments ask for something else by name.
+    /// Returns this record, unless an explicit argument contradicts it.
     fn adopt(self, args: &DemoArgs, folder: &Path) -> anyhow::Result<Record> {
         let different = [
             ("--instances", args.instances.map(u32::from), u32::from(self.instances)),
@@ -393,7 +393,7 @@ mod tests {
     use super::*;
 
     fn args(folder: &Path) -> DemoArgs {
-        // Ports outside the range that the system hands out, and apart for tests that run at the same time.
+        // These ports are outside the ephemeral range, and differ between concurrent test processes.
         let base_port = 18_000 + (std::process::id() % 100) as u16 * 20;
         DemoArgs {
             data: Some(folder.to_owned()),

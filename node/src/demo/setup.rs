@@ -1,6 +1,6 @@
-//! From processes that run to a database that answers: the grid, the database, the sample schema.
+//! Sets up the demo once its processes run: the grid, the database and the sample schema.
 //!
-//! Every step first looks whether it is done, so that setting up can be cut off anywhere and goes on at the next start.
+//! Every step first checks whether it is done, so an interrupted setup resumes at the next start.
 
 use std::time::{Duration, Instant};
 
@@ -18,9 +18,9 @@ use tonic::{Code, Status};
 use super::DATABASE;
 use super::layout::Layout;
 
-/// How long everything may take. Bringing a large database back takes the longest: each instance replays its log.
+/// The timeout of the whole setup. Restarting a large database takes longest, because each instance replays its log.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(180);
-/// Between two looks at something that is under way.
+/// The polling interval for a step in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The tables of a new demo.
 const SAMPLE: &str = include_str!("sample.sql");
 
-/// Makes what is missing, and returns when every gateway answers SQL.
+/// Creates what is missing, and returns when every gateway serves SQL.
 pub async fn bring_up(layout: &mut Layout) -> anyhow::Result<()> {
     let until = Instant::now() + SETUP_TIMEOUT;
     let mut admin = Admin::connect(layout)?;
@@ -52,7 +52,7 @@ fn refused(status: &Status) -> anyhow::Error {
     if refused.hint.is_empty() { anyhow::anyhow!("{refused}") } else { anyhow::anyhow!("{refused}. {}", refused.hint) }
 }
 
-/// The operators' service, through whichever instance answers.
+/// A client of the admin service, through any instance that responds.
 struct Admin {
     clients: Vec<AdminClient<Channel>>,
 }
@@ -68,7 +68,7 @@ impl Admin {
         Ok(Admin { clients })
     }
 
-    /// Asks until there is an answer other than "nobody decided", each time another instance.
+    /// Retries a request, each time at another instance, until it has a definite result.
     async fn call<T>(
         &mut self,
         until: Instant,
@@ -77,7 +77,7 @@ impl Admin {
         loop {
             let asked = request(&mut self.clients[0]).await;
             match asked {
-                // Nothing was decided, or nobody knows; every request here may be repeated.
+                // The request failed or its outcome is unknown. Every request here is idempotent.
                 Err(status)
                     if matches!(
                         status.code(),
@@ -93,7 +93,7 @@ impl Admin {
     }
 }
 
-/// Makes the grid when all instances can be reached, and waits until all are in it.
+/// Creates the grid once all instances are reachable, and waits until all have joined.
 async fn create_grid(admin: &mut Admin, layout: &Layout, until: Instant) -> anyhow::Result<()> {
     for instance in layout.instances() {
         while let Err(error) = TcpStream::connect(instance.peer_address()).await {
@@ -106,7 +106,7 @@ async fn create_grid(admin: &mut Admin, layout: &Layout, until: Instant) -> anyh
     let request = GridCreateRequest { name: DATABASE.to_owned(), k: layout.k() };
     let created = admin.call(until, async |client| client.grid_create(request.clone()).await).await;
     match created {
-        // Already there: an earlier attempt made it; only its answer, or the rest of the setup, was lost.
+        // If the grid exists, an earlier attempt created it and then lost the response or was interrupted.
         Err(status) if status.code() != Code::AlreadyExists => return Err(refused(&status)),
         _ => {}
     }
@@ -145,7 +145,7 @@ async fn open_database(admin: &mut Admin, layout: &Layout, until: Instant) -> an
         if found.wanted == "loaded" && found.load.starts_with("loaded") && !opened {
             let request = DbOpenRequest { database: DATABASE.to_owned() };
             let asked = admin.call(until, async |client| client.db_open(request.clone()).await).await;
-            // A refusal here is a race with a change of state; the next look at the status decides.
+            // A refusal here is a race with a change of state; the next poll of the status decides.
             opened = asked.is_ok();
         }
         if Instant::now() >= until {
@@ -165,7 +165,7 @@ async fn status(admin: &mut Admin, until: Instant) -> anyhow::Result<Option<Data
     }
 }
 
-/// Loads the sample tables in one transaction; tables that are there already are an earlier attempt whose answer was lost.
+/// Loads the sample tables in one transaction. If they exist, an earlier attempt has lost its response.
 async fn load_sample(layout: &Layout) -> Result<(), tokio_postgres::Error> {
     let client = connect(&layout.url()).await?;
     match client.batch_execute(SAMPLE).await {
@@ -180,7 +180,7 @@ async fn ping(sql_port: u16) -> Result<(), tokio_postgres::Error> {
 }
 
 async fn connect(url: &str) -> Result<tokio_postgres::Client, tokio_postgres::Error> {
-    // The driver's default is the name of the process's user, who has none in many containers.
+    // The driver's default is the name of the process's user, which many containers lack.
     let (client, connection) = url.parse::<tokio_postgres::Config>()?.user("quorate").connect(NoTls).await?;
     tokio::spawn(async move {
         // Its error, if any, reaches the client too.
@@ -189,7 +189,7 @@ async fn connect(url: &str) -> Result<tokio_postgres::Client, tokio_postgres::Er
     Ok(client)
 }
 
-/// Repeats what a grid that is still electing its leaders may refuse; a statement that is wrong stays wrong and is not repeated.
+/// Retries the errors of a grid that is still electing its leaders, but not those of an invalid statement.
 async fn with_retries<F>(until: Instant, attempt: impl FnMut() -> F) -> anyhow::Result<()>
 where
     F: Future<Output = Result<(), tokio_postgres::Error>>,

@@ -1,7 +1,7 @@
-//! Who calls at the port for operators and peers, and whether they are let in.
+//! Identifies and authenticates connections to the port for operators and peers.
 //!
-//! The first bytes of a connection say which it is, or the handshake of TLS does. Where that is required, nothing is served before a certificate or a
-//! password has been checked. Clients of SQL that come here are told where to go.
+//! The first bytes or the TLS handshake show the kind of caller. If TLS is required, nothing is served before a
+//! certificate or a password has been checked. SQL clients get an error that names the SQL address.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,28 +18,28 @@ use quorate_supervisor::operator::{TLS_HANDSHAKE, refuse_operator};
 use quorate_tls::{Accepted, Credentials, Kind, Protocol, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// Who is let in, and how.
+/// Decides which connections are accepted.
 pub struct Authenticator {
     /// Serves other instances.
     pub peers: Peers,
     /// Checks passwords.
     pub gateway: Arc<Gateway>,
-    /// Where clients of SQL are sent.
+    /// The address to which SQL clients are referred.
     pub sql_address: String,
-    /// So many operators there may be, and as many connections that have not said what they are.
+    /// The limit on operator connections, and separately on unidentified connections.
     pub connections_max: usize,
-    /// For those who come with TLS.
+    /// The credentials for TLS connections.
     pub credentials: Option<Arc<Credentials>>,
-    /// Others are only told so.
+    /// Connections without TLS get only an error.
     pub requires_tls: bool,
 }
 
-/// A connection that is served.
+/// An authenticated connection.
 pub(super) struct AcceptedConnection {
     pub stream: Stream,
-    /// Without one it is an instance's.
+    /// `None` if the caller is an instance.
     pub operator: Option<service::Caller>,
-    /// That of its certificate.
+    /// The key fingerprint of the caller's certificate.
     pub key: Option<String>,
 }
 
@@ -90,7 +90,8 @@ impl Authenticator {
             else {
                 return Ok(None);
             };
-            // Whoever has read the end of the exchange says so: else its reader might take what follows, too.
+            // The client sends one byte when it has read the whole exchange. Otherwise its reader could also consume
+            // the bytes that follow.
             stream.read_u8().await?;
             let operator = operator(&format!("role {role:?}"), kind, Some(Credential::Password(role, version)), from);
             return Ok(Some(AcceptedConnection { stream, operator, key: None }));
@@ -122,7 +123,7 @@ impl Authenticator {
         })
     }
 
-    /// Completes once a caller with this key is to be cut off.
+    /// Completes when this key is revoked.
     pub(super) async fn wait_for_revocation(&self, key: Option<String>) {
         match key.zip(self.credentials.as_ref()) {
             Some((key, own)) => own.await_revocation(&key).await,
@@ -131,26 +132,26 @@ impl Authenticator {
     }
 }
 
-/// Who may call here.
+/// The kind of caller.
 #[derive(Debug, PartialEq, Eq)]
 enum Caller {
     Peer,
     Operator,
-    /// Either, after a handshake.
+    /// A peer or an operator; the TLS handshake shows which.
     Tls,
 }
 
-/// What a client of HTTP/2 sends first. Its server waits for all of it without a limit.
+/// The first bytes from an HTTP/2 client. The HTTP/2 server waits for them without a timeout.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it, nor anything to others.
+/// Identifies the caller. `None` for a SQL client, which gets a redirect, and for unknown protocols.
 async fn identify(stream: Socket, sql_address: &str) -> io::Result<Option<(Caller, Socket)>> {
     let mut buffer = [0; HELLO_BYTES];
     Ok(match peek(&stream, &mut buffer).await? {
         first if first.starts_with(PREFACE) => Some((Caller::Peer, stream)),
         first if first.starts_with(HTTP2_PREFACE) => Some((Caller::Operator, stream)),
         [TLS_HANDSHAKE, ..] => Some((Caller::Tls, stream)),
-        // It begins with the length of its first message.
+        // A SQL client begins with the length of its first message.
         [0, ..] => {
             redirect_sql_client(stream, sql_address).await?;
             None
@@ -159,10 +160,10 @@ async fn identify(stream: Socket, sql_address: &str) -> io::Result<Option<(Calle
     })
 }
 
-/// Between two looks at a client that has begun to speak.
+/// The polling interval while a preface is incomplete.
 const PEEK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Looks at the first bytes without taking them, until whoever serves the connection would not have to wait for more.
+/// Peeks at the first bytes, until they are enough for the connection's server to proceed without waiting.
 async fn peek<'a>(stream: &Socket, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
     loop {
         let seen = stream.peek(buffer).await?;
@@ -173,7 +174,7 @@ async fn peek<'a>(stream: &Socket, buffer: &'a mut [u8]) -> io::Result<&'a [u8]>
         if !is_partial_preface && !is_partial_hello(&buffer[..seen]) {
             return Ok(&buffer[..seen]);
         }
-        // What has come stays readable: only time brings more.
+        // Peeked bytes keep the socket readable, so waiting for readiness would spin.
         tokio::time::sleep(PEEK_INTERVAL).await;
     }
 }
@@ -182,7 +183,7 @@ async fn peek<'a>(stream: &Socket, buffer: &'a mut [u8]) -> io::Result<&'a [u8]>
 const SSL_REQUEST: u32 = 80_877_103;
 const GSS_REQUEST: u32 = 80_877_104;
 
-/// Tells a client of SQL which port is meant for it, in its own protocol.
+/// Sends a SQL client a PostgreSQL error that names the SQL address.
 async fn redirect_sql_client(mut stream: Socket, sql_address: &str) -> Result<(), io::Error> {
     loop {
         let length = stream.read_u32().await?;
@@ -215,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    /// What is made of a connection that has sent this; `None` while more is waited for.
+    /// Identifies a connection that has sent these bytes. `None` while more bytes are needed.
     async fn classify(sent: &[u8]) -> Option<Option<Caller>> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let mut caller =

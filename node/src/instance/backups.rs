@@ -1,7 +1,8 @@
-//! The active manager's work on backups and restores: a task for each job of the model that is open.
+//! Runs backups and restores at the active manager, with one task for each open job in the model.
 //!
-//! Nothing here has to be the only one at work, or to end well: the next active manager goes on from what is in the location and in the database. What may
-//! pass by itself is tried again for ever, and shown meanwhile; anything else ends the job, a panic too.
+//! A task need not be the only one for its job, or end cleanly: the next active manager resumes from the state of the
+//! location and the database. Transient errors are shown and retried without a limit. Any other error, or a panic, ends
+//! the job.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,21 +34,21 @@ use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 
-/// Between two looks at the model; and the first pause after a failure.
+/// The polling interval for the model, and the first pause after a failure.
 const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 /// The longest pause after a failure.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// Between the beginnings of two continuous backups, at least.
+/// The minimum time between the starts of two continuous backups.
 const SHIP_EVERY: Duration = Duration::from_secs(1);
-/// Between two reports of those to the model, each of which all instances write to their disks.
+/// The interval at which continuous backups are reported to the model. Every instance writes each report to disk.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
-/// A job that fails for this long without getting further causes a warning.
+/// A job that fails for this long without progress causes a warning.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
-/// See the module's text.
+/// The tasks of the open jobs.
 #[derive(Default)]
 pub(crate) struct Backups {
-    /// By run, and whether it is to be given up.
+    /// Keyed by the run, and by whether the job is being cancelled.
     tasks: Mutex<BTreeMap<(u64, bool), RunningJob>>,
 }
 
@@ -70,11 +71,11 @@ struct JobTask {
 struct Failure {
     since: Instant,
     why: String,
-    /// The most rows that one of them has processed. An attempt that gets further ends the series.
+    /// The most rows that an attempt has processed. An attempt that processes more ends the series.
     rows: u64,
 }
 
-/// The repository of a place.
+/// Opens the repository at a location.
 pub(super) async fn open(place: &BackupLocation) -> Result<Repository, Error> {
     Repository::open(&place.location, &place.database, place.key_file.as_deref()).await
 }
@@ -84,13 +85,13 @@ pub(super) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>)
     panics::catch(work).await.unwrap_or_else(|panic| Err(Error::Internal(panic.0)))
 }
 
-/// The name of a backup, as management has it.
+/// Parses a backup's name as the model stores it.
 pub(super) fn name_of(backup: &str) -> Result<Name, Error> {
     backup.parse().map_err(|()| Error::Missing(backup.to_owned()))
 }
 
-/// How backups know a database. A locale other than the default follows the identity after a space, as JSON: a restore
-/// needs it before the database is defined. Neither ever changes.
+/// The identity of a database in its backups. A locale other than the default follows after a space, as JSON, because a
+/// restore needs it before the database is defined. Neither ever changes.
 fn origin_of(model: &Model, database: &quorate_management::model::Database) -> Origin {
     let mut identity = DatabaseIdentity::of(model, database).to_string();
     if !database.options.locale.is_default() {
@@ -99,19 +100,19 @@ fn origin_of(model: &Model, database: &quorate_management::model::Database) -> O
     Origin { identity, lineage: database.backups.lineage }
 }
 
-/// The database that a backup is of.
+/// The identity of the database that was backed up.
 pub(super) fn identity_of(origin: &Origin) -> Option<DatabaseIdentity> {
     DatabaseIdentity::parse(origin.identity.split(' ').next()?)
 }
 
-/// The locale of the database that a backup is of.
+/// The locale of the database that was backed up.
 pub(super) fn locale_of(origin: &Origin) -> Result<Locale, String> {
     let Some((_, locale)) = origin.identity.split_once(' ') else { return Ok(Locale::default()) };
     serde_json::from_str(locale).map_err(|error| format!("the locale in the backup's manifest is damaged: {error}"))
 }
 
 impl Backups {
-    /// How far a job is, if it is worked on here.
+    /// The progress of a job, if it runs on this instance.
     pub(crate) fn progress(&self, run: u64) -> Option<Progress> {
         self.tasks.lock().get(&(run, false)).map(|(job_task, _)| job_task.progress.lock().clone())
     }
@@ -133,7 +134,7 @@ impl Backups {
         this
     }
 
-    /// Has a task at work for each open job, and no others.
+    /// Starts a task for each open job that has none, and aborts all other tasks.
     fn reconcile(&self, manager: Option<Arc<ManagementGroup>>, databases: &DatabaseRegistry) {
         let mut tasks = self.tasks.lock();
         let mut before = std::mem::take(&mut *tasks);
@@ -201,7 +202,7 @@ impl JobTask {
         {
             tracing::info!(database, %error, "could not release the epoch of a backup; it is kept until it expires");
         }
-        // Until the model has no such job open any more, which ends this task.
+        // The task is aborted once the job is no longer open in the model.
         loop {
             self.report(Change::Ended { run: self.job.run, result: result.clone() }).await;
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -255,7 +256,7 @@ impl JobTask {
             };
             let rows = self.progress.lock().rows_done;
             self.note_failure(why.clone(), rows);
-            // It may be so for days.
+            // Log only the first failure of a series, which may last for days.
             if std::mem::replace(&mut self.progress.lock().waiting, why.clone()).is_empty() {
                 tracing::info!(database = self.name, ?why, "backup or restore is waiting and will be retried");
                 pause = POLL_INTERVAL;
@@ -306,7 +307,7 @@ impl JobTask {
                 return Ok(good);
             }
             match writer.maintenance_error() {
-                // No amount of shipping ends this failure.
+                // Uploading more rows must not clear this failure.
                 Some(error) => self.note_failure(format!("could not check or delete old backups: {error}"), u64::MAX),
                 None => *self.failure.lock() = None,
             }
@@ -358,7 +359,7 @@ impl JobTask {
         CompletedBackup { run, epoch, current_ms, is_full, rows: backup.records(), bytes: backup.bytes() }
     }
 
-    /// Whether operators have paused the job, and the bytes a second that they allow it.
+    /// Whether the job is paused, and its bandwidth limit in bytes per second.
     fn limits(&self, model: &Model) -> (bool, u64) {
         self.recorded_job(model).map_or((false, 0), |job| (job.state == State::Paused, job.request.bandwidth))
     }

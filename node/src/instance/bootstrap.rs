@@ -1,10 +1,10 @@
 //! Forms a grid from the `bootstrap_` keys: creates it, secures it, and creates its first database.
 //!
-//! Only the first of the `management_peers` creates the grid, and only while all of them answer that they belong to
-//! none. So two lost data directories of three never give a second grid. It also never creates a grid that has existed
-//! before: none of the peers may have a [bootstrap mark](crate::management::bootstrap_mark), and no member of a running
-//! grid may be connecting to it. Only `gridCreate` overrides that. The later steps belong to whichever instance is the
-//! active manager.
+//! Only the first of the `management_peers` creates the grid, and only while all of them report that they belong to
+//! none. So losing two data directories of three never creates a second grid. A grid that has existed before is not
+//! created again either: no peer may have a [bootstrap mark](crate::management::bootstrap_mark), and no member of a
+//! running grid may be connecting to this instance. Only `gridCreate` overrides that. The active manager takes the
+//! later steps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,14 +31,14 @@ const VERIFIER_PREFIX: &str = "SCRAM-SHA-256$";
 /// How long a running grid gets to connect to an instance that has lost its data and its mark.
 const EXISTING_GRID_WAIT: Duration = Duration::from_secs(1);
 
-/// If this environment variable is set, the grid is created only by `gridCreate`. The Helm chart sets it, because its
-/// pods keep nothing outside their volumes. It is no key, so that the chart also runs images that do not know it.
+/// If this environment variable is set, only `gridCreate` creates the grid. The Helm chart sets it, because its pods
+/// keep nothing outside their volumes. It is not a configuration key, so that the chart also runs older images.
 const AWAIT_GRID_CREATE: &str = "QUORATE_AWAIT_GRID_CREATE";
 
 /// This instance's part in the bootstrap.
 pub(super) struct Bootstrap {
     config: Config,
-    /// The file may be gone once the grid has been secured.
+    /// An error is kept for later, because the file may be gone once the grid has been secured.
     verifier: Option<Result<String, String>>,
 }
 
@@ -57,7 +57,7 @@ pub(super) fn awaits_grid_create() -> bool {
     std::env::var_os(AWAIT_GRID_CREATE).is_some_and(|value| !value.is_empty())
 }
 
-/// The verifier for the first line of a file, which may be one already.
+/// Returns the SCRAM verifier for the first line of a file, which holds a password or a verifier.
 pub(crate) fn read_verifier(path: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(path).map_err(quorate_files::file_context("read", path))?;
     let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
@@ -79,7 +79,7 @@ impl Bootstrap {
         }
     }
 
-    /// Returns when the bootstrap has finished. Until then it logs each new obstacle, and retries.
+    /// Returns when the bootstrap has finished. Until then it retries, and logs each new error.
     pub(super) async fn run(self, port: Arc<OperatorPort>) {
         if !port.is_member() {
             tokio::time::sleep(EXISTING_GRID_WAIT).await;

@@ -1,8 +1,9 @@
-//! The console: one page, and the three documents that it polls. `grid` has the health, `activity` the present and recent
-//! activity, and `placement` the placement advisor's proposals.
+//! The console: one page, and the three documents that it polls. `grid` has the health, `activity` the current and
+//! recent activity, and `placement` the placement advisor's proposals.
 //!
-//! The instance that serves it asks all others itself, and judges by the model at hand as the active manager would. So it shows a failure at once, that of
-//! the active manager too, and goes on without any majority. It shows no row, and no constant of a statement.
+//! The serving instance queries all others itself, and evaluates its local model as the active manager would. So the
+//! console shows a failure at once, even that of the active manager, and works without a majority. It shows no rows and
+//! no constants of statements.
 
 pub(super) mod access;
 mod history;
@@ -34,14 +35,14 @@ use crate::management::group::now_ms;
 use crate::management::live_view::{ReceivedReport, live_view};
 use history::{History, Sample};
 
-/// Asks an instance for its [`InstanceSummary`]. The message is one byte: 1 for the long one.
+/// Requests an [`InstanceSummary`]. The message is one byte: 1 for the long form.
 pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 7;
 
-/// How long an instance may take for it.
+/// The timeout for that request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long the placement advisor may take for a database.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Lines of each list.
+/// The maximum length of each list.
 const LIST_LINES_MAX: usize = 30;
 
 /// The page; its style and script carry `nonce`.
@@ -51,12 +52,12 @@ pub(super) fn page(nonce: &str) -> String {
     include_str!("console/page.html").replace("<!-- style -->", &style).replace("<!-- script -->", &script)
 }
 
-/// What an instance says of itself. The lists are only in the long one.
+/// An instance's report to the console. Only the long form has the lists.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct InstanceSummary {
     report: Option<Report>,
-    /// Where its own console is.
+    /// The address of the instance's own console.
     http: Option<String>,
     now: Sample,
     history: Vec<Sample>,
@@ -64,7 +65,7 @@ struct InstanceSummary {
     events: Vec<quorate_management::model::Event>,
 }
 
-/// That of one instance. It answers other instances' also without a port of its own.
+/// The console of one instance. It responds to other instances even if it has no HTTP port.
 pub(super) struct Console {
     pub config: Config,
     pub monitor: Monitor,
@@ -72,7 +73,7 @@ pub(super) struct Console {
     history: History,
 }
 
-/// Answers other instances.
+/// Serves the consoles of other instances.
 pub(super) struct Receiver(pub Weak<Console>, pub tokio::runtime::Handle);
 
 impl Service for Receiver {
@@ -127,7 +128,7 @@ impl Console {
         }
     }
 
-    /// The model at hand, what is seen of it now, and what those say that answer.
+    /// Returns the local model, a live view of it, and the summaries of the instances that respond.
     async fn collect(
         &self,
         is_long: bool,
@@ -138,11 +139,11 @@ impl Console {
                 return Ok(self.summary(is_long));
             }
             let response = self.port.peers.call(instance, Class::Bulk, SERVICE, vec![u8::from(is_long)].into());
-            // One that is known to be down must not hold up the news of the next.
+            // An instance that is known to be down must not delay the news of the next failure.
             let limit = if model.instances[&instance].up { RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT / 15 };
             match tokio::time::timeout(limit, response).await.map_err(|_| SILENT)? {
                 Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
-                // An older program.
+                // An older version does not have this service.
                 Err(quorate_raft::peers::CallError::Refused { .. }) => Ok(InstanceSummary::default()),
                 Err(_) => Err("no connection to the instance"),
             }
@@ -212,7 +213,7 @@ impl Console {
             Ok(seen) => seen,
             Err(why) => return self.unknown(why),
         };
-        // Nobody waits for the others a second time.
+        // Do not wait a second time for the instances that did not respond.
         let mut model = Arc::unwrap_or_clone(model);
         model.instances.retain(|number, _| summaries.contains_key(number));
         let (port, model) = (&*self.port, &model);

@@ -21,7 +21,7 @@ use crate::management::membership::ManagementMembership;
 
 /// How long the replica sets of a new database may take to get their majorities.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks at the model while a creation is in progress.
+/// The polling interval for the model while a creation is in progress.
 const POLL: Duration = Duration::from_millis(25);
 
 /// Starts the task that starts and ends the creations' tasks.

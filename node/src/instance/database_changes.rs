@@ -1,5 +1,5 @@
-//! The gateway's part of CREATE, DROP and ALTER DATABASE: it sends a change to the active manager, waits for the
-//! outcome, and then until every running instance knows of it.
+//! The gateway's part of CREATE, DROP and ALTER DATABASE: sends a change to the active manager, waits for the outcome,
+//! and then waits until every running instance has applied it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -24,11 +24,11 @@ use super::databases::DatabaseRegistry;
 use super::instance_query;
 use super::roles::{Request, Response, SessionChanges};
 
-/// Between two looks at this instance's desired state.
+/// The polling interval for this instance's desired state.
 const POLL: Duration = Duration::from_millis(20);
-/// Between two requests to an instance that did not answer.
+/// The pause before a request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long one instance may take to list its sessions, or one database to tell its owner.
+/// The timeout for listing an instance's sessions, and for reading a database's owner.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an instance that is recorded as up may take to learn of a change.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -107,8 +107,8 @@ impl DatabaseChanges {
         running.map(|instance| (instance.number, instance.full_name())).collect()
     }
 
-    /// Has the active manager apply a change, and gives a sequence of the model that includes it. All changes are
-    /// idempotent, so one whose outcome is unknown is sent again.
+    /// Sends a change to the active manager, and returns a sequence number of the model that includes it. All changes
+    /// are idempotent, so one whose outcome is unknown is sent again.
     async fn propose(&self, name: &str, change: Change) -> Result<u64, Error> {
         let (deadline, mut may_be_applied) = (Instant::now() + 2 * ACTIVE_TIMEOUT, false);
         loop {
@@ -144,8 +144,8 @@ impl DatabaseChanges {
         drop(timeout(ANNOUNCE_TIMEOUT, join_all(self.running_instances().into_keys().map(tell))).await);
     }
 
-    /// Waits for the end of a creation that the model has recorded at `sequence`. Gives the sequence at which that
-    /// was seen, and the reason if it failed. `None` if management has been unavailable for too long.
+    /// Waits for the end of a creation that the model recorded at `sequence`. Returns the sequence number at which the
+    /// end was seen, and the reason if the creation failed. `None` if management has been unavailable for too long.
     async fn outcome(&self, request: recorded::RequestId, sequence: u64) -> Option<(u64, Option<String>)> {
         let mut managed_at = Instant::now();
         while managed_at.elapsed() < MANAGER_TIMEOUT {

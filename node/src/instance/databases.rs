@@ -1,4 +1,4 @@
-//! The databases that this instance knows from its orders.
+//! The registry of the databases in this instance's desired state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
@@ -27,19 +27,19 @@ use quorate_txn::protocol::GatewayId;
 use quorate_txn::traits::SetRouter;
 use tokio::sync::watch;
 
-/// What databases of one gateway process need.
+/// The services that the databases of one gateway process use.
 pub struct Dependencies {
-    /// This process.
+    /// The id of this process.
     pub gateway: GatewayId,
-    /// The way to others.
+    /// The connections to other instances.
     pub peers: Peers,
     /// This instance's elements.
     pub elements: Arc<Elements>,
     /// The instance's clock.
     pub clock: Arc<Clock>,
-    /// Bounds of transactions.
+    /// The limits and timeouts of transactions.
     pub config: Config,
-    /// Between two periodic epochs; zero: there are none.
+    /// The interval of periodic epochs; zero disables them.
     pub epoch_interval: Duration,
 }
 
@@ -48,7 +48,7 @@ pub struct Dependencies {
 pub struct DatabaseRegistry {
     state: RwLock<State>,
     gateway: OnceLock<Weak<Gateway>>,
-    /// The newest wish to disconnect sessions of each database, and how many were ended once none is left that it concerns.
+    /// The latest disconnect request of each database and, once it is complete, the number of sessions that it ended.
     disconnects: Arc<Mutex<BTreeMap<DatabaseNumber, Disconnect>>>,
 }
 
@@ -69,9 +69,9 @@ struct State {
     /// The grid's feature level, for sessions of built-in databases.
     level: watch::Sender<FeatureLevel>,
     shared: SharedState,
-    /// Whether orders have come since the process began: before that, nothing is known of any database.
+    /// Whether a desired state has arrived since the process started. Until then no database is known.
     has_desired_state: bool,
-    /// The instance ends: there are no databases any more.
+    /// The instance is stopping, and has closed its databases.
     closed: bool,
     /// No replica set of any open database can be reached.
     is_cut_off: bool,
@@ -85,12 +85,12 @@ struct DatabaseEntry {
 }
 
 impl DatabaseRegistry {
-    /// None yet. `member`: whether the instance belongs to a grid, which it is about to join again.
+    /// An empty registry. `member` is set if the instance belongs to a grid, which it is about to rejoin.
     pub fn new(member: bool) -> Self {
         Self { state: RwLock::new(State { member, ..State::default() }), ..Self::default() }
     }
 
-    /// The instance is in a grid now.
+    /// Called when the instance has joined its grid.
     pub fn join(&self, dependencies: Dependencies) {
         self.state.write().dependencies = Some(dependencies);
     }
@@ -106,7 +106,7 @@ impl DatabaseRegistry {
         self.gateway.get().and_then(Weak::upgrade)
     }
 
-    /// Sessions of each database that has any.
+    /// The number of sessions of each database that has any.
     pub fn sessions(&self) -> Vec<(String, u32)> {
         let mut counts = BTreeMap::new();
         for connection in self.gateway().iter().flat_map(|gateway| gateway.connections()) {
@@ -127,7 +127,7 @@ impl DatabaseRegistry {
         }
     }
 
-    /// Acts on a wish to disconnect sessions, once. Must be called within a tokio runtime.
+    /// Executes a disconnect request, unless it was executed before. Must be called within a tokio runtime.
     fn apply_disconnect(&self, database: &str, number: DatabaseNumber, (request, mode): (u64, DisconnectMode)) {
         let mut disconnects = self.disconnects.lock();
         if disconnects.get(&number).is_some_and(|known| known.request >= request) {
@@ -149,7 +149,7 @@ impl DatabaseRegistry {
         });
     }
 
-    /// Wishes to disconnect that were fulfilled here: database, number of the wish, sessions ended.
+    /// The completed disconnect requests: the database, the request's number, and the number of sessions ended.
     pub fn disconnected(&self) -> Vec<(DatabaseNumber, u64, u32)> {
         let disconnects = self.disconnects.lock();
         disconnects
@@ -158,7 +158,7 @@ impl DatabaseRegistry {
             .collect()
     }
 
-    /// What came of the last epoch that was tried here, for each database that is not at durability 1.
+    /// The result of the last attempt at an epoch here, for each database that is not at durability 1.
     pub fn epoch_attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
         let state = self.state.read();
         state.by_name.values().filter_map(|known| Some((known.number, known.database.last_epoch_attempt()?))).collect()
@@ -182,7 +182,7 @@ impl DatabaseRegistry {
         all.into_iter().filter(|connection| connection.database == database).collect()
     }
 
-    /// What a session runs or ran last, without its constants.
+    /// A session's current or last statement, without its constants.
     pub fn statement_of(&self, process_id: i32) -> String {
         self.gateway().map(|gateway| gateway.statement_of(process_id)).unwrap_or_default()
     }
@@ -195,22 +195,22 @@ impl DatabaseRegistry {
         }
     }
 
-    /// Which start of the instance this is; 0 before it is in a grid.
+    /// The number of this start of the instance; 0 before it has joined a grid.
     pub fn incarnation(&self) -> u32 {
         self.state.read().dependencies.as_ref().map_or(0, |dependencies| dependencies.gateway.incarnation())
     }
 
-    /// The way to a database's sets, made when an element asks for it first.
+    /// The router to a database's replica sets. It is created on first use.
     pub fn sets(self: &Arc<Self>, database: u32) -> Arc<dyn SetRouter> {
         self.state.write().router(database)
     }
 
-    /// A weak handle for those whom this owns.
+    /// A weak handle for objects that the registry owns.
     pub fn downgrade(self: &Arc<Self>) -> Weak<Self> {
         Arc::downgrade(self)
     }
 
-    /// Takes over which databases there are, unless they are shut down. Must be called within a tokio runtime.
+    /// Adopts the databases of a desired state, except after shutdown. Must be called within a tokio runtime.
     pub fn apply_desired_state(&self, desired_state: &DesiredState) {
         let mut state = self.state.write();
         if state.closed {
@@ -219,12 +219,12 @@ impl DatabaseRegistry {
         state.has_desired_state = true;
         if let Some(model) = &desired_state.model {
             if model.roles.seed.is_some() && state.shared.roles.get().seed.is_none() {
-                // They were believed. One that slips past this can run no statement.
+                // These sessions were trusted without a password. One that escapes this can run no statement.
                 self.gateway().iter().for_each(|gateway| gateway.end_all());
             }
             state.shared.roles.take(&model.roles);
         }
-        // The name may be another database's by now.
+        // The name may belong to another database by now.
         let stays =
             |name: &str, number| desired_state.databases.iter().any(|is| is.name == name && is.number == number);
         let mut gone = Vec::new();
@@ -347,7 +347,7 @@ impl DatabaseRegistry {
         self.state.read().listed.clone()
     }
 
-    /// Says how sessions create and change databases; once, before any orders.
+    /// Sets the handler for statements that create and change databases. Called once, before any desired state.
     pub fn connect(&self, databases: Arc<dyn storage::databases::Databases>) {
         assert!(self.state.read().shared.databases.set(databases).is_ok(), "an instance enters its grid once");
     }
@@ -397,7 +397,7 @@ fn listing(desired_state: &DesiredState) -> Vec<DatabaseInfo> {
 }
 
 impl State {
-    /// 57P03 unless it is known which databases and roles there are.
+    /// Fails with 57P03 unless the databases and roles are known.
     fn admit(&self) -> Result<(), Error> {
         let (message, hint) = if self.closed {
             ("the instance is shutting down", "Connect to another instance.")
@@ -424,7 +424,7 @@ impl State {
     }
 }
 
-/// Receives the questions of other gateways' sessions.
+/// Serves the requests of other gateways' sessions.
 pub struct SessionRequestReceiver(pub Weak<DatabaseRegistry>);
 
 impl Service for SessionRequestReceiver {

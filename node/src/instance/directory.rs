@@ -1,8 +1,8 @@
-//! The data directory of an instance and what it says about itself. It is for the instance's user alone.
+//! The data directory of an instance, and its identity file. Only the instance's user may access the directory.
 //!
-//! `LOCK` is held by the running process, so that two never share a directory. `identity` (JSON) says who the instance is; it is replaced
-//! atomically and flushed before anything relies on it. `log/` is the shared Raft log, `management/` the state of the management group,
-//! `elements/N/` the store of element N, `desired_state` what management wanted last.
+//! The running process holds `LOCK`, so that two never share a directory. `identity` (JSON) identifies the instance; it
+//! is replaced atomically and flushed before anything relies on it. `log/` is the shared Raft log, `management/` the
+//! state of the management group, `elements/N/` the store of element N, and `orders` the latest desired state.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -26,10 +26,10 @@ use quorate_supervisor::presence;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Starts whose numbers are kept. Nobody knows one as the newest that is older.
+/// The number of starts whose random numbers are kept. No peer takes an older start for the newest.
 const STARTS_KEPT: usize = 1000;
 
-/// What RocksDB, which keeps the log, always has in its directory.
+/// A file that always exists in the directory of RocksDB, which stores the log.
 const LOG_CURRENT: &str = "CURRENT";
 
 /// The audit log.
@@ -39,62 +39,63 @@ const AUDIT: &str = "audit.log";
 const RECREATED: [&str; 7] =
     ["elements", "management", "scratch", "orders", "orders.new", "failovers", "failovers.new"];
 
-/// The way forward for a directory that has lost its log or its identity.
+/// The remedy for a directory that has lost its log or its identity.
 const LOST_FILES_HINT: &str = "If the files were moved or their disk is not mounted, put them back. If they are lost, replace \
     this instance, and empty the directory only after that command has succeeded, which shows that other instances \
     have its rows: quorate-admin instanceReplace HOST.INSTANCE -apply";
 
-/// What `identity` holds.
+/// The content of the file `identity`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The feature level that the grid has reached: programs that do not know it must not touch anything here.
+    /// The feature level that the grid has reached. Versions that do not support it must not touch the directory.
     format: FeatureLevel,
-    /// Made with the directory.
+    /// Generated when the directory is created.
     pub identity: Uuid,
-    /// How often the instance was started; the number of its current start.
+    /// The number of the current start, counted from 1.
     pub incarnation: u32,
-    /// Its place in a grid, once it has one.
+    /// The instance's membership, once it has joined a grid.
     pub grid: Option<GridMembership>,
-    /// What it told its grid of itself when it became a part of it.
+    /// The specification with which the instance registered in its grid.
     #[serde(default)]
     pub spec: Option<InstanceSpec>,
-    /// The log was made: if it is not there, it is lost, and with it votes and entries that others count on.
+    /// The log was created. If it is missing, votes and entries that other instances rely on are lost.
     #[serde(default)]
     #[serde(rename = "logs")]
     pub has_log: bool,
-    /// The random numbers of the last starts, by incarnation: a copy of the directory has others from where it was made.
+    /// The random numbers of the last starts, by incarnation. They differ between copies of the directory from the
+    /// point of copying on.
     #[serde(default)]
     pub starts: BTreeMap<u32, u64>,
-    /// How long the log was at each of them: others know how long it had been before.
+    /// The length of the log at each of those starts. Peers compare it with the length that they have seen.
     #[serde(default)]
     pub log_lengths: BTreeMap<u32, u64>,
-    /// Another copy of the directory has been in use since: this one is not started again, unless an operator says so.
+    /// A newer copy of the directory has been used, so this one does not start unless an operator overrides that.
     #[serde(default)]
     pub superseded: bool,
-    /// `spec` was changed on purpose: where the grid knows another location, it is told this one.
+    /// The operator changed `spec` on purpose. If the grid has recorded another location, this one is reported.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moved: bool,
-    /// Whose votes and entries of management are here, once that is no longer as the grid was founded.
+    /// The management member whose votes and entries are stored here, if that has changed since the bootstrap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "seat")]
     pub management: Option<MembershipRecord>,
 }
 
-/// The member of a management group that an instance holds. Not left to the file `desired_state`, which may be lost: a member that was removed with its votes
-/// must never run again.
+/// The member of a management group that an instance runs. The stored desired state is not enough, because it may be
+/// lost, and a member whose votes were removed must never run again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipRecord {
-    /// The orders that made it so; older ones change nothing.
+    /// The position of the desired state that assigned the member. Older ones change nothing.
     pub since: Position,
-    /// The group.
+    /// The generation of the management group.
     #[serde(rename = "era")]
     pub generation: Generation,
-    /// Its id there; `None`: whatever is left of that group is to be removed.
+    /// The member's id. `None` means that the remains of that group must be removed.
     pub member: Option<u64>,
 }
 
 impl Identity {
-    /// The grid works at this feature level now, if it was not higher already.
+    /// Raises the recorded feature level; never lowers it.
     pub fn raise_level(&mut self, level: FeatureLevel) {
         self.format = self.format.max(level);
     }
@@ -105,41 +106,42 @@ impl Identity {
     }
 }
 
-/// An instance's place in its grid.
+/// An instance's membership in its grid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GridMembership {
-    /// The grid.
+    /// The grid's id.
     pub uuid: Uuid,
-    /// Its name.
+    /// The grid's name.
     pub name: String,
-    /// Copies of every row when the grid was founded.
+    /// The number of copies of every row at the bootstrap.
     pub k: u32,
     /// Number of this instance.
     pub instance: u32,
-    /// The instances with which the grid was founded, numbered from 1 in this order; those with the management role found its group.
+    /// The instances that bootstrapped the grid, numbered from 1 in this order. Those with the management role
+    /// bootstrap the management group.
     #[serde(rename = "founders")]
     pub initial_instances: Vec<InstanceSpec>,
     /// The feature level with which the grid began.
     #[serde(default = "first_level")]
     pub level: FeatureLevel,
-    /// The managers when this instance joined, with their addresses, as far as `initial_instances` does not tell.
+    /// The numbers and addresses of the managers when this instance joined, where `initial_instances` differs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_managers: Vec<(u32, String)>,
-    /// Its founders had belonged to an earlier grid of this name. It gets no `bootstrap_database`, which would block
-    /// `gridRestore`.
+    /// The initial instances had belonged to an earlier grid of this name. The grid then gets no `bootstrap_database`,
+    /// which would block `gridRestore`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_lost_grid: bool,
 }
 
 impl GridMembership {
-    /// Who may manage, with addresses, for an instance that has no orders.
+    /// The numbers and addresses of possible managers, for an instance that has no desired state yet.
     pub fn contacts(&self) -> impl Iterator<Item = (u32, &str)> {
         let unchanged =
             self.initial_managers().filter(|(first, _)| self.later_managers.iter().all(|(later, _)| later != first));
         self.later_managers.iter().map(|(number, address)| (*number, address.as_str())).chain(unchanged)
     }
 
-    /// Those who founded the first management group, with addresses.
+    /// The numbers and addresses of the members of the first management group.
     pub fn initial_managers(&self) -> impl Iterator<Item = (u32, &str)> {
         let managers = (1..).zip(&self.initial_instances).filter(|(_, initial)| initial.management);
         managers.map(|(number, initial)| (number, initial.peer_address.as_str()))
@@ -154,11 +156,11 @@ fn first_level() -> FeatureLevel {
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
-    /// What was made for it by this process.
+    /// The directories that this process created for it.
     created: CreatedDirectories,
     /// There was no identity when it was opened.
     is_new: bool,
-    /// Others may know this directory by its identity: nothing of it is removed any more.
+    /// A grid may have recorded this directory's identity, so nothing in it may be removed.
     is_registered: AtomicBool,
     /// The identity file as this process last wrote it. Locked while the file is changed.
     written: Mutex<Option<Vec<u8>>>,
@@ -166,7 +168,7 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Refuses a path that is not for an instance's data: a file, or a directory with other things in it. Changes nothing.
+    /// Refuses a path that cannot be a data directory: a file, or a directory with foreign files. Changes nothing.
     pub fn check(path: &Path) -> anyhow::Result<()> {
         let entries = match std::fs::read_dir(path) {
             Ok(entries) => entries,
@@ -176,18 +178,18 @@ impl DataDirectory {
         let mut others = Vec::new();
         for entry in entries {
             let name = entry.map_err(file_context("read the data directory", path))?.file_name();
-            // A log without an identity is half a data directory, and opening it says so.
+            // A log without an identity is a damaged data directory, which `open` reports.
             if name == "identity" || name == "log" && exists(&path.join("log").join(LOG_CURRENT))? {
                 return Ok(());
             }
-            // What a start that was cut off leaves, and what a file system of its own has.
+            // These remain after an interrupted start, or exist in an empty file system.
             if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().chain(&presence::FILES).any(|known| name == *known)
             {
                 others.push(name);
             }
         }
         let is_recreated = |name: &OsString| RECREATED.iter().any(|own| name == own);
-        // `log` alone may be anybody's.
+        // `log` alone may belong to another program.
         if others.iter().any(is_recreated) && others.iter().all(|name| is_recreated(name) || name == "log") {
             anyhow::bail!(
                 "{} is what remains of a data directory: its identity file and its log are missing. {LOST_FILES_HINT}",
@@ -204,8 +206,8 @@ impl DataDirectory {
         }
     }
 
-    /// Opens a directory and locks it. A missing directory is made; the message of a failure names it. The identity is that of the start that
-    /// begins with this; nothing of that is recorded before the caller writes it, so that a start that is refused does not count.
+    /// Opens and locks a directory, and creates it if it is missing. Errors name the directory. Returns the identity
+    /// for this start. That is not recorded until the caller writes it, so that a refused start does not count.
     pub fn open(path: &Path) -> anyhow::Result<(Self, Identity)> {
         let made = CreatedDirectories::directory(path)?;
         let lock_path = path.join("LOCK");
@@ -218,7 +220,7 @@ impl DataDirectory {
                 path.display()
             );
         }
-        // Whoever had it may have removed it in the end (see `remove_if_new`), and others lock a new one.
+        // The previous holder may have removed the file (see `remove_if_new`), and others would lock a new one.
         let number = |metadata: std::io::Result<std::fs::Metadata>| metadata.map(|metadata| metadata.ino());
         anyhow::ensure!(
             matches!((number(lock.metadata()), number(std::fs::metadata(&lock_path))), (Ok(held), Ok(there)) if held == there),
@@ -249,13 +251,14 @@ impl DataDirectory {
         Ok((directory, identity))
     }
 
-    /// Somebody else may have taken the instance into a grid under this identity: another one would not be let in as the same instance.
+    /// Keeps the directory from being removed. A grid may have registered the instance under this identity, and would
+    /// not accept another identity as the same instance.
     pub fn mark_registered(&self) {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
-    /// Removes what this start has made in a directory that was new to it, and the directory if it was: the start was refused. What belongs to a grid
-    /// stays.
+    /// After a refused start, removes the files that it created in a new directory, and the directory if it created
+    /// that too. The files of a grid member stay.
     pub fn remove_if_new(&self) {
         let is_own = self.is_new && !self.is_registered.load(Ordering::Relaxed);
         if !is_own || !self.read_identity().is_ok_and(|identity| identity.grid.is_none()) {
@@ -330,7 +333,7 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Fails if the identity file is gone or differs from what was `written`. Other read errors prove nothing.
+    /// Fails if the identity file is gone or differs from what was `written`. Other read errors are ignored.
     fn check_identity(&self, written: Option<&[u8]>) -> anyhow::Result<()> {
         let (path, Some(written)) = (self.path.join("identity"), written) else { return Ok(()) };
         let what = match std::fs::read(&path) {
@@ -357,7 +360,7 @@ impl DataDirectory {
         }
     }
 
-    /// Changes the identity durably while the instance runs. Nothing is written if it stays as it was.
+    /// Changes the identity durably while the instance runs. Writes nothing if it is unchanged.
     pub fn change_identity(&self, change: impl FnOnce(&mut Identity)) -> anyhow::Result<()> {
         let mut written = self.written.lock();
         self.check_identity(written.as_deref())?;
@@ -367,7 +370,7 @@ impl DataDirectory {
         if identity == before { Ok(()) } else { self.replace_identity(&identity, &mut written) }
     }
 
-    /// Bytes that copies of elements may take here, if that can be told.
+    /// The bytes available for copies of elements, if the file system reports them.
     pub fn disk_space(&self) -> Option<u64> {
         quorate_files::disk_space(&self.path)
             .ok()
@@ -384,12 +387,12 @@ impl DataDirectory {
         self.path.join("management")
     }
 
-    /// Directory for what queries sort on disk.
+    /// The directory for the temporary files of queries.
     pub fn spill(&self) -> PathBuf {
         self.path.join("scratch").join("queries")
     }
 
-    /// Adds a line to the audit log. The file is opened each time, so that it can be moved away.
+    /// Appends a line to the audit log. The file is opened each time, so that it can be rotated.
     pub fn audit(&self, entry: &str) -> anyhow::Result<()> {
         let path = self.path.join(AUDIT);
         let append = || {
@@ -399,12 +402,12 @@ impl DataDirectory {
         append().map_err(file_context("write", &path))
     }
 
-    /// The changes of leaders that were seen here.
+    /// The file with the leader changes that this instance has seen.
     pub fn failovers(&self) -> PathBuf {
         self.path.join("failovers")
     }
 
-    /// The newest orders of management.
+    /// The file with the latest desired state.
     pub fn desired_state(&self) -> PathBuf {
         self.path.join("orders")
     }
@@ -420,7 +423,7 @@ impl ElementPaths for DataDirectory {
     }
 }
 
-/// Whether a file is there; what keeps that from being told is an error.
+/// Whether a file exists. Fails if that cannot be determined.
 fn exists(path: &Path) -> anyhow::Result<bool> {
     path.try_exists().map_err(file_context("look for", path))
 }
@@ -438,7 +441,7 @@ mod tests {
         let error = DataDirectory::open(folder.path()).expect_err("it is in use");
         assert!(error.to_string().contains("in use by another process"), "{error}");
         drop(first);
-        // One that is refused before it is recorded does not count.
+        // A start that is refused before it is recorded does not count.
         drop(DataDirectory::open(folder.path()).expect("it is free again"));
         let (_second, again) = DataDirectory::open(folder.path()).expect("it is free again");
         assert_eq!((again.incarnation, again.identity), (2, identity.identity));
@@ -455,7 +458,7 @@ mod tests {
         let (first, second) = (start(), start());
         assert_eq!(second.starts.keys().copied().collect::<Vec<_>>(), [1, 2]);
         assert_eq!(second.starts[&1], first.starts[&1]);
-        // As a program wrote it that knew nothing of them.
+        // The file as an older version without these fields wrote it.
         let path = folder.path().join("identity");
         let mut old: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).expect("read")).expect("JSON");
         let fields = old.as_object_mut().expect("an object");
@@ -535,7 +538,7 @@ mod tests {
         let (directory, identity) = DataDirectory::open(folder.path()).expect("a new directory opens");
         directory.write_identity(&Identity { has_log: true, ..identity }).expect("written");
         drop(directory);
-        // Root may read everything; a link to itself nobody can follow.
+        // Permissions would not stop root, but a link to itself does.
         let refused = |name: &str| {
             let path = folder.path().join(name);
             std::os::unix::fs::symlink(&path, &path).expect("linked");

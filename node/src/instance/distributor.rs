@@ -1,6 +1,7 @@
-//! The active manager's work on the databases themselves: it brings their maps to the goals in the model, and lets their sets forget old outcomes.
+//! The active manager's work inside databases: brings their distribution maps to the goals in the model, and releases
+//! old transaction outcomes.
 //!
-//! Nothing here has to be the only one at work, or to end well: the next active manager goes on from what is stored.
+//! A task need not be the only one for its goal, or end cleanly: the next active manager resumes from the stored state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,22 +28,22 @@ use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 
-/// Between two looks at the model, and two attempts at a goal.
+/// The polling interval for the model, and the pause between two attempts at a goal.
 const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 
-/// Before the next attempt after a panic, each of which is logged.
+/// The pause after a panic. It is long, because each panic is logged.
 const PANIC_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Outcomes are released so many times within their retention.
+/// The number of releases of outcomes per retention period.
 const RELEASES_PER_RETENTION: u32 = 10;
 
-/// See the module's text.
+/// The tasks of the distribution goals.
 #[derive(Default)]
 pub(crate) struct Distributor {
     tasks: Mutex<BTreeMap<DatabaseNumber, RunningGoal>>,
 }
 
-/// An errand and the task that runs it.
+/// A goal's state, and the task that works on it.
 type RunningGoal = (Arc<GoalTask>, AbortOnDropHandle<()>);
 
 /// The work for one goal.
@@ -57,7 +58,7 @@ struct GoalTask {
 #[derive(Default)]
 struct GoalProgress {
     progress: Progress,
-    /// While rows are copied: since when, without the time in which that was paused.
+    /// While rows are copied: the start of copying, shifted by the time spent paused.
     copying_since: Option<Instant>,
     throttle: Throttle,
 }
@@ -69,7 +70,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// When all that was charged so far is within so many bytes a second; 0 is no limit.
+    /// Charges `bytes`, and returns when the work may continue at `bandwidth` bytes per second. 0 is no limit.
     pub(super) fn charge(&mut self, bytes: u64, bandwidth: u64) -> Instant {
         let now = Instant::now();
         let cost =
@@ -79,7 +80,7 @@ impl Throttle {
 }
 
 impl Distributor {
-    /// How far the goal of a database is, if it is worked on here.
+    /// The progress of a database's goal, if this instance works on it.
     pub(crate) fn progress(&self, database: &model::Database) -> Option<Progress> {
         let version = database.distribution.goal.as_ref()?.version;
         let tasks = self.tasks.lock();
@@ -115,7 +116,7 @@ impl Distributor {
         this
     }
 
-    /// Has a task at work for each goal, and no others.
+    /// Starts a task for each goal that has none, and aborts all other tasks.
     fn reconcile(&self, manager: Option<Arc<ManagementGroup>>, databases: &DatabaseRegistry) {
         let mut tasks = self.tasks.lock();
         let mut before = std::mem::take(&mut *tasks);
@@ -145,7 +146,7 @@ impl Distributor {
     }
 }
 
-/// The databases that are to be in memory, once this instance's orders know of all their losses.
+/// The databases that should be loaded, once this instance's desired state includes all their lost sets.
 fn loaded<'m>(model: &'m Model, databases: &DatabaseRegistry) -> Vec<(&'m model::Database, Arc<Database>)> {
     let wanted = model.databases.values().filter(|recorded| matches!(recorded.target, Target::Loaded | Target::Open));
     let known = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
@@ -200,7 +201,7 @@ impl GoalTask {
                 Ok(None) => self.set_state("the stored map is newer than this goal".to_owned()),
                 Err(why) => {
                     self.set_state(format!("waiting: {why}"));
-                    // A set may be down for days.
+                    // Log each reason once: a set may be down for days.
                     if why != logged {
                         tracing::info!(database = name, why = ?why, "retrying the distribution");
                         logged = why;
@@ -213,7 +214,7 @@ impl GoalTask {
         if quorate_txn::failpoint::should_pause("distribution.reached") {
             std::future::pending::<()>().await;
         }
-        // Until the model has no such goal any more, which ends this task.
+        // The task is aborted once the model no longer has this goal.
         loop {
             let model = self.manager.last_known();
             if model.databases.get(&self.number).is_some_and(|database| model.replacements(database).next().is_some()) {
@@ -242,7 +243,7 @@ impl GoalTask {
         self.goal_progress.lock().progress.state = state;
     }
 
-    /// Whether operators have paused the goal, and the bytes a second that they allow it.
+    /// Whether the goal is paused, and its bandwidth limit in bytes per second.
     fn limits(&self) -> (bool, u64) {
         let model = self.manager.last_known();
         let distribution = model.databases.get(&self.number).map(|database| &database.distribution);
@@ -281,7 +282,7 @@ impl MoveObserver for GoalTask {
             let GoalProgress { progress, copying_since, throttle } = &mut *self.goal_progress.lock();
             if let Some(since) = copying_since {
                 (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
-                // Rows are inserted meanwhile.
+                // Rows may have been inserted since they were counted.
                 progress.rows = progress.rows.max(progress.rows_done);
                 let left = since.elapsed().as_secs_f64() * (progress.rows - progress.rows_done) as f64
                     / progress.rows_done as f64;

@@ -1,6 +1,7 @@
-//! Stopping without being felt: leaderships go to others, sessions finish their transactions, new clients are sent elsewhere.
+//! Graceful shutdown: transfers leaderships, lets sessions finish their transactions, and refuses new clients.
 //!
-//! The instance works as ever meanwhile, and needs no management for it. Nothing rests on draining: whatever cuts it short is an ordinary stop, or a crash.
+//! The instance works normally meanwhile, and does not need management. Correctness does not depend on draining: an
+//! interrupted drain is an ordinary stop or crash.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,30 +14,30 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Services, presence};
 
-/// Between two looks at what is left.
+/// The polling interval for remaining sessions and leaderships.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The two ways to end an instance. Clones share them.
+/// The two ways to stop an instance. Clones share them.
 #[derive(Clone, Default)]
 pub struct Stop {
-    /// After draining.
+    /// Cancelled to stop after draining.
     pub drained: CancellationToken,
-    /// At once, also while it drains.
+    /// Cancelled to stop at once, even during a drain.
     pub now: CancellationToken,
     /// The data directory, once the instance holds it and if it has a supervisor.
     supervised: Arc<OnceLock<PathBuf>>,
-    /// Who wants it to stay stopped.
+    /// The cause of a deliberate stop.
     by: Arc<OnceLock<&'static str>>,
 }
 
 impl Stop {
-    /// Before the instance is ended: tells its supervisor not to start it again.
+    /// Records that the supervisor must not restart the instance. Must be called before it stops.
     pub fn mark_deliberate(&self, by: &'static str) {
         self.by.get_or_init(|| by);
         self.record();
     }
 
-    /// From now on a supervisor knows this process, and hears of a stop.
+    /// Registers this process with its supervisor, so that deliberate stops are recorded from now on.
     pub(super) fn register_with_supervisor(&self, data: PathBuf) -> anyhow::Result<()> {
         presence::announce(self.supervised.get_or_init(|| data))?;
         self.record();
@@ -52,12 +53,12 @@ impl Stop {
     }
 }
 
-/// Returns when no session is left and nothing is led that another could lead, or after `limit`.
+/// Returns when no session and no transferable leadership is left, or after `limit`.
 pub(super) async fn drain(running: &Services, gateway: &Gateway, limit: Duration) {
     tracing::info!(sessions = gateway.connection_count(), "draining");
     running.raft.begin_drain();
     let hand_over = async |group: Group| {
-        // A large transaction would have to begin anew under another leader.
+        // A large transaction would have to restart under another leader.
         let element = running.elements.serving(group.id().database, group.id().set);
         element.is_none_or(|element| element.replica().status().staged == 0) && group.step_down().await
     };

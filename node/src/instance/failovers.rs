@@ -1,6 +1,7 @@
-//! The changes of leaders that this instance has seen: in its log, and the last of them in the file `failovers`, a line of JSON each.
+//! Records the leader changes that this instance has seen: in its log, and the latest ones as JSON lines in the file
+//! `failovers`.
 //!
-//! The file is for people. It is not synced, and what cannot be read of it is left out.
+//! The file is only informational. It is not synced, and unreadable lines are skipped.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -20,14 +21,14 @@ use crate::management::desired_state_store::DesiredStateStore;
 
 const RECORDS_MAX: usize = 1000;
 
-/// See the module's text.
+/// The recorded leader changes.
 pub(crate) struct Failovers {
     path: PathBuf,
     desired_state: Arc<DesiredStateStore>,
-    /// A leader that was not heard for so long is missed.
+    /// A leader that is silent for this long is reported as missing.
     pub leader_timeout: Duration,
     records: Mutex<VecDeque<pb::Failover>>,
-    /// Since the start, those that were no handover.
+    /// The number of leader changes since the start that were not leadership transfers.
     unplanned: AtomicU64,
 }
 
@@ -43,7 +44,7 @@ fn instance_name(desired_state: Option<&DesiredState>, number: u32) -> String {
     known.map_or_else(|| format!("instance {number}"), |known| known.name.clone())
 }
 
-/// What all records of a group have, whose leader was on the instance `old`.
+/// The fields that all records of a group share. The previous leader was on the instance `old`.
 fn record(desired_state: Option<&DesiredState>, group: GroupId, old: u32) -> pb::Failover {
     let database = desired_state
         .into_iter()
@@ -70,7 +71,7 @@ impl Failovers {
         Arc::new(Failovers { path, desired_state, leader_timeout, records: kept, unplanned: AtomicU64::new(0) })
     }
 
-    /// Records until it is dropped.
+    /// Records leader changes until the future is dropped.
     pub(super) async fn run(self: Arc<Self>, mut seen: Receiver<Failover>) {
         loop {
             match seen.recv().await {
@@ -126,12 +127,12 @@ impl Failovers {
         std::fs::rename(fresh, &self.path)
     }
 
-    /// How often an element here has taken over from a leader that had not asked for it.
+    /// How often an element here has become leader without a leadership transfer.
     pub(super) fn unplanned(&self) -> u64 {
         self.unplanned.load(Ordering::Relaxed)
     }
 
-    /// All that are kept, and the leaders that are missed now.
+    /// All stored records, and one for each leader that is missing now.
     pub(super) fn all(&self, raft: &RaftHost) -> Vec<pb::Failover> {
         let (desired_state, mut all) = (self.desired_state.newest(), Vec::from(self.records.lock().clone()));
         for group in raft.groups().into_iter().filter(quorate_raft::Group::is_voter) {

@@ -1,37 +1,37 @@
-//! How many files and sockets the process may have open at a time, and who gets them.
+//! Divides the process's limit on open files and sockets.
 //!
-//! Whoever is refused one more ends badly: a client is sent away, but a store that cannot open a file ends the instance. So the limit is raised as far as it
-//! goes, and half of it is kept from clients, for stores, log, peers and what queries sort on disk.
+//! Running out only refuses a client, but a store that cannot open a file ends the instance. So the limit is raised to
+//! the maximum, and half of it is reserved for stores, the log, peers and temporary files.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Connections that have not become sessions, of each kind: more are of no use to anybody.
+/// The maximum number of pending connections of each kind.
 const PENDING_CONNECTIONS_MAX: usize = 100;
 
-/// Most files that a store keeps open.
+/// The maximum number of files that a store keeps open.
 const STORE_FILES_MAX: usize = 256;
 
-/// Stores get half of what is kept from clients, shared by so many elements: more of them rarely have as many files as they may.
+/// Stores get half of the reserve, divided by this number of elements. More elements rarely all reach their limits.
 const ELEMENTS: usize = 8;
 
-/// The shares.
+/// The shares of the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileLimits {
-    /// All that the process may have open.
+    /// The limit of the whole process.
     limit: usize,
-    /// Sessions of SQL.
+    /// The maximum number of SQL sessions.
     pub sessions: usize,
-    /// Each of: connections of SQL in their opening, connections to the other port that have not said what they want, and operators.
+    /// The limit on each of: SQL connections during startup, unidentified connections to the peer port, and operators.
     pub pending_connections: usize,
     /// Files that each element's store may keep open.
     pub store: usize,
 }
 
 impl FileLimits {
-    /// Has the process take all that it may, and shares it out.
+    /// Raises the process's limit as far as possible, and divides it.
     pub fn acquire() -> Self {
         let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, hard)| {
-            // Some systems allow less than the hard limit says when that says "unlimited".
+            // Some systems refuse the hard limit if it is "unlimited".
             let raised = [hard, hard.min(10_240)]
                 .into_iter()
                 .find(|limit| setrlimit(Resource::RLIMIT_NOFILE, *limit, hard).is_ok());
@@ -47,7 +47,7 @@ impl FileLimits {
         Self { limit, sessions: half - 3 * pending_connections, pending_connections, store }
     }
 
-    /// Why there cannot be so many sessions, and what helps.
+    /// An error with its remedy, if this many sessions do not fit.
     pub fn too_many_sessions(&self, sessions: usize) -> Option<String> {
         (sessions > self.sessions).then(|| {
             format!(
@@ -60,7 +60,7 @@ impl FileLimits {
         })
     }
 
-    /// What bounds the number of sessions, for a client that is refused.
+    /// Names the limit on sessions, for the error of a refused client.
     pub fn describe_limit(&self, sessions: usize) -> String {
         match self.too_many_sessions(sessions) {
             Some(_) => format!("limited by its maximum of {} open files", self.limit),
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(FileLimits::divide(1024).too_many_sessions(200), None);
         let error = FileLimits::divide(1024).too_many_sessions(1000).expect("too many");
         assert!(error.contains("only 212 sessions") && error.contains("limit to 2600 or more"), "{error}");
-        // What it advises helps, and nothing is too low to be shared.
+        // The recommended limit is enough, and the shares fit into any limit.
         assert_eq!(FileLimits::divide(2600).too_many_sessions(1000), None);
         assert!(
             (0..2000)

@@ -35,7 +35,7 @@ const LIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Serves until it is dropped.
+/// Serves until the future is dropped.
 pub(super) async fn serve(listener: Listener, console: Arc<Console>) {
     let warner = console.clone();
     let _warning = AbortOnDropHandle::new(tokio::spawn(async move { warner.log_login_warning().await }));
@@ -156,7 +156,7 @@ async fn live(State(connection): State<Connection>) -> Response {
 }
 
 async fn metrics(State(connection): State<Connection>) -> Response {
-    // Sizes are asked of the file system.
+    // Reading sizes from the file system blocks.
     match quorate_platform::spawn_blocking(move || connection.console.monitor.metrics()).await {
         Ok(metrics) => text(StatusCode::OK, metrics.trim_end()),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),

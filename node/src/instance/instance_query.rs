@@ -1,4 +1,4 @@
-//! Answers to what the active management instance asks on behalf of an operator: this instance's sessions and elements.
+//! Serves the active manager's queries about this instance's sessions and elements, which it sends for operators.
 
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
@@ -17,14 +17,14 @@ use super::Services;
 use super::databases::DatabaseRegistry;
 use crate::config::Config;
 
-/// Asks an instance.
+/// The peer service for instance queries.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 4;
 
-/// Answers other instances.
+/// Serves the queries of other instances.
 pub(crate) struct Receiver {
     pub running: watch::Receiver<Option<Arc<Services>>>,
     pub databases: Weak<DatabaseRegistry>,
-    /// Where questions are answered: not beside consensus.
+    /// The runtime that handles queries. It is not the consensus runtime.
     pub runtime: tokio::runtime::Handle,
 }
 
@@ -42,7 +42,7 @@ impl Service for Receiver {
     }
 }
 
-/// Asks another instance.
+/// Queries another instance.
 pub(crate) async fn query(
     peers: &Peers,
     instance: InstanceNumber,
@@ -53,7 +53,7 @@ pub(crate) async fn query(
     serde_json::from_slice(&bytes).map_err(|error| format!("decode the answer: {error}"))
 }
 
-/// This instance's answer.
+/// Handles a query about this instance.
 pub(crate) async fn handle(
     running: &Services,
     databases: &DatabaseRegistry,
@@ -63,7 +63,7 @@ pub(crate) async fn handle(
     Ok(match request {
         InstanceRequest::Stop { drain } => {
             tracing::info!(drain, "an operator is stopping this instance");
-            // Before the answer: whoever wants to stop the next instance has to see it.
+            // Before the response, so that a request to stop the next instance sees this drain.
             running.raft.begin_drain();
             quorate_budget::run_blocking(|| running.stop.mark_deliberate("instanceStop"));
             if *drain { &running.stop.drained } else { &running.stop.now }.cancel();
@@ -96,7 +96,7 @@ pub(crate) async fn handle(
         }
         InstanceRequest::Elements { database } => {
             let (elements, database) = (elements.clone(), *database);
-            // The sizes of files are asked of the file system.
+            // Reading sizes from the file system blocks.
             let details = quorate_platform::spawn_blocking(move || elements.details(database));
             InstanceResponse::Elements(details.await.map_err(|error| error.to_string())?)
         }

@@ -1,6 +1,6 @@
-//! What an instance says of itself by its configuration, and whether that is what its grid knows.
+//! Derives an instance's specification from its configuration, and compares it with the one that its grid recorded.
 //!
-//! A difference is more often the wrong directory than a move, so the start is refused unless `moved` says otherwise.
+//! A difference is more often a wrong directory than a move, so the start is refused unless `moved` is set.
 
 use anyhow::Context as _;
 use quorate_management::InstanceSpec;
@@ -9,7 +9,7 @@ use super::directory::{DataDirectory, Identity};
 use crate::config::{Config, Role};
 use crate::management::desired_state_store;
 
-/// Takes over host and addresses of a configuration that says `moved`, if the newest orders here have nothing against them.
+/// With `moved`, adopts the configured host and addresses, unless they conflict with the stored model.
 pub(super) fn accept_move(config: &Config, directory: &DataDirectory, identity: &mut Identity) -> anyhow::Result<()> {
     let (true, Some(membership), Some(known)) = (config.moved, &identity.grid, &identity.spec) else { return Ok(()) };
     let to = spec(config, identity).location();
@@ -24,7 +24,7 @@ pub(super) fn accept_move(config: &Config, directory: &DataDirectory, identity: 
     Ok(())
 }
 
-/// Refuses a configuration under which the instance would not be what its grid takes it for.
+/// Refuses a configuration that differs from the specification that the grid recorded.
 pub(super) fn check_unchanged(config: &Config, identity: &Identity) -> anyhow::Result<()> {
     let (Some(membership), Some(known)) = (&identity.grid, &identity.spec) else { return Ok(()) };
     let line = |(key, known, now)| format!("\n  {key}: is {now}, was {known}");
@@ -41,7 +41,7 @@ pub(super) fn check_unchanged(config: &Config, identity: &Identity) -> anyhow::R
     Ok(())
 }
 
-/// The keys in which a configuration differs from what the grid knows, each with that and with what it says now.
+/// The keys that differ from the recorded specification, each with the recorded and the configured value.
 pub(super) fn differences(config: &Config, known: &InstanceSpec) -> Vec<(&'static str, String, String)> {
     let now = spec_with_identity(config, known.identity);
     let roles = |spec: &InstanceSpec| match (spec.data, spec.management) {

@@ -1,8 +1,7 @@
-//! An instance that belongs to no grid asks to be let into that of its `management_peers`, or of the managers that its
-//! bootstrap mark names.
+//! Joins the grid of the `management_peers`, or of the managers that the bootstrap mark names.
 //!
-//! It asks for as long as nobody answers. A refusal ends the start, with its remedy. With `rebuild_if_empty`, the
-//! refusal that its name is taken makes it ask for the replacement of that instance instead.
+//! The instance retries until a peer responds. A refusal ends the start with a remedy. With `rebuild_if_empty`, a
+//! refusal because the name is taken makes it request the replacement of that instance instead.
 
 use std::collections::HashSet;
 use std::io::ErrorKind;
@@ -19,19 +18,20 @@ use super::directory::GridMembership;
 use super::port::OperatorPort;
 use crate::management::bootstrap_protocol::{self, PeerInfo};
 
-/// Between two attempts of a data instance to join the grid of its management peers.
+/// The pause between two attempts to join.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often peers may be seen in a grid by a management instance that is in none: while a grid is founded, its members learn of it one after the
-/// other.
+/// The number of rounds in which a management instance without a grid may find its peers in one. During a bootstrap the
+/// members learn of the grid one after another.
 const MISSED_BOOTSTRAP_MAX: usize = 5;
 
 /// How long management may take to plan a replacement.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Instance {
-    /// A data instance asks the management peers to let it in, until one does. A management instance waits to be gathered;
-    /// if its peers are in a grid already, it joins as a new instance, unless it has lost what it knew of that grid.
+    /// A data instance sends join requests to the management peers until one accepts. A management instance waits for
+    /// the bootstrap. If its peers are in a grid already, it joins as a new instance, unless it has lost its data of
+    /// that grid.
     pub(super) async fn join(&self, port: &OperatorPort) -> anyhow::Result<GridMembership> {
         let (mut missed, mut told, mut logged) = (0, false, HashSet::new());
         loop {
@@ -48,9 +48,9 @@ impl Instance {
                     if let Some(membership) = self.try_join(port, &address, &mut logged).await? {
                         return Ok(membership);
                     }
-                    // Once a round: none of the peers can let it in while they elect.
+                    // Count once per round: no peer can admit it during an election.
                     missed += usize::from(!std::mem::replace(&mut counted, true));
-                    // It may be one of those that were gathered, and have a place there.
+                    // It may be one of the initial instances, and so be registered there.
                     self.directory.mark_registered();
                     anyhow::ensure!(
                         missed < MISSED_BOOTSTRAP_MAX || self.config.rebuild_if_empty,
@@ -61,7 +61,7 @@ impl Instance {
                     );
                 }
             }
-            // Not before the peers were asked: where there is a grid, another one is not the way out.
+            // Only after the peers were asked: if a grid exists, creating another is the wrong advice.
             if missed == 0 && !std::mem::replace(&mut told, true) {
                 let InstanceSpec { sql_address: sql, peer_address: admin, management, .. } = &self.spec;
                 if let Some(mark) = port.bootstrap_service.mark().path() {
@@ -110,14 +110,14 @@ impl Instance {
         contacts
     }
 
-    /// Asks to be let into the grid at an address; `None` if it is worth asking again.
+    /// Sends a join request to an address. `None` if the request should be retried.
     async fn try_join(
         &self,
         port: &OperatorPort,
         address: &str,
         logged: &mut HashSet<String>,
     ) -> anyhow::Result<Option<GridMembership>> {
-        // Before the grid knows an instance that will not run in it.
+        // Check first, so that the grid does not register an instance that will not run in it.
         if let (Some(wanted), Ok(PeerInfo { grid: Some(grid), .. })) =
             (&self.config.grid, bootstrap_protocol::hello(&self.peers, address).await)
             && *wanted != grid
@@ -146,7 +146,7 @@ impl Instance {
                 anyhow::bail!("{refused}; the data directory is {data}{advice}")
             }
             Err(error) => {
-                // What the other side, or TLS, says of a certificate: somebody has to act.
+                // A certificate error from the peer or from TLS needs an operator, so it is a warning.
                 let kind = error.root_cause().downcast_ref::<std::io::Error>().map(std::io::Error::kind);
                 let error = format!("{error:#}");
                 if matches!(kind, Some(ErrorKind::PermissionDenied | ErrorKind::InvalidData))
@@ -161,7 +161,7 @@ impl Instance {
     }
 }
 
-/// Does `instanceReplace NAME -apply` through the instance at an address.
+/// Runs `instanceReplace NAME -apply` through the instance at an address.
 async fn replace(port: &OperatorPort, address: &str, name: &str) -> anyhow::Result<()> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?.timeout(REPLACE_TIMEOUT);
     let channel = tokio::time::timeout(REPLACE_TIMEOUT, port.connect(endpoint, address)).await?;

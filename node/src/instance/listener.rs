@@ -1,9 +1,10 @@
-//! The one port for operators and peers; [`super::authentication`] says which a caller is.
+//! The port that operators and peers share. [`super::authentication`] identifies the caller.
 //!
-//! Peers are served on the runtime of consensus, operators' gRPC on the other one.
+//! Peers are served on the consensus runtime, and operators' gRPC on the serving runtime.
 //!
-//! However many connections come, they leave room for the instance's files and its peers: there is a limit to operators, and one to connections that have not
-//! said what they are. Of those the oldest has to go, of the address that has most.
+//! Connections must not use up the file descriptors that the instance needs for its files and peers. So operators and
+//! unidentified connections each have a limit. At the latter, the oldest connection from the address with the most is
+//! closed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::authentication::{AcceptedConnection, Authenticator};
 
-/// A connection that has not said what it is within this time is closed.
+/// A connection that is not identified within this time is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Accepts until `stop`; returns once operators' requests have ended.
+/// Accepts connections until `stop`, and returns once operators' requests have ended.
 pub async fn serve(
     listener: Listener,
     consensus: tokio::runtime::Handle,
@@ -32,7 +33,7 @@ pub async fn serve(
 ) -> anyhow::Result<()> {
     let (operators, accepted) = mpsc::channel(16);
     let accepting = consensus.spawn(accept(listener, Arc::new(authenticator), operators, stop.clone()));
-    // The other runtime must not drive the operators' sockets.
+    // The consensus runtime must not drive the operators' sockets.
     let incoming = ReceiverStream::new(accepted)
         .map(|mut operator: Operator| operator.stream.move_to_current_runtime().map(|()| operator));
     tonic::transport::Server::builder()

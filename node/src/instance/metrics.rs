@@ -1,4 +1,4 @@
-//! What an instance says of itself to machines: whether it is ready, and its figures in Prometheus' text format. Nothing here asks another instance.
+//! Health probes, and metrics in the Prometheus text format. Nothing here sends a request to another instance.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::management::bootstrap_protocol::BootstrapService;
 use crate::metrics::{self, Metric};
 
-/// What is looked at.
+/// The parts of the instance that probes and metrics read.
 pub(super) struct Monitor {
     pub running: watch::Receiver<Option<Arc<Services>>>,
     pub gateway: Arc<Gateway>,
@@ -32,7 +32,7 @@ pub(super) struct Monitor {
     pub directory: Arc<DataDirectory>,
     pub credentials: Option<Arc<Credentials>>,
     pub scratch: Arc<quorate_sql::scratch::Scratch>,
-    /// These two say whether it belongs to a grid while nothing runs.
+    /// With `was_member`, shows whether the instance belongs to a grid while its services are not running.
     pub bootstrap_service: Arc<BootstrapService>,
     pub was_member: bool,
     pub config: Config,
@@ -45,7 +45,7 @@ pub(super) struct Monitor {
 struct Text(String);
 
 impl Text {
-    /// Each sample is what follows the name, such as its labels, and a value.
+    /// Each sample is the text after the name, such as the labels, and a value.
     fn family<V: Display>(&mut self, metric: Metric, samples: impl IntoIterator<Item = (String, V)>) {
         let Metric { name, kind, help, .. } = metric;
         self.0 += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
@@ -86,7 +86,7 @@ impl Monitor {
         if running.stop.drained.is_cancelled() {
             return Err("it is draining");
         }
-        // With one lossy peer and no other that responds, both ends are impaired, and this may be the sound one.
+        // With one lossy peer and no other that responds, both ends are impaired, and this may be the healthy one.
         if running.peers.is_impaired() && running.peers.lossy().len() >= 2 {
             return Err("large packets between it and most other instances are lost");
         }
@@ -100,22 +100,23 @@ impl Monitor {
         Ok((running, desired_state))
     }
 
-    /// Serving is an instance that clients should be routed to. One replica set without a leader does not count
-    /// against it, since every other instance would be as bad.
+    /// `None` if clients should be routed to this instance. One replica set without a leader does not count, since it
+    /// affects every instance alike.
     pub(super) fn why_not_serving(&self) -> Option<String> {
         let is_cut_off = || self.databases.is_cut_off().then_some("it cannot reach any replica set");
         self.in_service().err().or_else(is_cut_off).map(str::to_owned)
     }
 
-    /// The clients of a database whose tables are at home are served fastest by the leader of that replica set.
+    /// `None` if the instance is serving and leads the database's home slot. That leader serves clients fastest if the
+    /// tables are stored there.
     pub(super) fn why_not_leading(&self, database: &str) -> Option<String> {
         let leads = self.databases.find(database).is_some_and(|database| database.leads_home());
         self.why_not_serving()
             .or_else(|| (!leads).then(|| "it does not lead slot 0 of a database with this name".to_owned()))
     }
 
-    /// Ready is an instance that is serving, is not being rebuilt, and whose elements of loaded databases have caught
-    /// up and hear their leaders: the next instance can be stopped.
+    /// `None` if the instance is serving, is not being rebuilt, and its elements of loaded databases have caught up and
+    /// are in contact with their leaders. The next instance can then be stopped.
     pub(super) fn why_not_ready(&self) -> Option<String> {
         let (running, desired_state) = match self.in_service() {
             Ok(found) => found,
@@ -147,7 +148,7 @@ impl Monitor {
         of_element.or_else(|| self.why_not_serving())
     }
 
-    /// Answers only if consensus gets something done, and after it has read from each store.
+    /// Returns only after the consensus runtime has run a task, and each store has served a read.
     pub(super) async fn probe(&self) -> ProbeResponse {
         let mut fault = self.consensus.spawn(async {}).await.err().map(|error| error.to_string());
         let (running, reason) = (self.running.borrow().clone(), self.why_not_ready());
@@ -162,7 +163,7 @@ impl Monitor {
         if let Some(running) = running {
             let groups = running.raft.groups().into_iter().map(|group| group.id());
             let mut elements = groups.filter_map(|id| running.elements.serving(id.database, id.set));
-            // Behind all rows, so that it costs the same whatever they are.
+            // The key is after all rows, so the cost does not depend on them.
             fault = fault.or_else(|| {
                 elements.find_map(|element| Some(element.replica().first_key(&[0xff; 4]).err()?.to_string()))
             });
@@ -170,7 +171,7 @@ impl Monitor {
         ProbeResponse { pid: std::process::id(), state, reason, fault }
     }
 
-    /// Asks the file system.
+    /// Renders all metrics. Blocks on the file system.
     pub(super) fn metrics(&self) -> String {
         let mut text = Text::default();
         let version = format!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION"));
@@ -228,7 +229,7 @@ impl Monitor {
         text.family(metrics::REFUSED_CONNECTIONS, refusals);
     }
 
-    /// The state of the grid. Without an active manager the model is stale, and this instance's connections count.
+    /// The state of the grid. Without an active manager the model is stale, so connections are used instead.
     fn write_grid(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         let disk = running.elements.disk();
@@ -251,7 +252,7 @@ impl Monitor {
             number if number == running.membership.instance || incoming.contains_key(&number) => Some(true),
             number => running.peers.unreachable(number).map(|is_unreachable| !is_unreachable),
         };
-        // Names of hosts and instances have nothing that needs escaping either.
+        // Names of hosts and instances need no escaping.
         let label = |instance: &Instance| format!("{{name=\"{}\"}}", instance.full_name());
         let up = model.instances.values().filter_map(|instance| Some((label(instance), u8::from(is_up(instance)?))));
         text.family(metrics::INSTANCE_UP, up);
@@ -301,7 +302,7 @@ impl Monitor {
     fn write_slots(&self, text: &mut Text) {
         let mut all = Vec::new();
         for (_, database, slots) in self.databases.slots() {
-            // Names of slots have nothing that needs escaping.
+            // Names of slots need no escaping.
             all.extend(
                 slots.into_iter().map(|slot| (format!("{{database=\"{database}\",slot=\"{}\"}}", slot.name), slot)),
             );
@@ -326,7 +327,7 @@ impl Monitor {
             for details in running.elements.details(database.number) {
                 let set =
                     database.sets.iter().find(|set| set.members.iter().any(|member| member.element == details.number));
-                // Names of databases have nothing that needs escaping.
+                // Names of databases need no escaping.
                 let (name, number) = (&database.name, set.map_or(0, |set| set.number));
                 let labels = format!("{{database=\"{name}\",replica_set=\"{number}\",element=\"{}\"}}", details.number);
                 all.push((labels, details));

@@ -1,8 +1,8 @@
-//! One instance: what `quorate start` runs, from the data directory to the doors.
+//! One instance: everything that `quorate start` runs, from the data directory to the listeners.
 //!
-//! An instance that belongs to no grid yet opens its doors and waits: SQL sessions are told so, operators can create the grid. Once it belongs to one it
-//! starts, in this order, the shared log and peers, its member of the management group, its elements, the conversation with the active
-//! management instance. It ends in the reverse order.
+//! An instance that belongs to no grid opens its listeners and waits: SQL sessions get an error, and operators can
+//! create the grid. Once it belongs to one, it starts the shared log and peer connections, its member of the management
+//! group, its elements and the management agent, in this order. It stops them in the reverse order.
 
 pub(crate) mod authentication;
 mod backups;
@@ -76,13 +76,13 @@ use memory::MemoryLimit;
 use port::OperatorPort;
 use runtimes::Runtimes;
 
-/// How long operators' requests may take to end when the instance stops.
+/// How long operators' requests may take to finish when the instance stops.
 const OPERATOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The panic rule for tasks without which the instance must not run.
 const END_PROCESS: OnPanic = OnPanic::EndProcess(quorate_raft::fatal);
 
-/// What runs once the instance belongs to a grid.
+/// The services that run once the instance belongs to a grid.
 pub(crate) struct Services {
     pub membership: GridMembership,
     pub peers: Peers,
@@ -93,18 +93,18 @@ pub(crate) struct Services {
     /// Works on backups and restores while this instance is the active manager.
     backups: Arc<backups::Backups>,
     failovers: Arc<failovers::Failovers>,
-    /// Where its configuration came from.
+    /// The source of the configuration.
     origin: crate::config::ConfigArgs,
     pub stop: Stop,
 }
 
-/// Runs an instance until `stop`. Boxed, so that the program that calls it need not compile all of it again.
+/// Runs an instance until `stop`. The future is boxed, so that the calling crate need not compile it again.
 pub fn run(config: Config, stop: Stop) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(run_instance(config, stop))
 }
 
 async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
-    // A start that fails leaves nothing behind: the directory is written to last.
+    // The directory is written to last, so that a failed start leaves nothing behind.
     DataDirectory::check(&config.data)?;
     let credentials = config.certificates.as_deref().map(Credentials::open).transpose().context("certificates")?;
     if let Some(other) = credentials.iter().map(|own| own.subject()).find(|own| own.kind != Some(Kind::Instance)) {
@@ -210,7 +210,7 @@ struct Instance {
     running: watch::Sender<Option<Arc<Services>>>,
     stop: Stop,
     tasks: Tasks,
-    /// The work of the seat, which ends before the peers do.
+    /// The tasks that must end before the peer connections are closed.
     management_tasks: Tasks,
 }
 
@@ -218,7 +218,7 @@ impl Instance {
     async fn run(self, mut identity: Identity, listeners: Listeners) -> anyhow::Result<()> {
         let bootstrap = bootstrap::Bootstrap::new(&self.config, identity.grid.is_some())?;
         self.directory.clone().watch_identity(&self.tasks);
-        // Before any door opens.
+        // Revocations must apply before any connection is accepted.
         if let Some(credentials) = &self.credentials
             && let Some(model) = crate::management::desired_state_store::read(&self.directory)?
                 .and_then(|desired_state| desired_state.model)
@@ -300,7 +300,7 @@ impl Instance {
         if let Some(listener) = listeners.http {
             self.tasks.spawn("http_listener", EndTask, http::serve(listener, console));
         }
-        // Not later: without a grid it would wait for an operator, who waits for it.
+        // Not later: an instance without a grid waits for an operator, who waits for this notification.
         systemd::notify("READY=1");
 
         if let Some(bootstrap) = bootstrap {
@@ -316,7 +316,7 @@ impl Instance {
         }
         tracing::info!("stopping");
         systemd::notify("STOPPING=1");
-        // What is refused ends in the same order: its doors are open.
+        // A refused start takes the same steps, because its listeners are open too.
         self.stop.now.cancel();
         self.running.send_replace(None);
         self.databases.shut_down().await;
@@ -327,7 +327,7 @@ impl Instance {
         self.peers.shut_down().await;
         let abandoned = serving.abort_handle();
         if tokio::time::timeout(OPERATOR_SHUTDOWN_TIMEOUT, serving).await.is_err() {
-            // Some operator's tool is stopped, or its host is gone.
+            // An operator's client is suspended, or its host is gone.
             abandoned.abort();
         }
         self.tasks.wait().await;
@@ -335,7 +335,7 @@ impl Instance {
         entered.map(drop)
     }
 
-    /// Starts what a member of a grid runs, once the instance is one; `None` if it is stopped before.
+    /// Waits until the instance belongs to a grid, and starts its services. `None` if it is stopped first.
     async fn start_when_member(
         &self,
         identity: &mut Identity,
@@ -362,7 +362,7 @@ impl Instance {
         self.start(membership, identity, &port.bootstrap_service).await.map(Some)
     }
 
-    /// Starts what a member of a grid runs.
+    /// Starts the services of a grid member.
     async fn start(
         &self,
         membership: GridMembership,
@@ -384,7 +384,7 @@ impl Instance {
         let log = agent::join_peers(&self.peers, &self.directory, identity, member, self.open_log(&mut lengths))
             .await
             .with_context(|| self.config.data.display().to_string())?;
-        // Before anything more is in it on which others rely.
+        // Record that the log exists before it gets entries that other instances rely on.
         (identity.has_log, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
         self.tasks.spawn_graceful(
@@ -450,7 +450,7 @@ impl Instance {
         Ok(running)
     }
 
-    /// What orders lead to.
+    /// The callback that applies each new desired state.
     fn on_desired_state(&self, elements: Arc<Elements>, identity: &Identity) -> OnDesiredState {
         let (known, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
         let (own, level) = (identity.identity, AtomicU32::new(identity.level()));
@@ -462,7 +462,7 @@ impl Instance {
                 stop.drained.cancel();
             }
             agent::exit_if_rejected(desired_state, peers.identity(), own);
-            // Before anything is written that an older program would not understand.
+            // Record the level before writing anything that an older version cannot read.
             if desired_state.level > level.fetch_max(desired_state.level, Ordering::Relaxed)
                 && let Err(error) = directory.change_identity(|identity| identity.raise_level(desired_state.level))
             {

@@ -1,6 +1,7 @@
-//! A start with `old_copy`: makes an old copy of a data directory the newest one, if the active manager has nothing against it.
+//! A start with `old_copy`: makes an old copy of a data directory the current one, if the active manager agrees.
 //!
-//! Today's orders are written before the identity, so nothing ever runs here by those of the copy. A start that is refused changes nothing.
+//! The current desired state is written before the identity, so the instance never acts on the copy's outdated one. A
+//! refused start changes nothing.
 
 use std::sync::Arc;
 
@@ -16,10 +17,10 @@ use super::directory::{DataDirectory, Identity};
 use crate::config::{Config, PeerTls};
 use crate::management::{agent, bootstrap_protocol, desired_state_store};
 
-/// Starts that are left out: peers may have seen some that never reached management.
+/// The number of incarnations to skip: peers may have seen starts that never reached management.
 const UNRECORDED_STARTS: u32 = 100;
 
-/// Changes `identity` so that nobody knows a newer start or a longer log; the caller writes it.
+/// Changes `identity` so that no peer has seen a newer start or a longer log. The caller writes it.
 pub(super) async fn accept(
     config: &Config,
     directory: &DataDirectory,

@@ -1,8 +1,9 @@
 //! Keeps a panic in a job, such as a backup or a redistribution, from ending the instance.
 //!
 //! A job holds no replicated state: it works through transactions and resumes from what is stored, as it does after a
-//! change of the active manager. Ending the process would only hand the same job, and the same panic, to the next
-//! manager. Work that does change a replica runs under [`quorate_raft::vital`] instead.
+//! change of the active manager. Ending the process would only pass the same job, and the same panic, to the next
+//! manager. Work that does change a replica runs with [`quorate_platform::OnPanic::EndProcess`] or
+//! [`quorate_raft::abort_on_panic`] instead.
 
 use std::panic::AssertUnwindSafe;
 

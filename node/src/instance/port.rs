@@ -1,4 +1,4 @@
-//! What the operators' service needs of this instance, in a grid or not.
+//! Implements the interface through which the admin service uses this instance, whether or not it is in a grid.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -35,16 +35,16 @@ use crate::management::group::{ManagementGroup, now_ms};
 /// How long the first election of a new grid may take.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The port.
+/// This instance's implementation of [`Port`] and [`BackupPort`].
 pub(crate) struct OperatorPort {
     pub peers: Peers,
     pub bootstrap_service: Arc<BootstrapService>,
     pub databases: Arc<DatabaseRegistry>,
     pub directory: Arc<DataDirectory>,
-    /// If other instances are called with TLS.
+    /// Set if calls to other instances use TLS.
     pub credentials: Option<Arc<Credentials>>,
     pub running: watch::Receiver<Option<Arc<Services>>>,
-    /// It belonged to a grid when it was started, so that while nothing runs it is starting.
+    /// The instance belonged to a grid when the process started. Without running services it is then still starting.
     pub member: bool,
 }
 
@@ -57,7 +57,7 @@ impl OperatorPort {
         self.running()?.management.member()
     }
 
-    /// What runs, or why nothing does.
+    /// The running services, or the reason why there are none.
     fn in_grid(&self) -> Result<Arc<Services>, PortError> {
         self.running().ok_or_else(|| if self.is_member() { not_running() } else { self.no_grid().into() })
     }
@@ -73,7 +73,7 @@ impl OperatorPort {
         self.member || self.bootstrap_service.is_member()
     }
 
-    /// Makes a grid of these instances, which are numbered from 1 in their order.
+    /// Creates a grid of these instances, which are numbered from 1 in their order.
     pub(super) async fn create_grid_of(
         &self,
         initial_instances: InitialInstances,
@@ -91,7 +91,7 @@ impl OperatorPort {
             later_managers: Vec::new(),
             replaces_lost_grid: !former_members.is_empty(),
         };
-        // The model decides whether such a grid can be; asked before anybody is bound to it.
+        // Validate the grid against the model before any instance is bound to it.
         let trial = Command::CreateGrid {
             uuid: membership.uuid,
             name: membership.name.clone(),
@@ -106,7 +106,8 @@ impl OperatorPort {
         for (number, initial) in (1..).zip(&membership.initial_instances) {
             let membership = GridMembership { instance: number, ..membership.clone() };
             if initial.identity != own {
-                // Whoever was told goes on with it, so the others have to hear of it too; who is missed here asks for its place.
+                // Instances that have their membership proceed with it, so continue after an error. One that is missed
+                // here requests its membership itself.
                 let told = bootstrap_protocol::send_membership(&self.peers, &initial.peer_address, membership).await;
                 missed = missed.and(told.map_err(|error| PortError::Unknown(format!("{error:#}"))));
             }
@@ -140,12 +141,12 @@ impl OperatorPort {
     }
 }
 
-/// The management member, or where to look for one.
+/// The local management member, or an error that names a manager.
 fn require_member(running: &Services) -> Result<Arc<ManagementGroup>, PortError> {
     running.management.member().ok_or_else(|| PortError::NotActive { active: running.management.manager_address() })
 }
 
-/// Nothing was decided, and asking again soon helps.
+/// An error that means: nothing was decided, and a retry may succeed soon.
 fn not_running() -> PortError {
     PortError::NoMajority("this instance is starting or stopping".into())
 }
@@ -353,14 +354,14 @@ impl Port for OperatorPort {
     }
 
     fn audit(&self, entry: &str) {
-        // A full disk must not keep the operator out who comes to help.
+        // A full disk must not lock out the operator who would repair it.
         if let Err(error) = quorate_budget::run_blocking(|| self.directory.audit(entry)) {
             tracing::warn!(error = format!("{error:#}"), entry, "the audit log cannot be written");
         }
     }
 }
 
-/// Runs work on a repository, and words its errors and panics for the operator.
+/// Runs work on a repository, and turns its errors and panics into messages for the operator.
 async fn with_repository<T>(work: impl Future<Output = Result<T, quorate_backup::Error>>) -> Result<T, String> {
     backups::catch_panic(work).await.map_err(|error| error.to_string())
 }

@@ -1,7 +1,8 @@
-//! A session's change of the roles: to the active manager, and then to every instance, so that it holds at any gateway when its client is answered.
+//! Sends a session's role change to the active manager, and waits for every instance to apply it, so that it holds at
+//! every gateway when the statement returns.
 //!
-//! An instance that does not answer in time is passed over; it hears of the change with its next orders.
-//! Changes of databases (`database_changes`) use the same service.
+//! An instance that does not respond in time is skipped, and gets the change with its next desired state. Changes of
+//! databases (`database_changes`) use the same service.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::management::membership::ManagementMembership;
 
 pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 6;
 
-/// How long an instance may take to hear of a change: several reports.
+/// How long an instance may take to learn of a change: several report intervals.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the active manager may take to decide.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,20 +35,20 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) enum Request {
     #[serde(rename = "Decide")]
     ChangeRoles(Change),
-    /// Answered once the roles are of this version.
+    /// The response is sent once the roles have this version.
     #[serde(rename = "Hear")]
     AwaitRoles(u64),
     /// From feature level 3 on.
     #[serde(rename = "DecideDatabase")]
     ChangeDatabase(databases::Change),
-    /// Answered once the desired state of this sequence is in effect. From feature level 3 on.
+    /// The response is sent once the desired state with this sequence number is in effect. From feature level 3 on.
     #[serde(rename = "HearOrders")]
     AwaitDesiredState(u64),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
-    /// With the version of the roles, which is a sequence of the model.
+    /// Carries the version of the roles, which is a sequence number of the model.
     Done(u64),
     Refused(Refused),
     /// Nothing was decided.
@@ -56,18 +57,18 @@ pub(super) enum Response {
     Unknown,
 }
 
-/// One instance's part, as the one who asks and as the one who is asked.
+/// The client and the server side of this service on one instance.
 #[derive(Clone)]
 pub(super) struct SessionChanges {
     pub management: Weak<ManagementMembership>,
     pub roles: Weak<RoleCache>,
     pub peers: Peers,
-    /// Where requests are answered: not beside consensus.
+    /// The runtime that handles requests. It is not the consensus runtime.
     pub runtime: tokio::runtime::Handle,
 }
 
 impl SessionChanges {
-    /// Errors: 40001 if the roles are others by now, 40003, 53400, 58000.
+    /// Applies a role change. Errors: 40001 if the roles have changed meanwhile, 40003, 53400, 58000.
     pub(super) async fn propose(self, change: Change) -> Result<(), Error> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         let version = loop {
@@ -101,7 +102,7 @@ impl SessionChanges {
         Ok(())
     }
 
-    /// Asks the active manager, once.
+    /// Sends a request to the active manager, without retries.
     pub(super) async fn send_to_active(&self, request: Request) -> Response {
         let Some(active) = self.management.upgrade().and_then(|management| management.active()) else {
             return Response::Unavailable;
@@ -155,7 +156,7 @@ impl SessionChanges {
         }
     }
 
-    /// Makes it the way of `roles`, and the service for others.
+    /// Registers the peer service, and makes `roles` send its changes through it.
     pub(super) fn connect(self, roles: &RoleCache) {
         self.peers.register(SERVICE, Arc::new(self.clone()));
         roles.connect(Box::new(move |change| Box::pin(self.clone().propose(change))));
@@ -166,7 +167,7 @@ impl Service for SessionChanges {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let this = self.clone();
         let response = self.runtime.spawn(async move {
-            // The library's error may quote what it could not read.
+            // The library's error may quote the input, so it is not passed on.
             let request = serde_json::from_slice(&message).map_err(|_| "a change of roles cannot be decoded")?;
             serde_json::to_vec(&this.handle(request).await).map(Bytes::from).map_err(|error| error.to_string())
         });

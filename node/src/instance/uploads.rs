@@ -1,4 +1,4 @@
-//! Both ends of the request by which the active manager has an instance upload backup chunks.
+//! Both ends of the request with which the active manager has an instance upload backup chunks.
 //!
 //! Each instance uploads the replica sets that it leads, with its own credentials and key file. A failure is no error
 //! of the job: the manager then uploads those sets itself.
@@ -105,10 +105,10 @@ impl Replicas for LeaderUploads<'_> {
 /// The repositories of the attempts in progress, by database. Opening one builds clients and fetches credentials.
 type Repositories = Mutex<BTreeMap<DatabaseNumber, (String, Repository)>>;
 
-/// The other end.
+/// The uploading instance's end.
 pub(super) struct Receiver {
     pub(super) databases: Weak<DatabaseRegistry>,
-    /// Where rows are read: not beside consensus.
+    /// The runtime that reads rows. It is not the consensus runtime.
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) repositories: Arc<Repositories>,
 }

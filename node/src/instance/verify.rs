@@ -1,4 +1,5 @@
-//! `dbVerify`: a mark in each replica set's log, at which every replica hashes its rows; the hashes are gathered and compared.
+//! `dbVerify`: appends a mark to each replica set's log, at which every replica hashes its rows, and collects the
+//! hashes for comparison.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 
 use super::Services;
 
-/// Asks an element for the hash at a mark.
+/// Requests an element's hash at a mark.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 3;
 
 /// How long one element may take to apply up to the mark and hash its rows.
@@ -30,10 +31,10 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What an element found: the position and the hash.
+/// The log index of the mark, and the hash.
 type ElementHash = (u64, String);
 
-/// Answers other instances.
+/// Serves the requests of other instances.
 pub(crate) struct Receiver {
     pub elements: Weak<Elements>,
 }
@@ -52,7 +53,7 @@ impl Service for Receiver {
     }
 }
 
-/// The hash of this instance's element, once it is there.
+/// The hash of this instance's element; `None` until it has been computed.
 fn hash(elements: &Elements, database: u32, set: SetId, nonce: u64) -> Result<Option<ElementHash>, String> {
     let element = elements.serving(database, set).ok_or_else(|| "the element is not loaded".to_owned())?;
     Ok(element.replica().verify_hash(nonce).map(|rows| (rows.index, format!("{:016x}", rows.hash))))
@@ -104,11 +105,11 @@ async fn verify_set(
     SetHashes { set: set.id, index, hashes: hashes.collect(), message: String::new() }
 }
 
-/// Puts a mark into a set's log, through an election if there is one, and answers its number.
+/// Appends a mark to a set's log, retrying through an election, and returns its nonce.
 async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
     let until = Instant::now() + MARK_TIMEOUT;
     loop {
-        // Each attempt has a number of its own: the one before may be in the log too.
+        // Each attempt has a new nonce, because the previous one may be in the log too.
         let nonce = rand::random::<u64>();
         let operation = Operation::Checkpoint { nonce };
         let request = Request::new(Sender::Set(set), Timestamp::ZERO, operation);
@@ -144,7 +145,7 @@ async fn request_hash(
             hash(&running.elements, database, set, nonce)?
         } else {
             let response = running.peers.call(instance, Class::Bulk, SERVICE, message.clone()).await;
-            // The instance stands beside this in the operator's table.
+            // The operator's table names the instance next to this message.
             let bytes = response.map_err(|error| match error {
                 CallError::NotSent { .. } => "its instance cannot be reached".to_owned(),
                 CallError::Lost { .. } => "the connection to its instance broke".to_owned(),

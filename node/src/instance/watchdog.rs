@@ -1,11 +1,12 @@
-//! Who leads must also serve: ends the instance when nothing gets done any more for sessions and transactions while consensus goes on.
+//! Ends the instance if the serving runtime stalls while the consensus runtime continues.
 //!
-//! Heartbeats come from the runtime of consensus alone, so the other instances would not notice, and the replica sets that this one leads would be
-//! down for all. Ending is the one way out that needs nothing of what stands still: others are elected, and the supervisor starts the instance again.
+//! Only the consensus runtime sends heartbeats, so other instances would not notice, and the replica sets that this one
+//! leads would be unavailable. Exiting is the only remedy that needs nothing from the stalled runtime: other leaders
+//! are elected, and the supervisor restarts the instance.
 //!
-//! What counts is how often the runtime of consensus had its turn meanwhile, not the time: when the whole process or machine stood still, or is
-//! slow, both runtimes did not get on. Nor is it a standstill while a serving thread computes: a costly statement ends by itself, and must not end
-//! one instance after the other as its client tries them.
+//! The watchdog counts ticks of the consensus runtime instead of time, because a suspended or slow process or machine
+//! delays both runtimes. A serving thread that is computing is not stalled either: a costly statement ends by itself,
+//! and must not end one instance after another as its client retries it.
 
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use tokio::runtime::Handle;
 /// The name of the threads that serve sessions and transactions.
 pub const SERVING_THREADS: &str = "sql";
 
-/// Length of a turn.
+/// The length of a tick.
 const TICK: Duration = quorate_raft::IDLE_TICK.saturating_mul(2);
 
-/// So many turns without anything done are a standstill: 10 s, where a loaded machine needs a tenth of a second.
+/// This many ticks without progress are a stall: 10 s, where a loaded machine needs a tenth of a second.
 const TICKS_MAX: u32 = 17;
 
-/// Watches the runtime that serves; to be run on the other one.
+/// Watches the serving runtime. Must run on the consensus runtime.
 pub async fn watch(serving: Handle) {
     wait_for_stall(&serving, TICK, TICKS_MAX, || is_runnable(SERVING_THREADS)).await;
     quorate_raft::fatal(
@@ -28,7 +29,7 @@ pub async fn watch(serving: Handle) {
     );
 }
 
-/// Whether a thread of this name runs, or waits for nothing but a processor. Where the system does not tell, it may.
+/// Whether a thread of this name is running or waiting for a CPU. True if the system does not report it.
 fn is_runnable(name: &str) -> bool {
     let Ok(threads) = std::fs::read_dir("/proc/self/task") else { return true };
     let running = format!(" ({name}) R ");
@@ -37,7 +38,8 @@ fn is_runnable(name: &str) -> bool {
         .any(|thread| std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(&running)))
 }
 
-/// Completes when the runtime has not got to a task that does nothing within so many turns in a row at whose end it did not compute.
+/// Completes when the runtime has not run an empty task for `ticks_max` consecutive ticks, and had no runnable thread
+/// at the end of any of them.
 async fn wait_for_stall(serving: &Handle, tick: Duration, ticks_max: u32, is_runnable: impl Fn() -> bool) {
     loop {
         let mut task = serving.spawn(async {});
@@ -63,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    /// One that does something only within `block_on`.
+    /// A runtime that makes progress only within `block_on`.
     fn serving() -> Runtime {
         Builder::new_current_thread().build().expect("a runtime")
     }
@@ -75,7 +77,7 @@ mod tests {
         let mut watch = pin!(wait_for_stall(&handle, TICK, 3, || false));
         for _ in 0..3 {
             assert!(poll!(&mut watch).is_pending());
-            // As when the process was stopped for a day: however long, it is one turn.
+            // As if the process were suspended for a day, which counts as one tick.
             tokio::time::advance(Duration::from_secs(86_400)).await;
         }
         assert!(poll!(&mut watch).is_ready());

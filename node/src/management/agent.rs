@@ -1,6 +1,7 @@
-//! The conversation of an instance with the active management instance: reports out, orders in.
+//! The management agent: sends an instance's reports to the active manager, and receives its desired state.
 //!
-//! Every instance reports a few times a second and whenever an element changes; the answer brings newer orders, if there are any.
+//! Every instance reports a few times a second, and whenever an element changes. The response carries a newer desired
+//! state, if there is one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,24 +26,25 @@ use super::membership::ManagementMembership;
 use crate::instance::databases::DatabaseRegistry;
 use crate::instance::directory::{DataDirectory, Identity as DirectoryIdentity};
 
-/// Reports to the active management instance.
+/// The peer service for reports.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 1;
 
-/// Between two reports without news.
+/// The report interval while nothing changes.
 const REPORT_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 
-/// How long one report waits for its answer: less than the time for which an instance may be silent, so that a new active instance hears from all
-/// in time when the old one hangs.
+/// The timeout of one report. It is shorter than the time for which an instance may be silent, so that a new active
+/// manager gets all reports in time when the old one hangs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A disk that takes longer for one write hangs: its elements acknowledge nothing, though the instance answers.
+/// A disk that takes longer for one write counts as hung: its elements acknowledge nothing, although the instance
+/// responds.
 const DISK_HANG_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// Whether an instance may not be started any more. Each start has a higher number than all that management knew of the ones before, unless
-/// there is a copy of the directory.
+/// Whether a newer copy of the data directory has been used, so that this one must not start. Without a copy, each
+/// start has a higher incarnation than management has recorded.
 ///
 /// # Errors
-/// When there are orders that cannot be read, which could tell.
+/// If the stored desired state cannot be read.
 pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) -> anyhow::Result<bool> {
     if identity.superseded {
         return Ok(true);
@@ -52,29 +54,29 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
         .is_some_and(|desired_state| newest_start(&desired_state, grid.instance) >= u64::from(identity.incarnation)))
 }
 
-/// Why an instance ends of which others know a newer start, or a longer log.
+/// The exit message of an instance whose peers have seen a newer start or a longer log.
 pub const SUPERSEDED: &str = "this instance has been started on another copy of its data directory, or has run on \
      after this copy was made, so this copy is outdated and cannot be used. Start the instance on the newest copy of \
      the directory, and remove this one. If there is no newer copy, keep this one: with k = 1 no other instance has \
      its rows, and --old-copy starts from them as they are. Otherwise empty it only after this command has succeeded: \
      quorate-admin instanceReplace HOST.INSTANCE -apply";
 
-/// Why an instance ends that an operator has taken out.
+/// The exit message of an instance that an operator has deleted.
 pub const DELETED: &str = "this instance was deleted from its grid or replaced, and other instances now hold its data: \
      remove its data directory. With an empty directory it joins as a new instance";
 
-/// Whether that is so.
+/// Whether the instance was deleted from its grid or replaced.
 pub fn is_deleted(desired_state: &DesiredState, instance: InstanceNumber) -> bool {
     desired_state.model.as_ref().is_some_and(|model| model.topology.must_stop(instance))
 }
 
-/// Why an instance ends that its grid does not know.
+/// The exit message of an instance that its grid does not know.
 const FORGOTTEN: &str = "management was recovered by force (mgmtActiveStart) from a state in which this instance had \
      not joined yet, so the grid knows neither it nor its databases. Start it with an empty data directory to join as \
      a new instance";
 
 fn is_forgotten(desired_state: &DesiredState, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
-    // Orders that another instance passed on may be from before this one joined.
+    // A desired state from another instance may be older than this instance's membership.
     let numbered = desired_state
         .model
         .as_ref()
@@ -82,7 +84,8 @@ fn is_forgotten(desired_state: &DesiredState, instance: InstanceNumber, identity
     numbered.is_some_and(|model| model.instances.get(&instance).is_none_or(|known| known.spec.identity != identity))
 }
 
-/// Ends the process if these orders are not for it: their grid has forgotten this data directory, or knows a newer start.
+/// Ends the process if the desired state shows that the grid has forgotten this data directory, or has recorded a newer
+/// start.
 pub fn exit_if_rejected(desired_state: &DesiredState, own: Identity, directory: uuid::Uuid) {
     if is_forgotten(desired_state, own.instance, directory) {
         quorate_raft::fatal(FORGOTTEN);
@@ -92,7 +95,7 @@ pub fn exit_if_rejected(desired_state: &DesiredState, own: Identity, directory: 
     }
 }
 
-/// Tells the connections at which feature level the grid works, where each instance is, and which of its starts is the newest that management knows.
+/// Passes the grid's feature level, and each instance's address and newest recorded start, to the peer connections.
 pub fn update_peers(desired_state: &DesiredState, peers: &Peers) {
     peers.require_level(desired_state.level);
     desired_state
@@ -108,8 +111,8 @@ pub fn update_peers(desired_state: &DesiredState, peers: &Peers) {
     }
 }
 
-/// Makes this instance a member of its grid for others, unless one of them knows a newer copy of its data directory. Then this one is never started
-/// again. They are asked once `open_log` is done, whose result is handed on.
+/// Presents this instance to its peers as a member, unless one of them has seen a newer copy of its data directory. In
+/// that case this copy never starts again. The peers are queried after `open_log`, whose result is returned.
 pub async fn join_peers<T>(
     peers: &Peers,
     directory: &DataDirectory,
@@ -133,7 +136,7 @@ pub async fn join_peers<T>(
     Ok(log)
 }
 
-/// The same for a newer copy that somebody only knows whom this instance could not ask when it started: ends the process then.
+/// Ends the process when a peer that was unreachable at startup reports a newer copy of the data directory.
 pub async fn exit_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
     peers.await_stale_copy().await;
     if let Err(error) = directory.change_identity(|identity| identity.superseded = true) {
@@ -142,29 +145,29 @@ pub async fn exit_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
     quorate_raft::fatal(SUPERSEDED);
 }
 
-/// The newest start of an instance that management knows; 0 if it knows none.
+/// The newest incarnation of an instance that management has recorded; 0 if there is none.
 pub fn newest_start(desired_state: &DesiredState, instance: InstanceNumber) -> u64 {
     desired_state.instances.iter().find(|known| known.number == instance).map_or(0, |known| known.incarnation)
 }
 
-/// What an instance says.
+/// An instance's report to the active manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// Its elements.
+    /// The states of its elements.
     pub elements: InstanceReport,
-    /// What its elements lead: database, set, element.
+    /// The replica sets that it leads: database, set, element.
     pub leading: Vec<(u32, SetId, ElementNumber)>,
     /// Sessions of its gateway, by database.
     pub sessions: Vec<(String, u32)>,
-    /// Wishes to disconnect that it has fulfilled: database, number of the wish, sessions ended.
+    /// The completed disconnect requests: the database, the request's number, and the number of sessions ended.
     pub disconnected: Vec<(DatabaseNumber, u64, u32)>,
-    /// Sequence of the newest orders it has.
+    /// The sequence number of its newest desired state.
     pub known_sequence: u64,
-    /// Their era.
+    /// The management generation of that state.
     #[serde(default, skip_serializing_if = "Generation::is_first")]
     #[serde(rename = "era")]
     pub generation: Generation,
-    /// A write of its log or of its orders has been waiting for [`DISK_HANG_THRESHOLD`].
+    /// A write of its log or its desired state has been waiting for [`DISK_HANG_THRESHOLD`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
     /// Every recent write of its log was slow.
@@ -179,33 +182,33 @@ pub struct Report {
     /// It keeps stalling for longer than the election timeout.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_starved: bool,
-    /// What has become of moves in the sets that it leads.
+    /// The outcomes of moves in the sets that it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<Outcome>,
     /// Copies that lack entries which its witnesses have not kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "outrun")]
     pub behind_witness: Vec<ElementNumber>,
-    /// What came of its last epochs, where the durability is not 1.
+    /// The results of its last attempts at epochs, for databases whose durability is not 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "attempts")]
     pub epoch_attempts: Vec<(DatabaseNumber, quorate_management::model::durability::Attempt)>,
     /// The replication slots of the databases whose first set it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slots: Vec<(DatabaseNumber, Vec<quorate_management::service::SlotReport>)>,
-    /// Where it is, if its orders say otherwise.
+    /// Its location, if the model has recorded another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
-    /// When its certificate ends, if it has one.
+    /// The expiry time of its certificate, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends_ms: Option<i64>,
-    /// The fingerprint of that one's key.
+    /// The fingerprint of the certificate's key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// What else there is to say of it.
+    /// Warnings about the certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificate_notes: Vec<String>,
-    /// Where its supervisor is reached, if it has one.
+    /// The address of its supervisor, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supervisor: Option<String>,
     /// Its configuration creates a grid without asking another instance.
@@ -218,7 +221,7 @@ pub struct Report {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
-    /// Taken; with newer orders if there are any.
+    /// The report was accepted. Carries a newer desired state, if there is one.
     #[serde(rename = "Taken")]
     Accepted(Option<DesiredState>),
     /// Another instance is active.
@@ -227,9 +230,9 @@ enum Response {
 
 /// Receives reports at a management instance.
 pub struct Receiver {
-    /// Where the member is, if there is one.
+    /// This instance's management membership.
     pub management: Weak<ManagementMembership>,
-    /// Where reports are handled: not beside consensus.
+    /// The runtime that handles reports. It is not the consensus runtime.
     pub runtime: tokio::runtime::Handle,
 }
 
@@ -250,23 +253,23 @@ impl Service for Receiver {
     }
 }
 
-/// One instance's side of the conversation.
+/// Sends the reports of one instance.
 pub struct Agent {
     /// This instance.
     pub instance: InstanceNumber,
-    /// Its start.
+    /// The number of this start.
     pub incarnation: u32,
-    /// The way to others.
+    /// The connections to other instances.
     pub peers: Peers,
-    /// Its orders, and its member if it has one.
+    /// The desired state, and the management member if there is one.
     pub management: Arc<ManagementMembership>,
-    /// What is reported.
+    /// The elements to report on.
     pub elements: Arc<Elements>,
-    /// Whose sessions are reported.
+    /// The databases whose sessions are reported.
     pub databases: Arc<DatabaseRegistry>,
-    /// Whose key and end are reported. Asking for that also has new ones taken.
+    /// The certificate whose key and expiry are reported. Reading those also reloads a changed certificate.
     pub credentials: Option<Arc<quorate_tls::Credentials>>,
-    /// Whose address is reported.
+    /// The address of the supervisor.
     pub supervisor: Option<String>,
     /// The bootstrap mark, whose warning is reported. `None` if only `gridCreate` creates a grid.
     pub mark: Option<Arc<super::bootstrap_mark::BootstrapMark>>,
@@ -274,7 +277,7 @@ pub struct Agent {
     pub bootstraps_alone: bool,
 }
 
-/// Orders on their way to the disk and into effect. Reports go on beside that: they are what tells that a disk hangs.
+/// A desired state that is being stored and applied. Reports continue meanwhile, because they reveal a hung disk.
 struct PendingApply {
     since: Instant,
     work: JoinHandle<()>,
@@ -301,7 +304,7 @@ impl Agent {
                         Some(desired_state) if pending_apply.is_none() => {
                             pending_apply = Some(self.start_apply(desired_state, asked))
                         }
-                        // They come again with the next answer.
+                        // The next response carries it again.
                         Some(_) => {}
                     }
                 }
@@ -309,7 +312,7 @@ impl Agent {
                 _ => {
                     active = None;
                     round += 1;
-                    // Whoever has just not answered is asked last.
+                    // The manager that has just failed to respond is tried last.
                     if managers[round % managers.len()] == to {
                         round += 1;
                     }
@@ -393,7 +396,7 @@ impl Agent {
             });
         }
         let message = Bytes::from(serde_json::to_vec(&report).expect("a report has no unserialisable parts"));
-        // Without any connection it must count as down, so only a lossy one is bypassed.
+        // An instance without any connection must count as down, so only a lossy connection is bypassed.
         let response = async {
             match self.peers.is_lossy(to) {
                 true => self.peers.call_with_relay(to, SERVICE, message).await,

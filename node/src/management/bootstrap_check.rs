@@ -1,6 +1,7 @@
-//! Who may found a grid together: what is wrong with a list of management instances is said before anybody is bound to a grid.
+//! Validates the management instances of a new grid before any of them is bound to it.
 //!
-//! A grid cannot be taken back, so whatever looks like a mistake in the configuration is refused, with the instance and the remedy.
+//! Creating a grid cannot be undone, so every likely configuration mistake is refused, naming the instance and the
+//! remedy.
 
 use quorate_management::InstanceSpec;
 
@@ -10,11 +11,11 @@ pub(super) fn full_name(spec: &InstanceSpec) -> String {
     format!("{}.{}", spec.host, spec.name)
 }
 
-/// The founders of a grid of this name, from the answers at the addresses of the `management_peers` of `own`. `waiting` are those who answer, and wait to found
-/// a grid with `own`, though it does not name them by their addresses.
+/// The initial instances of a grid of this name, from the `responses` of the `management_peers` of `own`. `waiting` has
+/// the instances that wait to create a grid with `own`, although `own` does not list their addresses.
 ///
 /// # Errors
-/// One sentence: who cannot found the grid, and what to do.
+/// One sentence that names the unsuitable instance and the remedy.
 pub(super) fn initial_instances(
     name: &str,
     own: &InstanceSpec,
@@ -74,7 +75,7 @@ pub(super) fn initial_instances(
                 full_name(own),
             ));
         }
-        // Named by the address under which it was reached, which may be another than it knows of itself.
+        // Use the address at which it was reached, which may differ from its own configuration.
         initial_instances.push(InstanceSpec { peer_address: address, ..spec });
     }
     let left_out = waiting.into_iter().find(|(_, peer_info)| {
@@ -120,7 +121,7 @@ mod tests {
         }
     }
 
-    /// What comes of three instances of which the third is changed, seen from the first.
+    /// The result of the first instance's check of three instances, of which the third is changed.
     fn check_with(change: impl Fn(&mut PeerInfo)) -> Result<Vec<String>, String> {
         let mut peer_infos: Vec<PeerInfo> = (1..=3).map(peer_info).collect();
         change(&mut peer_infos[2]);

@@ -88,7 +88,7 @@ impl BootstrapMark {
         self.paths().find(|path| path.exists())
     }
 
-    /// An error with its remedy, to follow the instance's name, if a place could hide a mark.
+    /// An error with its remedy, to follow the instance's name, if the existence of a mark cannot be checked.
     pub fn read_error(&self) -> Option<String> {
         self.paths().find_map(|path| {
             let error = path.try_exists().err().filter(|error| error.kind() != ErrorKind::NotADirectory)?;

@@ -1,6 +1,6 @@
-//! How instances come to a grid: they are gathered by `gridCreate` ([`super::bootstrap_check`]), or join one that exists.
+//! The protocol by which instances enter a grid: through `gridCreate` ([`super::bootstrap_check`]), or by joining.
 //!
-//! Until then an instance waits, says so, and answers only these messages, to anybody who reaches it.
+//! Until then an instance waits and serves only these messages, to any caller that can reach it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -27,47 +27,47 @@ use super::group::{ManagementGroup, now_ms};
 use super::membership::ManagementMembership;
 use crate::instance::directory::GridMembership;
 
-/// Gathering and joining.
+/// The peer service for bootstrapping and joining.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 2;
 
-/// How long an instance may take to answer; to let one in takes a round of consensus.
+/// The timeout of a request. Admitting an instance takes a round of consensus.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A management instance says again and again that it waits with this one; after so long without that it does not any more, as when its
-/// configuration was corrected.
+/// A management instance keeps announcing that it waits for a bootstrap with this one. It is forgotten after this long
+/// without an announcement, as when its configuration was corrected.
 const WAITING_TTL: Duration = Duration::from_secs(15);
 
-/// So many of them are remembered; a grid has at most five.
+/// The maximum number of waiting instances that are remembered. A grid has at most five managers.
 const WAITING_MAX: usize = 64;
 
-/// How the refusal of a question begins that an instance does not know.
+/// The prefix of the error for a request that an instance does not know.
 const DECODE_ERROR_PREFIX: &str = "decode a message";
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Who are you?
+    /// Requests a [`PeerInfo`].
     Hello,
-    /// The same, of a management instance that waits to be gathered with this one. Older instances do not know it.
+    /// As `Hello`, from a management instance that waits for a bootstrap with this one. Older versions refuse it.
     Waiting(InstanceSpec),
-    /// You are in this grid now.
+    /// Makes the receiver a member of a new grid.
     #[serde(rename = "Found")]
     Bootstrap(GridMembership),
-    /// Let me in.
+    /// Requests admission to the receiver's grid.
     Join(JoinRequest),
-    /// Which instance of which grid are you? Older instances refuse the question.
+    /// Requests the receiver's grid and instance number. Older versions refuse it.
     #[serde(rename = "Place")]
     Identify,
-    /// May the instance with this data directory go on with an old copy of it? Only the active manager answers.
+    /// Requests permission to start from an old copy of this data directory. Only the active manager decides.
     #[serde(rename = "GoBack")]
     UseOldCopy(Uuid),
 }
 
-/// An instance that wants to be let in.
+/// An instance that requests admission.
 #[derive(Debug, Serialize, Deserialize)]
 struct JoinRequest {
     #[serde(flatten)]
     spec: InstanceSpec,
-    /// The newest feature level that its program knows.
+    /// The newest feature level that its binary supports.
     #[serde(default = "first_level")]
     level: FeatureLevel,
 }
@@ -85,7 +85,7 @@ enum Response {
         configured_grid: Option<String>,
         #[serde(default = "first_level")]
         level: FeatureLevel,
-        /// Older instances do not say.
+        /// Older versions omit this.
         #[serde(default)]
         management_peers: Option<Vec<String>>,
         #[serde(default)]
@@ -100,30 +100,30 @@ enum Response {
         grid: Uuid,
         instance: u32,
     },
-    /// The active manager, who lets instances in, has this address. Not said to programs of feature level 1.
+    /// The address of the active manager, which admits instances. Not sent to binaries of feature level 1.
     #[serde(rename = "Elsewhere")]
     Redirect(String),
-    /// The newest orders for an old copy.
+    /// The newest desired state for an old copy.
     #[serde(rename = "GoBack")]
     OldCopy(Result<Box<DesiredState>, OldCopyError>),
-    /// The grid does not take this instance as it is.
+    /// The grid refuses this instance.
     Refused(Refused),
 }
 
-/// Who waits at an address.
+/// The description of the instance at an address.
 #[derive(Clone, Debug)]
 pub struct PeerInfo {
-    /// What it says of itself.
+    /// The specification from its configuration.
     pub spec: InstanceSpec,
-    /// The grid it is in already.
+    /// The grid to which it already belongs.
     pub grid: Option<String>,
-    /// The only grid that its configuration lets it into.
+    /// The only grid that its configuration allows it to join.
     pub configured_grid: Option<String>,
-    /// The newest feature level that its program knows.
+    /// The newest feature level that its binary supports.
     pub level: FeatureLevel,
-    /// Those whom it names, itself included, if it says so.
+    /// Its `management_peers`, itself included. Older versions do not report them.
     pub management_peers: Option<Vec<String>>,
-    /// Its bootstrap mark shows that it has belonged to the grid that it `configured_grid`.
+    /// Its bootstrap mark shows that it has belonged to `configured_grid`.
     pub has_mark: bool,
     /// Why it cannot check for that mark.
     pub mark_error: Option<String>,
@@ -141,26 +141,28 @@ pub struct InitialInstances {
     pub mark_errors: Vec<String>,
 }
 
-/// This instance's part.
+/// This instance's side of the protocol.
 pub struct BootstrapService {
     spec: InstanceSpec,
     configured_grid: Option<String>,
     management_peers: Vec<String>,
     mark: Arc<BootstrapMark>,
     state: Mutex<State>,
-    /// The addresses of management instances that wait for a grid with this one, by their identity, and when they last said so.
+    /// The management instances that wait for a bootstrap with this one, by identity: the address, and the time of the
+    /// last announcement.
     waiting: Mutex<BTreeMap<Uuid, (String, Instant)>>,
 }
 
 enum State {
-    /// In no grid; whoever waits for one is told through the sender.
+    /// In no grid. The sender delivers the membership once there is one.
     Waiting(Option<oneshot::Sender<GridMembership>>),
     /// In a grid, perhaps with a management member.
     Member(GridMembership, Weak<ManagementMembership>),
 }
 
 impl BootstrapService {
-    /// An instance that waits, perhaps for a grid of this name only; the receiver resolves when it is taken into a grid.
+    /// The service of an instance that waits for a grid, which must be `configured_grid` if that is set. The receiver
+    /// resolves when the instance becomes a member.
     pub fn waiting(
         spec: InstanceSpec,
         configured_grid: Option<String>,
@@ -172,12 +174,12 @@ impl BootstrapService {
         (Arc::new(Self { spec, configured_grid, management_peers, mark, state, waiting }), on_bootstrap)
     }
 
-    /// The instance is a member now.
+    /// Records that the instance is running as a member.
     pub fn joined(&self, membership: GridMembership, management: &Arc<ManagementMembership>) {
         *self.state.lock() = State::Member(membership, Arc::downgrade(management));
     }
 
-    /// What this instance says of itself.
+    /// This instance's specification.
     pub fn spec(&self) -> &InstanceSpec {
         &self.spec
     }
@@ -187,7 +189,7 @@ impl BootstrapService {
         &self.mark
     }
 
-    /// What this instance says to whoever asks.
+    /// The response to [`Request::Hello`].
     fn peer_info(&self) -> PeerInfo {
         let grid = match &*self.state.lock() {
             State::Waiting(_) => None,
@@ -208,10 +210,10 @@ impl BootstrapService {
     /// The instances that are to create a grid of this name, this one included.
     ///
     /// # Errors
-    /// Who cannot, and what to do: nobody is bound to anything yet.
+    /// Names an unsuitable instance and the remedy. No instance is bound to a grid yet.
     pub async fn check_peers(&self, peers: &Peers, name: &str) -> Result<InitialInstances, String> {
         let ask = |address: String| async move {
-            // It need not reach itself.
+            // An instance need not be able to connect to its own address.
             let peer_info =
                 if address == self.spec.peer_address { Ok(self.peer_info()) } else { hello(peers, &address).await };
             (address, peer_info)
@@ -224,7 +226,7 @@ impl BootstrapService {
         };
         let others = others.into_iter().filter(|address| !self.management_peers.contains(address));
         let (responses, others) = tokio::join!(join_all(named.map(ask)), join_all(others.map(ask)));
-        // Of those who named this instance, only they count who still wait.
+        // Of the instances that announced themselves, only those that still respond count.
         let waiting = others.into_iter().filter_map(|(address, peer_info)| Some((address, peer_info.ok()?))).collect();
         let peer_infos = || responses.iter().filter_map(|(_, peer_info)| peer_info.as_ref().ok());
         let level = peer_infos().map(|peer_info| peer_info.level).min();
@@ -250,7 +252,7 @@ impl BootstrapService {
         matches!(&*self.state.lock(), State::Member(..))
     }
 
-    /// Takes this instance into a grid.
+    /// Makes this instance a member of a grid.
     pub fn accept_membership(&self, membership: GridMembership) -> Result<(), String> {
         match &mut *self.state.lock() {
             State::Waiting(sender) => match sender.take() {
@@ -306,7 +308,7 @@ impl BootstrapService {
                     State::Waiting(_) => return Err("this instance manages no grid yet".into()),
                 };
                 let management = management.ok_or("this instance is stopping")?;
-                // Managers change, and configurations that name them do not.
+                // Managers change, but the configurations that name them do not.
                 if let Some(active) =
                     management.remote_active_address().filter(|_| level >= Feature::ManagementGenerations.level())
                 {
@@ -339,7 +341,7 @@ impl BootstrapService {
     }
 }
 
-/// The place of a management instance that was gathered and never heard of it.
+/// The membership of an initial management instance that missed its bootstrap message.
 fn initial_membership(
     membership: GridMembership,
     spec: &InstanceSpec,
@@ -349,7 +351,7 @@ fn initial_membership(
     let instance = place
         .map(|(number, _)| number)
         .ok_or("only the instances that created the grid can join it as management instances")?;
-    // One that has run in the grid and knows nothing of it has lost its votes.
+    // An instance that has run in the grid and has no record of it has lost its votes.
     let known = group.last_known().instances.get(&instance).map_or(0, |known| known.incarnation);
     if known > 0 {
         return Err("this instance has already run in the grid".into());
@@ -357,18 +359,18 @@ fn initial_membership(
     Ok(GridMembership { instance, ..membership })
 }
 
-/// What an instance is told that asked to be let in. An error means that it asks again.
+/// The response to a join request. After an error the sender retries.
 fn join_response(outcome: Result<Reply, Refused>, membership: GridMembership) -> Result<Response, String> {
     match outcome {
         Ok(Reply::Registered { instance, .. }) => Ok(Response::Joined(GridMembership { instance, ..membership })),
         Ok(reply) => Err(format!("unexpected reply: {reply:?}")),
-        // The managers have found each other; that there is a grid is the first thing that they record.
+        // The managers have formed their group, but have not applied the command that creates the grid yet.
         Err(Refused::NoGrid) => Err("the grid is being created".into()),
         Err(refused) => Ok(Response::Refused(refused)),
     }
 }
 
-/// The service over it.
+/// Serves the protocol to peers.
 pub struct Receiver(pub Arc<BootstrapService>);
 
 impl Service for Receiver {
@@ -410,21 +412,21 @@ async fn request_peer_info(peers: &Peers, address: &str, with: &Request) -> anyh
     }
 }
 
-/// Asks who waits at an address.
+/// Requests the description of the instance at an address.
 pub async fn hello(peers: &Peers, address: &str) -> anyhow::Result<PeerInfo> {
     request_peer_info(peers, address, &Request::Hello).await
 }
 
-/// The same, and tells that this management instance waits to be gathered with that one.
+/// As [`hello`], and announces that this management instance waits for a bootstrap with that one.
 pub async fn announce_waiting(peers: &Peers, address: &str, own: &InstanceSpec) -> anyhow::Result<PeerInfo> {
     match request_peer_info(peers, address, &Request::Waiting(own.clone())).await {
-        // An older instance answers, and does not know the question.
+        // An older version does not know the request.
         Err(error) if format!("{error:#}").contains(DECODE_ERROR_PREFIX) => hello(peers, address).await,
         peer_info => peer_info,
     }
 }
 
-/// The number of the instance at an address, if one of this grid answers there.
+/// The number of the instance at an address, if it responds and belongs to this grid.
 pub async fn member_at(peers: &Peers, address: &str) -> Option<u32> {
     match send(peers, address, &Request::Identify).await {
         Ok(Response::Identity { grid, instance }) if grid == peers.identity().grid => Some(instance),
@@ -432,7 +434,8 @@ pub async fn member_at(peers: &Peers, address: &str) -> Option<u32> {
     }
 }
 
-/// The orders with which an old copy of a data directory may go on; `None` if no active manager is reached by this address.
+/// Requests the desired state with which an old copy of a data directory may start. `None` if no active manager is
+/// reached through this address.
 pub async fn request_old_copy(
     peers: &Peers,
     address: &str,
@@ -444,7 +447,7 @@ pub async fn request_old_copy(
     }
 }
 
-/// Takes the instance at an address into a grid.
+/// Makes the instance at an address a member of a new grid.
 pub async fn send_membership(peers: &Peers, address: &str, membership: GridMembership) -> anyhow::Result<()> {
     match send(peers, address, &Request::Bootstrap(membership)).await? {
         Response::Done => Ok(()),
@@ -452,7 +455,7 @@ pub async fn send_membership(peers: &Peers, address: &str, membership: GridMembe
     }
 }
 
-/// Asks the instance at an address to be let into its grid; the inner error is the grid's final word.
+/// Requests admission to the grid of the instance at an address. The inner error is a final refusal.
 pub async fn join(
     peers: &Peers,
     address: &str,

@@ -1,7 +1,8 @@
-//! The newest orders that this instance has, whoever brought them: the active manager, another instance, or the beginning of an era here.
+//! The newest desired state of this instance. It comes from the active manager, from another instance, or from a
+//! management generation that begins here.
 //!
-//! Their position never falls, which is what shuts out managers of an era that is over. They are written to a file before they are acted on, so that an
-//! instance which starts while no manager answers goes on with what it had.
+//! Its position never decreases, which fences off the managers of earlier generations. It is written to a file before
+//! it is applied, so that an instance can start with it while no manager responds.
 
 use std::sync::Arc;
 
@@ -16,10 +17,10 @@ use tokio::sync::watch;
 
 use crate::instance::directory::DataDirectory;
 
-/// Called with orders whenever newer ones arrive, one call at a time.
+/// Called with each newer desired state, one call at a time.
 pub type OnDesiredState = Box<dyn Fn(&DesiredState) + Send + Sync>;
 
-/// The orders kept from before, if there are any; what was cut off or is of another version counts as none.
+/// Reads the stored desired state. A file that is truncated or has another format counts as missing.
 pub fn read(directory: &DataDirectory) -> anyhow::Result<Option<DesiredState>> {
     let path = directory.desired_state();
     match std::fs::read(&path) {
@@ -29,23 +30,23 @@ pub fn read(directory: &DataDirectory) -> anyhow::Result<Option<DesiredState>> {
     }
 }
 
-/// The orders of one instance.
+/// The desired state of one instance.
 pub struct DesiredStateStore {
     instance: InstanceNumber,
     directory: Arc<DataDirectory>,
     newest: watch::Sender<Option<Arc<DesiredState>>>,
-    /// Held from comparing positions until the orders are acted on; `None` before [`DesiredStateStore::start_applying`].
+    /// Locked from comparing positions until the state is applied. `None` before [`DesiredStateStore::start_applying`].
     on_change: Mutex<Option<OnDesiredState>>,
 }
 
 impl DesiredStateStore {
-    /// With those kept from before, which are not acted on yet.
+    /// Loads the stored desired state, without applying it.
     pub fn load(instance: InstanceNumber, directory: Arc<DataDirectory>) -> anyhow::Result<Arc<Self>> {
         let newest = watch::channel(read(&directory)?.map(Arc::new)).0;
         Ok(Arc::new(Self { instance, directory, newest, on_change: Mutex::default() }))
     }
 
-    /// Acts on the orders at hand, and on all that come.
+    /// Applies the current desired state, and every later one.
     pub fn start_applying(&self, on_change: OnDesiredState) {
         let mut acting = self.on_change.lock();
         if let Some(desired_state) = self.newest() {
@@ -54,12 +55,12 @@ impl DesiredStateStore {
         *acting = Some(on_change);
     }
 
-    /// The orders at hand.
+    /// The current desired state.
     pub fn newest(&self) -> Option<Arc<DesiredState>> {
         self.newest.borrow().clone()
     }
 
-    /// How new they are.
+    /// The position of the current desired state.
     pub fn position(&self) -> Position {
         self.newest().map(|desired_state| desired_state.position()).unwrap_or_default()
     }
@@ -68,9 +69,9 @@ impl DesiredStateStore {
         self.newest.subscribe()
     }
 
-    /// Takes orders if they are newer.
+    /// Adopts a desired state if it is newer.
     pub(super) fn update(&self, desired_state: DesiredState) {
-        // A slow disk must not hold up what else this thread serves.
+        // A slow disk must not block the other tasks of this thread.
         quorate_budget::run_blocking(|| {
             let acting = self.on_change.lock();
             if desired_state.position() > self.position() {
@@ -82,17 +83,18 @@ impl DesiredStateStore {
         });
     }
 
-    /// Takes the orders that follow from a model, if it is newer.
+    /// Adopts the desired state that follows from a model, if that is newer.
     pub(super) fn update_from_model(&self, model: &Model) {
         if let Some(desired_state) = desired_state_for(model, self.instance) {
             self.update(desired_state);
         }
     }
 
-    /// Makes `first` the beginning of its era. Nobody hears of it before it is on the disk, so no era is begun twice with different contents.
+    /// Begins a management generation with the model `first`. It is on disk before it is published, so no generation
+    /// begins twice with different contents.
     pub(super) fn begin_generation(&self, first: &Model) -> Result<(), PortError> {
         let mut desired_state = desired_state_for(first, self.instance).ok_or(Refused::NoGrid)?;
-        // With the events: the era's log begins with this.
+        // Keep the events, because the generation's log begins with this model.
         desired_state.model = Some(Box::new(first.clone()));
         quorate_budget::run_blocking(|| {
             let acting = self.on_change.lock();

@@ -1,4 +1,4 @@
-//! A member of the management group: proposals, proven reads, and while it is the active one what the group does by itself.
+//! A member of the management group: proposals, linearizable reads, and the active manager's periodic work.
 
 mod poll_timer;
 mod voters;
@@ -29,13 +29,13 @@ use super::machine::{ManagementMachine, decode_reply};
 use crate::instance::directory::GridMembership;
 use poll_timer::PollTimer;
 
-/// How often the active member looks for instances that are gone and for repairs that are due, while things happen.
+/// How often the active member checks for unreachable instances and due repairs, after recent activity.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A majority is missing for so long before the log says so: instances that restart are no news.
+/// How long a majority must be missing before a warning is logged, so that restarts cause none.
 const NO_MAJORITY_WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// The log is let go of when so many changes have come since.
+/// The log is purged after this many changes.
 const PURGE_EVERY: u64 = 64;
 
 /// This instance's member of the management group.
@@ -46,16 +46,16 @@ pub struct ManagementGroup {
     membership: GridMembership,
     generation: Generation,
     desired_state: Arc<DesiredStateStore>,
-    /// Whether it leads, and since when that is so.
+    /// Whether this member leads, and when that last changed.
     role: Mutex<(bool, Millis)>,
     reports: Mutex<HashMap<InstanceNumber, ReceivedReport>>,
-    /// Since when instances do not answer, as it was noticed here.
+    /// The time at which this member found each instance unreachable.
     unreachable_since: Mutex<BTreeMap<InstanceNumber, Millis>>,
     active_since: Mutex<Option<Instant>>,
 }
 
 impl ManagementGroup {
-    /// A member over its running group.
+    /// Wraps a running Raft group.
     pub fn new(
         group: Group,
         machine: Arc<ManagementMachine>,
@@ -78,17 +78,18 @@ impl ManagementGroup {
         })
     }
 
-    /// The era of its group.
+    /// The management generation of the group.
     pub fn generation(&self) -> Generation {
         self.generation
     }
 
-    /// Whether an instance has reported here lately.
+    /// Whether an instance has reported here recently.
     pub fn has_recent_report(&self, instance: InstanceNumber) -> bool {
         self.reports.lock().get(&instance).is_some_and(|received| received.at.elapsed() < REPORT_TIMEOUT)
     }
 
-    /// The term in which this member is active. A new era is not before its first command: it would say that there is no grid.
+    /// The term in which this member is active. A new generation is inactive until its first command is applied,
+    /// because its model would show no grid.
     fn active_term(&self) -> Option<u64> {
         self.group.term().filter(|_| self.last_known().generation == self.generation)
     }
@@ -98,7 +99,7 @@ impl ManagementGroup {
         &self.group
     }
 
-    /// The model as applied here, with changes.
+    /// Watches the model as it is applied here.
     pub fn watch(&self) -> watch::Receiver<Arc<Model>> {
         self.machine.watch()
     }
@@ -108,7 +109,7 @@ impl ManagementGroup {
         self.machine.watch().borrow().clone()
     }
 
-    /// The active member as far as this one knows.
+    /// The active member, as far as this member knows.
     pub fn active(&self) -> Option<InstanceNumber> {
         // Without a majority, no election replaces a leader whose process has ended.
         let has_ended =
@@ -123,7 +124,7 @@ impl ManagementGroup {
         }
     }
 
-    /// Names the management instances that do not answer, as far as they are known.
+    /// The error that names the management instances known to be unreachable.
     fn no_majority(&self) -> PortError {
         let model = self.last_known();
         let unreachable = self.unreachable(&model);
@@ -136,7 +137,7 @@ impl ManagementGroup {
         })
     }
 
-    /// The newest state, after proof that this member is the active one.
+    /// The newest model, after a quorum check has confirmed that this member is active.
     pub async fn read(&self) -> Result<Arc<Model>, PortError> {
         let term = self.active_term().ok_or_else(|| self.not_active())?;
         if !self.group.confirm_leadership(term).await {
@@ -145,8 +146,8 @@ impl ManagementGroup {
         Ok(self.last_known())
     }
 
-    /// Proposes an operator's command after proof that this member is the active one, so that without a majority nothing is proposed and
-    /// the outcome is known.
+    /// Proposes an operator's command after a quorum check. Without a majority nothing is proposed, so the outcome is
+    /// known.
     pub async fn propose_if_active(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let term = self.active_term().ok_or_else(|| self.not_active())?;
         if !self.group.confirm_leadership(term).await {
@@ -165,7 +166,7 @@ impl ManagementGroup {
         let (reply, replied) = oneshot::channel();
         self.group.propose_to(term, Bytes::from(command.encode()), reply);
         let outcome = match tokio::time::timeout(QUORUM_WAIT, replied).await {
-            // As while the active role is handed over: the command is in no log, so it may be given again.
+            // This happens during a leadership transfer. The command is in no log, so it may be retried.
             Ok(Ok(bytes)) if bytes == NOT_PROPOSED => Err(self.not_active()),
             Ok(Ok(bytes)) => decode_reply(&bytes).map_err(PortError::Failed),
             Ok(Err(_)) if self.active().is_some_and(|active| active != self.membership.instance) => {
@@ -182,7 +183,8 @@ impl ManagementGroup {
         outcome
     }
 
-    /// Takes an instance's report; answers what it should do, if it does not know that already, or who is active.
+    /// Handles an instance's report. Returns its desired state if that is newer than the instance's. If this member is
+    /// not active, the error names the one that is.
     pub async fn handle_report(&self, report: Report) -> Result<Option<DesiredState>, Option<InstanceNumber>> {
         let Some(term) = self.active_term() else {
             return Err(self.active().filter(|active| *active != self.membership.instance));
@@ -190,12 +192,12 @@ impl ManagementGroup {
         let (known, instance) = (report.known_sequence, report.elements.instance);
         let model = self.last_known();
         if report.generation != self.generation {
-            // What it did on other orders says nothing about these.
+            // A report about another generation's desired state is meaningless in this one.
             let is_ours = report.generation < self.generation && self.group.confirm_leadership(term).await;
             return if is_ours { Ok(desired_state_for(&model, instance)) } else { Err(None) };
         }
         let mut commands = model.commands_for_report(&report.elements, now_ms());
-        // First: any other change would send everybody back to the old address.
+        // This goes first, because any other change would send all peers back to the old address.
         if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
             commands.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
         }
@@ -225,7 +227,7 @@ impl ManagementGroup {
                 up.map(|up| received.get(&up.number).map_or(0, |received| received.report.known_sequence)).min();
             commands.extend(model.command_for_epoch(database, attempt, known.unwrap_or(0), now_ms()));
         }
-        // A proposal would fail; without one nothing else tells that another member has become the active one.
+        // A deposed member's proposal would fail. Without a proposal, only a quorum check detects that.
         if commands.is_empty() && !self.group.confirm_leadership(term).await {
             return Err(None);
         }
@@ -265,8 +267,8 @@ impl ManagementGroup {
         Ok((model.sequence > known).then(|| desired_state_for(&model, instance)).flatten())
     }
 
-    /// Sessions of a database on all instances that are up, as they were reported last. A member that has just become the active one waits until it
-    /// has heard from each of them, or knows that it is gone.
+    /// The number of sessions of a database on all instances that are up, as last reported. A newly active member waits
+    /// until each of them has reported or is unreachable.
     pub async fn sessions(&self, database: &str) -> Result<u32, PortError> {
         let until = Instant::now() + 2 * REPORT_TIMEOUT;
         loop {
@@ -283,7 +285,7 @@ impl ManagementGroup {
         }
     }
 
-    /// Sessions of a database, or an instance that is up and has said nothing lately.
+    /// The number of sessions of a database. The error is an instance that is up but has not reported recently.
     fn reported_sessions(&self, database: &str) -> Result<u32, InstanceNumber> {
         let model = self.last_known();
         let unreachable = self.unreachable(&model);
@@ -300,7 +302,7 @@ impl ManagementGroup {
         Ok(sessions)
     }
 
-    /// What this member sees at this moment.
+    /// This member's current view of the grid.
     pub fn live(&self) -> LiveView {
         let model = self.last_known();
         let unreachable = self.unreachable(&model);
@@ -308,7 +310,7 @@ impl ManagementGroup {
         LiveView { active: self.active(), levels: self.levels(), ..live_view(&model, &received, unreachable) }
     }
 
-    /// The newest feature level that each instance's program knows, as far as it has said.
+    /// The newest feature level that each instance's binary supports, as far as it is known.
     fn levels(&self) -> BTreeMap<InstanceNumber, FeatureLevel> {
         let own = (self.membership.instance, NEWEST_LEVEL);
         self.peers.levels().into_iter().chain([own]).collect()
@@ -318,7 +320,7 @@ impl ManagementGroup {
         self.last_known().instances.get(&instance).map_or_else(|| instance.to_string(), |known| known.full_name())
     }
 
-    /// Instances that do not answer, and since when that is known here.
+    /// The unreachable instances, each with the time at which this member noticed that.
     fn unreachable(&self, model: &Model) -> BTreeMap<InstanceNumber, Unreachable> {
         let reasons = self.down_reasons(model);
         let mut missed = self.unreachable_since.lock();
@@ -330,7 +332,7 @@ impl ManagementGroup {
         unreachable.collect()
     }
 
-    /// Why instances count as gone.
+    /// The instances that count as down, each with the reason.
     fn down_reasons(&self, model: &Model) -> BTreeMap<InstanceNumber, String> {
         let incoming = self.peers.incoming().borrow().clone();
         let settled = self.active_since.lock().is_some_and(|since| since.elapsed() >= REPORT_TIMEOUT);
@@ -350,7 +352,7 @@ impl ManagementGroup {
         model.instances.keys().filter_map(|instance| Some((*instance, reason(*instance)?))).collect()
     }
 
-    /// Stops the member, with its state in its file.
+    /// Stops the member, and writes its state to its file.
     pub async fn shut_down(&self) {
         self.group.shut_down().await;
         quorate_budget::run_blocking(|| {
@@ -366,7 +368,7 @@ impl ManagementGroup {
         }
     }
 
-    /// The active member's regular work; runs until it is dropped.
+    /// The member's periodic work. Runs until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         let (mut written, mut purged) = (0, 0);
         let mut majority = MajorityMonitor::default();
@@ -374,7 +376,7 @@ impl ManagementGroup {
         loop {
             timer.tick().await;
             let model = self.last_known();
-            // At once: if all instances end together, the first one that is back has nobody to ask, and shows what its file says.
+            // Write at once: if all instances stop together, the first one to return can show only its own file.
             if model.sequence != written {
                 written = model.sequence;
                 let member = self.clone();
@@ -386,7 +388,7 @@ impl ManagementGroup {
                     tracing::warn!(%error, "cannot flush the management state");
                 }
             }
-            // Also where nothing is decided: it fixes the times that are shown if there is no majority.
+            // Standbys do this too, because it records the times that are shown when there is no majority.
             let unreachable = self.unreachable(&model);
             self.reports.lock().retain(|instance, _| !model.topology.departed.contains_key(instance));
             majority.check(&model, &unreachable);
@@ -396,7 +398,7 @@ impl ManagementGroup {
             }
             self.active_since.lock().get_or_insert_with(Instant::now);
             for command in self.due_commands(&model, unreachable) {
-                // What came before may have waited for a majority while instances had nobody to report to.
+                // An earlier command may have waited for a majority, while instances had no manager to report to.
                 if let Command::InstanceDown { instance, .. } = &command
                     && !self.unreachable(&self.last_known()).contains_key(instance)
                 {
@@ -438,8 +440,8 @@ impl ManagementGroup {
     }
 }
 
-/// Says in the log when a majority of the management instances has been missing for a while, and when it is back. Without one nobody is recorded as
-/// down, so that a log would tell nothing of the failure that matters most.
+/// Logs when a majority of the management instances has been missing for a while, and when it returns. Without a
+/// majority no instance is recorded as down, so the log would otherwise omit the most serious failure.
 #[derive(Default)]
 struct MajorityMonitor {
     missing_since: Option<Instant>,
@@ -470,7 +472,7 @@ impl MajorityMonitor {
     }
 }
 
-/// Milliseconds since 1970-01-01 UTC; only shown to people, never compared.
+/// Milliseconds since 1970-01-01 UTC. The value is only displayed, never compared.
 pub fn now_ms() -> Millis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Millis::try_from(since.as_millis()).unwrap_or(Millis::MAX)

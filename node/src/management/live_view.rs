@@ -1,4 +1,5 @@
-//! What the reports of instances say beyond the model: who leads, what is being loaded, whose disk hangs. The active manager and the console see it alike.
+//! Summarizes the parts of the instances' reports that the model lacks, such as leaders, load progress and hung disks.
+//! The active manager and the console share this view.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -10,18 +11,18 @@ use tokio::time::Instant;
 use super::agent::Report;
 use super::group::now_ms;
 
-/// An instance that has said nothing for so long is down, although its connection stands.
+/// An instance that has not reported for this long is down, even if it is connected.
 pub const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// What an instance said last.
+/// An instance's last report.
 pub struct ReceivedReport {
-    /// When.
+    /// The time of its arrival.
     pub at: Instant,
-    /// What.
+    /// Its content.
     pub report: Report,
 }
 
-/// Without who is active, and without feature levels.
+/// Builds the view, except for the active manager and the feature levels.
 pub fn live_view(
     model: &Model,
     received: &HashMap<InstanceNumber, ReceivedReport>,
@@ -30,7 +31,7 @@ pub fn live_view(
     let mut leaders = BTreeMap::new();
     for (_, received) in received.iter().filter(|(instance, _)| !unreachable.contains_key(instance)) {
         for (database, set, element) in &received.report.leading {
-            // Two may claim a set around a change of leaders; the one that was heard last is right more often.
+            // Two elements may claim a set during a leader change. The later report is more often right.
             let newer = leaders.get(&(*database, *set)).is_none_or(|(at, _)| *at < received.at);
             if newer {
                 leaders.insert((*database, *set), (received.at, *element));

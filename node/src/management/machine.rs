@@ -1,7 +1,7 @@
 //! The management group's state machine: the model, kept in memory and written to one file when it is flushed.
 //!
-//! The log is the write-ahead log: after a crash the file is read and the log applied from there. The file is replaced as a whole (the
-//! model is small), so it is never half new.
+//! The Raft log is the write-ahead log: after a crash the file is read, and the log is applied from there. The model is
+//! small, so the file is replaced atomically as a whole.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,10 +23,11 @@ struct StateFile {
     model: Vec<u8>,
 }
 
-/// The machine; others see the model through [`ManagementMachine::watch`].
+/// The state machine. Readers get the model through [`ManagementMachine::watch`].
 pub struct ManagementMachine {
     directory: PathBuf,
-    /// Held while the file is replaced, and taken before `state`: who applies must not wait for a disk. False once the directory is another's.
+    /// Locked while the file is replaced, and before `state`, because an apply must not wait for the disk. False after
+    /// [`ManagementMachine::close`], when the directory may belong to another member.
     writing: Mutex<bool>,
     state: Mutex<State>,
     model: watch::Sender<Arc<Model>>,
@@ -38,7 +39,7 @@ struct State {
 }
 
 impl ManagementMachine {
-    /// Reads the state in `directory`, which is made if it is missing.
+    /// Reads the state in `directory`, which is created if it is missing.
     pub fn open(directory: &Path) -> Result<Self, StateMachineError> {
         std::fs::create_dir_all(directory).map_err(|e| failed(directory, &e))?;
         let state = read(directory)?;
@@ -46,12 +47,12 @@ impl ManagementMachine {
         Ok(Self { directory: directory.to_owned(), writing: Mutex::new(true), state: Mutex::new(state), model })
     }
 
-    /// No flush writes anything once this returns, not even one that was begun before.
+    /// No flush writes anything once this returns, not even one that started earlier.
     pub fn close(&self) {
         *self.writing.lock() = false;
     }
 
-    /// The model as applied here, with changes.
+    /// Watches the model as it is applied here.
     pub fn watch(&self) -> watch::Receiver<Arc<Model>> {
         self.model.subscribe()
     }
@@ -87,7 +88,7 @@ fn failed(path: &Path, error: &dyn std::fmt::Display) -> StateMachineError {
     StateMachineError(format!("management state {}: {error}", path.display()))
 }
 
-/// The reply of a command as it travels through the log's reply.
+/// Decodes the reply to an applied command.
 pub fn decode_reply(bytes: &[u8]) -> Result<Result<Reply, Refused>, String> {
     serde_json::from_slice(bytes).map_err(|e| e.to_string())
 }

@@ -1,7 +1,8 @@
-//! This instance's seat in the management group: runs a member for as long as the orders give it one.
+//! This instance's membership in the management group: runs a member while the desired state assigns one.
 //!
-//! When seat or era change, the old member is stopped, struck from the identity file, and removed with its log and state; only then is the new one
-//! recorded. So after a crash at any step a member either has all its votes or never runs again. A disk that fails meanwhile ends the process.
+//! When the member or the generation changes, the old member is stopped, deleted from the identity file, and removed
+//! with its log and state. Only then is the new one recorded. So after a crash at any step, a member either has all its
+//! votes or never runs again. A disk failure meanwhile ends the process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,31 +23,31 @@ use super::group::ManagementGroup;
 use super::machine::ManagementMachine;
 use crate::instance::directory::{DataDirectory, GridMembership, MembershipRecord};
 
-/// How long each management instance leaves it to the one before to found their group.
+/// How long each management instance waits for the previous one to bootstrap the group.
 const BOOTSTRAP_STAGGER: Duration = Duration::from_secs(2);
 
-/// What a member needs of its instance.
+/// The services of the instance that a member uses.
 pub struct Dependencies {
-    /// The instance's place in the grid.
+    /// The instance's membership in the grid.
     pub membership: GridMembership,
-    /// Where the state lives.
+    /// The directory that holds the member's state.
     pub directory: Arc<DataDirectory>,
-    /// Groups run here.
+    /// The host of the Raft groups.
     pub raft: RaftHost,
-    /// The runtime on which they are started.
+    /// The runtime on which Raft groups are started.
     pub consensus: tokio::runtime::Handle,
-    /// What says who manages.
+    /// The desired state, which names the managers.
     pub desired_state: Arc<DesiredStateStore>,
-    /// Where the instance is, if it has ever moved.
+    /// The instance's location, if it has ever moved.
     pub moved_to: Option<Location>,
 }
 
-/// What one instance has to do with management; most have no member.
+/// One instance's relation to the management group. Most instances run no member.
 pub struct ManagementMembership {
     pub(super) dependencies: Dependencies,
     record: Mutex<MembershipRecord>,
     member: Mutex<Option<Arc<ManagementGroup>>>,
-    /// The manager that took this instance's last report.
+    /// The manager that accepted this instance's last report.
     pub(super) reports_to: Mutex<Option<InstanceNumber>>,
     pub(super) last_report: Mutex<Option<super::agent::Report>>,
 }
@@ -56,7 +57,8 @@ fn group_of(era: Generation) -> GroupId {
 }
 
 impl ManagementMembership {
-    /// The seat that the identity file records, or else that of the grid's founding. Nothing runs before [`ManagementMembership::reconcile`].
+    /// Uses the membership in the identity file, or else the one from the grid's bootstrap. No member runs before
+    /// [`ManagementMembership::reconcile`].
     pub fn new(dependencies: Dependencies, recorded: Option<MembershipRecord>) -> Arc<Self> {
         let own = dependencies.membership.instance;
         let is_initial_manager = dependencies.membership.initial_managers().any(|(number, _)| number == own);
@@ -73,7 +75,7 @@ impl ManagementMembership {
         })
     }
 
-    /// The member that runs here. One whose era is over is asked nothing any more, even before it has stopped.
+    /// The member that runs here. A member of an earlier generation is hidden even before it has stopped.
     pub fn member(&self) -> Option<Arc<ManagementGroup>> {
         let era = self.dependencies.desired_state.position().generation;
         self.member.lock().clone().filter(|member| member.generation() >= era)
@@ -84,36 +86,36 @@ impl ManagementMembership {
         self.member().filter(|member| member.group().term().is_some())
     }
 
-    /// Where this instance is, as long as its orders say otherwise.
+    /// This instance's location, while the model records another.
     pub(super) fn unrecorded_move(&self) -> Option<Location> {
         let (here, desired_state) = (self.dependencies.moved_to.as_ref()?, self.dependencies.desired_state.newest()?);
         let known = desired_state.model.as_ref()?.instances.get(&self.dependencies.membership.instance)?;
         (known.spec.location() != *here).then(|| here.clone())
     }
 
-    /// The manager that took this instance's last report.
+    /// The manager that accepted this instance's last report.
     pub fn active(&self) -> Option<InstanceNumber> {
         *self.reports_to.lock()
     }
 
-    /// What this instance has last reported, or tried to.
+    /// The last report that this instance sent, or tried to send.
     pub fn last_report(&self) -> Option<super::agent::Report> {
         self.last_report.lock().clone()
     }
 
-    /// The newest orders at hand.
+    /// The newest desired state.
     pub fn desired_state(&self) -> Option<Arc<quorate_management::planning::desired_state::DesiredState>> {
         self.dependencies.desired_state.newest()
     }
 
-    /// The orders in effect, with changes.
+    /// Watches the desired state that is in effect.
     pub fn watch_desired_state(
         &self,
     ) -> tokio::sync::watch::Receiver<Option<Arc<quorate_management::planning::desired_state::DesiredState>>> {
         self.dependencies.desired_state.watch()
     }
 
-    /// Who may be active.
+    /// The instances that may be the active manager.
     pub(super) fn managers(&self) -> Vec<InstanceNumber> {
         match self.dependencies.desired_state.newest() {
             Some(desired_state) => {
@@ -129,7 +131,7 @@ impl ManagementMembership {
         self.dependencies.raft.peers().addresses().remove(&active)
     }
 
-    /// Where an instance without a member sends operators' requests.
+    /// The address to which an instance without a member forwards operators' requests.
     pub fn manager_address(&self) -> Option<String> {
         let (peers, own) = (self.dependencies.raft.peers(), self.dependencies.membership.instance);
         let active = *self.reports_to.lock();
@@ -138,7 +140,7 @@ impl ManagementMembership {
         peers.addresses().remove(&reachable.min_by_key(|other| Some(*other) != active)?)
     }
 
-    /// What the orders want, if that is not what is.
+    /// The desired membership, if it differs from the current one.
     fn pending_change(&self) -> Option<MembershipRecord> {
         let (desired_state, record) = (self.dependencies.desired_state.newest()?, *self.record.lock());
         let model = desired_state.model.as_ref().filter(|model| model.position() >= record.since)?;
@@ -151,7 +153,7 @@ impl ManagementMembership {
         })
     }
 
-    /// Starts the member that the orders want, in place of any other. Called once before [`ManagementMembership::run`].
+    /// Starts the desired member in place of any other. Must be called once before [`ManagementMembership::run`].
     pub async fn reconcile(&self) -> anyhow::Result<()> {
         self.shut_down().await;
         if let Some(wanted) = self.pending_change() {
@@ -207,7 +209,7 @@ impl ManagementMembership {
         Ok(())
     }
 
-    /// Does the member's work, and follows the orders, until `stop`; then stops the member.
+    /// Runs the member and follows the desired state until `stop`, then stops the member.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut desired_state = self.dependencies.desired_state.watch();
         loop {
@@ -233,8 +235,8 @@ impl ManagementMembership {
         self.shut_down().await;
     }
 
-    /// Makes the first membership of an era's group, which is nothing to do once there is one. Each founder does it in its turn, since those before it
-    /// may not have heard of the grid.
+    /// Initializes the Raft membership of a generation's group, unless it has one. Each initial member does so in turn,
+    /// because the earlier ones may not have learned of the grid.
     async fn bootstrap_group(&self, group: &Group, era: Generation) {
         let initial_instances = match era.is_first() {
             true => self.dependencies.membership.initial_managers().map(|(number, _)| number).collect(),

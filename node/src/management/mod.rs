@@ -1,9 +1,11 @@
-//! The management group of this instance, and what ties the instance to the active member wherever that is.
+//! This instance's member of the management group, and its connection to the active manager.
 //!
-//! `machine` is the replicated state, `group` its running member and what it hears of the instances, `agent` the conversation of every instance with the active
-//! one, `founding` how instances that belong to no grid yet come to one, `gathering` who may found one together. `kept` holds the newest orders,
-//! `seat` runs a member while they say so, `survey` finds newer ones where no manager brings them. `bootstrap_mark`
-//! remembers outside the data directory that the instance has belonged to a grid.
+//! `machine` is the replicated state, and `group` the running member. `agent` reports to the active manager, and
+//! `live_view` summarizes the reports. `desired_state_store` holds the newest desired state, `membership` runs a member
+//! while that state assigns one, and `peer_poll` finds newer states when no manager delivers them.
+//!
+//! `bootstrap_protocol` brings instances into a grid, and `bootstrap_check` validates those that create one.
+//! `bootstrap_mark` records outside the data directory that the instance has belonged to a grid.
 
 pub mod agent;
 mod bootstrap_check;

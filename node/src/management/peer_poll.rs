@@ -1,8 +1,10 @@
-//! Instances ask each other about management, past the managers: for operators, and to find orders that no manager brings.
+//! Instances poll each other about management, bypassing the managers. This serves operators, and finds desired states
+//! that no manager delivers.
 //!
-//! An instance asks when it starts and while nobody takes its reports; the active manager asks those who do not report to it. Whoever finds a newer
-//! state takes it over. So a new era reaches all that reach anybody who knows it, the managers of the old one too, and an instance that was away finds
-//! managers that were none when it left. Only what was applied is passed on, which a majority has agreed to.
+//! An instance polls when it starts and while no manager accepts its reports. The active manager polls the instances
+//! that do not report to it. An instance that finds a newer state adopts it. So a new generation spreads to every
+//! instance that can reach one that has it, including the old managers, and an instance that was away finds managers
+//! that were added meanwhile. Only applied state is passed on, which a majority has agreed to.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -25,42 +27,44 @@ use super::bootstrap_protocol;
 use super::group::now_ms;
 use super::membership::ManagementMembership;
 
-/// Questions about management.
+/// The peer service for polls.
 pub const SERVICE: u8 = 48;
 
-/// How long an instance may take to answer; and how long a start waits for that.
+/// The timeout of a poll, and the shorter one at startup.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Between two looks for a newer state, and how many instances are asked in each.
+/// The polling interval for a newer state, and the number of instances per poll.
 const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK.saturating_mul(2);
 const PEERS_PER_POLL: usize = 8;
 
-/// A connection that failed is tried again within this time: an instance that has just come back is not to be taken for lost.
+/// A failed connection is redialed within this time. Waiting for that keeps an instance that has just returned from
+/// counting as lost.
 const REDIAL: Duration = Duration::from_millis(300);
 
-/// Between two looks whether a new era has begun to decide.
+/// The polling interval while a new generation becomes active.
 const GENERATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Answered by a [`ManagementState`].
+    /// The response is a [`ManagementState`].
     #[serde(rename = "Standing")]
     State,
-    /// Answered by the model, if there is a newer one.
+    /// The response is the model, if there is a newer one.
     NewerThan(Position),
-    /// An era begins with this.
+    /// A new generation begins with this model.
     #[serde(rename = "Take")]
     BeginGeneration(Box<Model>),
-    /// Who asks is at this address now. Management may need it there for the majority that records that.
+    /// The sender has moved to this address. Management may need to reach it there for the majority that records the
+    /// move.
     Moved(String),
 }
 
-/// Answers other instances.
+/// Serves the polls of other instances.
 pub struct Receiver {
-    /// Who answers.
+    /// This instance's management membership.
     pub management: Weak<ManagementMembership>,
-    /// Where: not beside consensus.
+    /// The runtime that handles polls. It is not the consensus runtime.
     pub runtime: tokio::runtime::Handle,
 }
 
@@ -116,7 +120,7 @@ impl ManagementMembership {
         (newest.level >= Feature::ManagementGenerations.level() && newest.position() > known).then(|| newest.clone())
     }
 
-    /// The answer of another instance, or what can be told without.
+    /// Sends a request to another instance. The error shows whether that instance is alive.
     async fn send<T: DeserializeOwned>(&self, to: InstanceNumber, request: &Request) -> Result<T, PollResponse> {
         let message = Bytes::from(serde_json::to_vec(request).expect("a question has no unserialisable parts"));
         match tokio::time::timeout(
@@ -131,7 +135,7 @@ impl ManagementMembership {
         }
     }
 
-    /// Takes over the state of an instance, which may be this one, if it is newer than `known`.
+    /// Adopts the model of an instance, which may be this one, if it is newer than `known`.
     async fn fetch_model_from(&self, instance: InstanceNumber, known: Position) {
         let model = match instance == self.dependencies.membership.instance {
             true => self.model_after(known),
@@ -142,7 +146,7 @@ impl ManagementMembership {
         }
     }
 
-    /// The other instances whose programs may be able to pass orders on.
+    /// The other instances whose binaries may be able to pass a model on.
     fn peers_with_model(&self) -> Vec<InstanceNumber> {
         let levels = self.dependencies.raft.peers().levels();
         let mut others: Vec<_> = self.dependencies.raft.peers().addresses().into_keys().collect();
@@ -155,13 +159,14 @@ impl ManagementMembership {
         others
     }
 
-    /// Before a member or an element is started: instances that come back together must not go on with an era, or a replica set, that is over.
+    /// Fetches newer models before a member or an element starts. Instances that return together must not continue a
+    /// generation or a replica set that has ended.
     pub async fn fetch_newer_model(&self) {
         if self.dependencies.desired_state.newest().is_none() {
             return;
         }
         let known = self.dependencies.desired_state.position();
-        // Those who did not answer the introduction a moment ago are not waited for again.
+        // Do not wait again for instances that have just failed the handshake.
         let met = self.dependencies.raft.peers().levels();
         let asked = self.peers_with_model().into_iter().filter(|other| met.contains_key(other));
         drop(
@@ -170,7 +175,8 @@ impl ManagementMembership {
         );
     }
 
-    /// Looks for a newer state wherever there may be one, and says where this instance has moved; runs until it is dropped.
+    /// Polls the instances that may have a newer model, and announces this instance's address after a move. Runs until
+    /// the future is dropped.
     pub async fn watch_for_newer_model(self: Arc<Self>) {
         for round in 0.. {
             quorate_raft::aligned_tick(POLL_INTERVAL).await;
@@ -193,8 +199,9 @@ impl ManagementMembership {
         }
     }
 
-    /// While no manager answers, finds out who is at the `configured` addresses: all that the orders name may have been replaced, or have moved.
-    /// Whatever level is known here, since the upgrade may have been finalised meanwhile. Runs until it is dropped.
+    /// While no manager responds, identifies the instances at the `configured` addresses, because all those in the
+    /// desired state may have been replaced or have moved. This ignores the local feature level, since the upgrade may
+    /// have been finalized meanwhile. Runs until the future is dropped.
     pub async fn discover_peers(self: Arc<Self>, configured: Vec<String>) {
         let peers = self.dependencies.raft.peers();
         let watch = async |address: String| loop {
@@ -219,7 +226,7 @@ impl ManagementMembership {
         self.send(instance, &Request::State).await.map_or_else(|polled| polled, PollResponse::State)
     }
 
-    /// Asks all instances, also those that only a newer state names, which is taken over.
+    /// Polls all instances. A newer state is adopted, and the instances that only it names are polled too.
     pub async fn poll_peers(&self) -> Result<PeerPoll, PortError> {
         let kept = &self.dependencies.desired_state;
         let mut polled = BTreeMap::new();
@@ -264,7 +271,8 @@ impl ManagementMembership {
         Ok(PeerPoll { position: desired_state.position(), level: desired_state.level, instances: instances.collect() })
     }
 
-    /// Begins the era after that of `newest`, and waits until this instance decides in it. Once it is in the orders it goes on by itself.
+    /// Begins the generation after that of `newest`, and waits until this instance is active in it. Once the generation
+    /// is in the desired state, it proceeds without this call.
     pub async fn begin_generation(&self, newest: Position) -> Result<(), PortError> {
         let model = self
             .model_after(Position::default())

@@ -108,7 +108,7 @@ async fn reopen_after(error: Error, migration: &Migration<'_>, mut guard: Publis
         }
     }
     print_line("The cutover has failed. The source is open again, and still has all data.");
-    // What is left of the way back is removed by the next run too.
+    // The next run also removes any remains of the reverse replication.
     drop(reverse::remove_unused(migration, &mut guard).await);
     // If the record stays, the next run reopens the source once more, which does no harm.
     if let Ok(mut target) = migration.staging.connect_to_write(&migration.database).await {

@@ -95,7 +95,7 @@ impl State {
         Ok(state)
     }
 
-    /// The facts of the opposite direction, from the `grid`'s complete copy. `reopen_sql` reopens PostgreSQL's database.
+    /// The facts of the reverse direction, from the `grid`'s complete copy. `reopen_sql` reopens PostgreSQL's database.
     pub(super) async fn reversed(
         &self,
         args: &Args,

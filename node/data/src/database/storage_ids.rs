@@ -1,9 +1,9 @@
 //! Allocates the ids of new objects outside their transactions, from feature level 3 on.
 //!
-//! A gateway reserves a block of ids from a counter in the map's first replica set. Ids are unique because:
+//! A gateway reserves a range of ids from a counter in the map's first replica set. Ids are unique because:
 //!
 //! - all gateways with one routing of the map use the same counter;
-//! - a block serves only transactions with its routing, and those cannot commit DDL after the routing has changed;
+//! - a range serves only transactions with its routing, and those cannot commit DDL after the routing has changed;
 //! - a reservation starts above the version row's `next_storage_id`, which is above every committed id.
 //!
 //! The counter therefore need not survive moves, losses or restores.
@@ -18,7 +18,7 @@ use quorate_txn::protocol::SetId;
 use super::state::DatabaseState;
 use crate::store::catalog::{CatalogSnapshot, VersionRow, id_counter_key};
 
-/// Small, because a restart wastes the rest of a block.
+/// Small, because a restart wastes the rest of a range.
 const RANGE_SIZE: u32 = 32;
 
 impl DatabaseState {
@@ -33,10 +33,10 @@ impl DatabaseState {
         Ok(reserved.0.start - 1)
     }
 
-    /// The first id of a new block.
+    /// The first id of a new range.
     async fn reserve_ids(&self, set: SetId) -> Result<u32, Error> {
         let fail = |error| match self.error(error) {
-            // Only the block is lost; the client's transaction has certainly not committed.
+            // Only the range is lost; the client's transaction has certainly not committed.
             error if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
                 Error::serialization_failure("could not allocate an OID")
             }

@@ -1,13 +1,13 @@
 //! Table locks, which make DDL wait for the open writers below SERIALIZABLE on all gateways, and new writers for DDL.
-//! READ COMMITTED readers take part too, but only the strongest block excludes them.
+//! READ COMMITTED readers take part too, but only the strongest DDL lock excludes them.
 //!
 //! A writer records its [`Usage`] of a table at its own gateway alone, which costs no message. DDL and LOCK TABLE place
 //! a [`DdlLock`] at every gateway. Correctness does not depend on these locks: if one is lost, or a gateway does not
 //! respond, catalog validation (rule 14) fails the writer. LOCK TABLE also holds locks at the leaders, and
 //! [`revocation`] covers the one mode that those do not enforce completely.
 //!
-//! This file has one gateway's lock table. [`holder`] acquires locks for a transaction, and [`waits`] looks at all
-//! gateways to find deadlocks and abandoned blocks.
+//! This file has one gateway's lock table. [`holder`] acquires locks for a transaction, and [`waits`] queries all
+//! gateways to find deadlocks and abandoned DDL locks.
 
 mod holder;
 mod revocation;
@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 pub(crate) use self::holder::{HolderMark, TableHolder, WaitPolicy};
 use crate::store::catalog::MAP;
 
-/// A block under this id applies to every table.
+/// A DDL lock under this id applies to every table.
 pub(crate) const ALL_TABLES: u32 = MAP;
 
 /// How long a gateway delays its response while the awaited users remain.
@@ -55,7 +55,7 @@ pub(crate) enum Usage {
 }
 
 impl Usage {
-    /// Whether every block that excludes `other` also excludes this usage.
+    /// Whether every DDL lock that excludes `other` also excludes this usage.
     fn covers(self, other: Usage) -> bool {
         match other {
             Usage::Read => true,
@@ -65,7 +65,8 @@ impl Usage {
     }
 }
 
-/// The usages that a transaction keeps out. Blocks do not conflict with each other: DDL locks order their owners.
+/// The usages that a transaction keeps out. DDL locks do not conflict with each other: the locks on catalog objects at
+/// the leaders order their owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DdlLock {
     /// For LOCK TABLE, which then locks all rows in shared mode.
@@ -91,7 +92,7 @@ impl DdlLock {
         }
     }
 
-    /// The block that excludes exactly the usages that either of the two excludes.
+    /// The DDL lock that excludes exactly the usages that either of the two excludes.
     fn union(self, other: DdlLock) -> DdlLock {
         match (self, other) {
             _ if self == other => self,
@@ -102,10 +103,10 @@ impl DdlLock {
     }
 }
 
-/// Blocks by the id of their table.
+/// DDL locks by the id of their table.
 pub(crate) type DdlLocks = BTreeMap<u32, DdlLock>;
 
-/// The blocks that must replace `granted` ones, or join them, to exclude all that the `wanted` ones do.
+/// The DDL locks that must replace `granted` ones, or join them, to exclude all that the `wanted` ones do.
 fn missing_ddl_locks(granted: &DdlLocks, mut wanted: DdlLocks) -> DdlLocks {
     wanted.retain(|table, ddl_lock| {
         let Some(held) = granted.get(table) else { return true };
@@ -127,7 +128,7 @@ fn exclude(ddl_locks: &DdlLocks, usages: &[(u32, Usage)]) -> bool {
     })
 }
 
-/// The effect of requested blocks on new users.
+/// The effect of requested DDL locks on new users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Stage {
     /// None: the owner has postponed itself.
@@ -138,7 +139,7 @@ enum Stage {
     Claimed,
 }
 
-/// All blocks of one transaction. Each message replaces the previous one.
+/// All DDL locks of one transaction. Each message replaces the previous one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct OwnerState {
     /// Rises with each message, so that a late one has no effect.
@@ -150,8 +151,7 @@ struct OwnerState {
 
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// The response lists the users that conflict with the requested blocks. It is delayed while an awaited one
-    /// remains.
+    /// The response lists the users that conflict with the requested locks. It is delayed while an awaited one remains.
     DdlLock {
         owner: Txn,
         state: OwnerState,
@@ -178,21 +178,21 @@ struct Blocker {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Wait {
     age: u64,
-    /// The usages that it wants. Empty if it waits to place blocks.
+    /// The usages that it wants. Empty if it waits to place DDL locks.
     usages: Vec<(u32, Usage)>,
     blockers: Vec<Blocker>,
-    /// The owners of queued blocks that it may pass.
+    /// The owners of queued DDL locks that it may pass.
     passes: Vec<Txn>,
 }
 
 /// The state of one gateway.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct LockTableState {
-    /// Of its own transactions.
+    /// The usages of this gateway's transactions.
     usages: HashMap<Txn, Vec<(u32, Usage)>>,
-    /// Of the transactions of all gateways.
+    /// The DDL locks of the transactions of all gateways.
     owners: BTreeMap<Txn, OwnerState>,
-    /// Of its own transactions.
+    /// The waits of this gateway's transactions.
     waits: BTreeMap<Txn, Wait>,
 }
 
@@ -230,7 +230,7 @@ impl TableLocks {
         TableLocks { state: Mutex::default(), has_ddl_locks: false.into(), changed: Notify::new(), deadlock_timeout }
     }
 
-    /// Whether any transaction has or wants a block.
+    /// Whether any transaction has or wants a DDL lock.
     pub(crate) fn has_ddl_locks(&self) -> bool {
         self.has_ddl_locks.load(Ordering::Relaxed)
     }
@@ -241,7 +241,7 @@ impl TableLocks {
         let result = change(&mut state);
         let had_ddl_locks = self.has_ddl_locks.swap(!state.owners.is_empty(), Ordering::Relaxed);
         drop(state);
-        // Without blocks, nobody waits.
+        // Without DDL locks, no transaction waits.
         if had_ddl_locks {
             self.changed.notify_waiters();
         }
@@ -267,7 +267,7 @@ impl TableLocks {
         is_free
     }
 
-    /// Stores an owner's blocks, and returns the users that conflict with the requested ones.
+    /// Stores an owner's DDL locks, and returns the users that conflict with the requested ones.
     fn place(&self, owner: Txn, mut new: OwnerState) -> Vec<Txn> {
         self.change(|state| {
             let users = state.users(owner, &new.requested);

@@ -1,8 +1,8 @@
 //! The elements of this instance: reconciles each with its desired state, step by step, and reports its status.
 //!
 //! Reconciliation is level-triggered. One task per element compares the desired state with the actual one, takes the
-//! next step and waits for a change. A failed step is retried only when the order's attempt number rises or the process
-//! restarts. The same task runs the element's periodic maintenance.
+//! next step and waits for a change. A failed step is retried only when the desired state's attempt number rises or the
+//! process restarts. The same task runs the element's periodic maintenance.
 
 mod lifecycle;
 
@@ -102,7 +102,8 @@ impl Elements {
         })
     }
 
-    /// Sets how elements reach the other sets of their database. Must be called once, before [`Self::apply_desired_state`].
+    /// Sets how elements reach the other sets of their database. Must be called once, before
+    /// [`Self::apply_desired_state`].
     pub fn connect(&self, sets: RouterLookup) {
         let first = self.sets.set(sets).is_ok();
         assert!(first, "elements are connected once");
@@ -192,8 +193,8 @@ impl Elements {
         }
     }
 
-    /// Removes an unloaded element that management no longer lists. Its files stay, since nobody ordered their
-    /// deletion.
+    /// Removes an unloaded element that management no longer lists. Its files stay, since their deletion was not
+    /// requested.
     fn remove_if_unlisted(&self, entry: &Entry, desired: &DesiredElement) -> bool {
         let mut entries = self.entries.lock();
         let forgotten = entry.is_unlisted.load(Ordering::Relaxed);

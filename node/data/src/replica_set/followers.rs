@@ -1,8 +1,7 @@
 //! Decides how promptly a leader updates the follower on the requesting gateway's instance.
 //!
-//! A follower that nobody reads applies entries in batches, which is much cheaper. Optimistic statements (rule 27,
-//! local snapshots) need no faster updates while they succeed. A wrong guess costs a message or a retry, never
-//! correctness.
+//! A follower without readers applies entries in batches, which is much cheaper. Optimistic statements (rule 27, local
+//! snapshots) need no faster updates while they succeed. A wrong guess costs a message or a retry, never correctness.
 
 use quorate_txn::protocol::{Failure, LogIndex, NO_INDEX, Operation, Reply};
 

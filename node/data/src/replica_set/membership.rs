@@ -56,7 +56,7 @@ fn voters_after_move(
 #[derive(Default)]
 pub(crate) struct MembershipChanges {
     replacement: Option<(MemberReplacement, AbortOnDropHandle<()>)>,
-    /// The task for any other membership change, and the order that it follows.
+    /// The task for any other membership change, and the desired state that it follows.
     reconciliation: Option<(DesiredElement, AbortOnDropHandle<Option<Outcome>>)>,
     /// The work of [`MembershipChanges::prepare`].
     preparing: Option<AbortOnDropHandle<()>>,
@@ -86,7 +86,7 @@ impl MembershipChanges {
     }
 
     /// Starts a change if one is due and none is in progress. Catching up has no time limit, so it runs as a task.
-    /// `confirmed` is this element's term as leader, if management has confirmed the order during that term.
+    /// `confirmed` is this element's term as leader, if management has confirmed the desired state during that term.
     pub(crate) fn start_if_due(
         &mut self,
         group: &Group,
@@ -157,7 +157,7 @@ impl MembershipChanges {
     }
 }
 
-/// Brings the group to the members of an order, for as long as this element leads in `term`.
+/// Brings the group to the desired members, for as long as this element leads in `term`.
 async fn reconcile(group: Group, desired: DesiredElement, term: u64) -> Option<Outcome> {
     let brings_no_copy =
         desired.moving().is_some_and(|moving| moving.to.iter().all(|to| desired.witnesses().contains(&to.element)));

@@ -1,8 +1,9 @@
 //! Routes requests from a gateway to the leaders of one database's replica sets, and receives those of other instances.
 //!
-//! Any member of a set may be asked, if necessary through a third instance, and responds with the leader that it knows.
-//! A request that changes state goes to one element only, and is not retried once it may have arrived. Until then, the
-//! search for the leader continues. A call that waits for a deposed leader ends as lost once a [`successor`] responds.
+//! A request may go to any member of a set, if necessary through a third instance, which responds with the leader that
+//! it knows. A request that changes state goes to one element only, and is not retried once it may have arrived. Until
+//! then, the search for the leader continues. A call that waits for a deposed leader ends as lost once the
+//! [`next_leader`] responds.
 
 mod next_leader;
 
@@ -288,7 +289,7 @@ impl Router {
     /// Like [`Router::send`], but gives the response up as lost when another instance turns out to lead.
     async fn send_unless_deposed(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, SendError> {
         let mut response = std::pin::pin!(self.send(to, set, request));
-        // This instance's own element is not frozen, and steps down when it hears of a successor.
+        // This instance's own element is not frozen, and steps down when it learns of the next leader.
         if to == self.own {
             return response.await;
         }

@@ -1,5 +1,5 @@
-//! Revival: inspects a surviving replica of a lost set, and bootstraps the set's next generation from it, optionally
-//! rolled back to an epoch.
+//! Inspects a surviving replica of a lost set, and bootstraps the set's next generation from it, optionally rolled back
+//! to an epoch.
 //!
 //! The replica's whole log counts, although its tail may be uncommitted, because it may hold acknowledged commits. The
 //! replica's files are only read, and the new element exists once its `CURRENT` is written, so a crash at any point is
@@ -115,7 +115,7 @@ pub(crate) fn recovery_state(
     ))
 }
 
-/// Creates the ordered element's files from those of `seed`, an unloaded replica of the set `of`.
+/// Creates the desired element's files from those of `seed`, an unloaded replica of the set `of`.
 pub(crate) fn bootstrap(
     context: &ElementContext,
     desired: &DesiredElement,

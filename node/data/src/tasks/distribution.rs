@@ -114,7 +114,7 @@ impl Schema for Database {
             }
         };
         let policy = WaitPolicy { timeout: None, yields: true, waits_out_stalls: false };
-        // Without the block, the writers fail validation.
+        // Without the DDL lock, the writers fail validation.
         tokio::select! {
             _ = holder.acquire_ddl_locks([(ALL_TABLES, DdlLock::All)].into(), policy) => {}
             () = loss => {}

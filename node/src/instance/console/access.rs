@@ -29,7 +29,7 @@ enum Origin {
     Local,
     /// Through a proxy on this machine.
     Forwarded { to_localhost: bool },
-    /// From another machine, or to another name: a foreign page could have its visitor's browser send that.
+    /// From another machine, or to another host name, as a foreign page can make its visitor's browser send.
     Remote,
 }
 
@@ -90,7 +90,7 @@ impl Console {
         }
     }
 
-    /// Whether the configuration opens the console to everybody.
+    /// Whether the configuration makes the console public.
     fn is_public(&self) -> bool {
         let config = &self.config;
         let is_insecure = config.without_tls && config.without_passwords && config.peer_tls != PeerTls::Require;
@@ -117,7 +117,7 @@ impl Console {
         })
     }
 
-    /// Logs that warning, once the instance knows its grid.
+    /// Logs [`Self::login_warning`] once the instance has a model of its grid.
     pub(in crate::instance) async fn log_login_warning(&self) {
         while self.port.local_model().is_err() {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;

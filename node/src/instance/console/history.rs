@@ -1,4 +1,4 @@
-//! The load of this instance during the last hour. It is in memory alone: what has to last is for Prometheus.
+//! The load of this instance during the last hour. It is kept only in memory; Prometheus stores longer histories.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,12 +21,12 @@ const SAMPLES_MAX: usize = 720;
 #[serde(default)]
 pub(super) struct Sample {
     at_ms: Millis,
-    /// A second.
+    /// Requests per second; `errors` is a rate too.
     requests: f32,
     errors: f32,
     /// `None` without requests.
     p99_ms: Option<f32>,
-    /// 1 is one processor.
+    /// CPU usage in cores.
     #[serde(rename = "processor")]
     cpu: f32,
     /// Resident bytes.
@@ -73,7 +73,7 @@ impl Counters {
     }
 }
 
-/// As Prometheus works it out: requests are taken to be spread evenly between two bounds.
+/// Computes the percentile as Prometheus does, assuming that requests are spread evenly within a bucket.
 fn p99_ms(by_time: &[u64]) -> Option<f32> {
     let mut left = by_time.iter().sum::<u64>() as f32 * 0.99;
     for (n, count) in by_time.iter().map(|count| *count as f32).enumerate().filter(|(_, count)| *count > 0.0) {
@@ -107,12 +107,12 @@ impl History {
         samples.push_back(counted[1].since(&counted[0], gateway));
     }
 
-    /// Of the last five to ten seconds.
+    /// The load of the last five to ten seconds.
     pub(super) fn now(&self, gateway: &Gateway) -> Sample {
         Counters::now(gateway).since(&self.counters.lock()[0], gateway)
     }
 
-    /// The oldest first.
+    /// All samples, oldest first.
     pub(super) fn all(&self) -> Vec<Sample> {
         self.samples.lock().iter().cloned().collect()
     }

@@ -1,5 +1,5 @@
-//! When a member of the management group looks at its state: often for a while after something has happened, seldom otherwise, so that an idle
-//! instance sleeps. What shows only with time, such as the silence of an instance, is found by the seldom looks.
+//! The polling schedule of a management member: fast for a while after an event, and otherwise slow, so that an idle
+//! instance sleeps. The slow polls detect timeouts, such as a silent instance.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::POLL_INTERVAL;
 
-/// Between two looks while nothing happens.
+/// The polling interval while nothing happens.
 const IDLE_POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 
-/// For so long after an event what follows from it is looked for.
+/// How long polling stays fast after an event.
 const FAST_POLL_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) struct PollTimer {
@@ -28,7 +28,8 @@ impl PollTimer {
         Self { applied: group.watch_applied(), connections: peers.incoming(), last_event: Instant::now() }
     }
 
-    /// Completes within [`POLL_INTERVAL`] after a command was applied or a peer has come or gone.
+    /// Waits for the next poll, which is within [`POLL_INTERVAL`] after a command is applied or a peer connects or
+    /// disconnects.
     pub(super) async fn tick(&mut self) {
         let period = if self.last_event.elapsed() < FAST_POLL_PERIOD { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
         tokio::select! {

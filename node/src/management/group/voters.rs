@@ -1,6 +1,7 @@
-//! What a member does about the management group itself: says where it stands, hands the active role on, and brings the voters to the model's seats.
+//! A member's work on the management group itself: reports its state, transfers leadership, and reconciles the voters
+//! with the model's memberships.
 //!
-//! Nothing is remembered between two steps, so the next active member goes on where this one ended.
+//! No state is kept between two steps, so the next active member can continue any change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::{ManagementGroup, POLL_INTERVAL, PollTimer, now_ms};
 
-/// How long a majority may take to confirm the active member in a survey: less than the survey waits for the member.
+/// The timeout of the quorum check in a peer poll. It is shorter than the poll's own timeout.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ManagementGroup {
-    /// What this member says of itself.
+    /// This member's state, for a peer poll.
     pub async fn member_state(&self) -> MemberState {
         let decides = matches!(timeout(QUORUM_CHECK_TIMEOUT, self.read()).await, Ok(Ok(_)));
         let (leads, since_ms) = self.update_role();
@@ -33,7 +34,7 @@ impl ManagementGroup {
         }
     }
 
-    /// Whether this member leads, and since when that is so.
+    /// Whether this member leads, and when that last changed.
     fn update_role(&self) -> (bool, i64) {
         let mut role = self.role.lock();
         if role.0 != self.group.term().is_some() {
@@ -56,13 +57,13 @@ impl ManagementGroup {
         let elected = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
         match timeout(QUORUM_WAIT, elected).await.map(|leader| leader.map(|leader| *leader)) {
             Ok(Ok(leader)) if leader == Some(member) => Ok(()),
-            // A third one was quicker, and is asked in its turn.
+            // A third member won the election, and the request is redirected to it.
             Ok(Ok(_)) => Err(self.not_active()),
             _ => Err(PortError::Unknown("the standby has not taken over in time".into())),
         }
     }
 
-    /// While this member is the active one, makes those vote who are to; runs until it is dropped.
+    /// While this member is active, reconciles the voters with the model. Runs until the future is dropped.
     pub async fn reconcile_voters(&self) {
         let mut timer = PollTimer::new(&self.group, &self.peers);
         loop {
@@ -75,7 +76,7 @@ impl ManagementGroup {
             let wanted: BTreeMap<u64, Member> =
                 staying.map(|(instance, membership)| (membership.member, Member { instance: *instance })).collect();
             if wanted.is_empty() {
-                // The first command is still to come.
+                // The first command has not been applied yet.
                 continue;
             }
             match timeout(QUORUM_WAIT, self.group.step_membership(&wanted, false)).await {

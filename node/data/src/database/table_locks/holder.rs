@@ -31,7 +31,7 @@ use crate::store::catalog::{UNPLANNED_TABLES, table_key};
 /// one, so that the request gets past writers that always overlap.
 const SLICE_FIRST: Duration = Duration::from_millis(200);
 const SLICE_MAX: Duration = Duration::from_millis(3200);
-/// How long a transaction waits for the gateways to remove its blocks.
+/// How long a transaction waits for the gateways to remove its DDL locks.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The leaders have dropped the row locks of a gateway that has been silent for this long.
 const ROW_LOCKS_GONE: Duration = LOCK_SILENCE_MAX.saturating_add(Duration::from_millis(500));
@@ -43,7 +43,7 @@ const UNPLANNED: (u32, Usage) = (UNPLANNED_TABLES, Usage::Read);
 pub(crate) struct WaitPolicy {
     /// The wait then fails with [`TxnError::Busy`].
     pub(crate) timeout: Option<Duration>,
-    /// A request for blocks postpones itself instead of keeping new users waiting for long.
+    /// A request for DDL locks postpones itself instead of keeping new users waiting for long.
     pub(crate) yields: bool,
     /// A gateway that stalls is skipped only once the leaders have dropped its row locks. No validation fails its
     /// holders of FOR SHARE instead.
@@ -68,7 +68,7 @@ pub(crate) struct TableHolder {
     granted: DdlLocks,
     /// The entries of `granted` in the order in which they were made. A later one replaces that of the same table.
     ddl_lock_log: Vec<(u32, DdlLock)>,
-    /// The number of its last message about blocks; 0 if the other gateways know of none.
+    /// The number of its last message about DDL locks; 0 if the other gateways know of none.
     messages: u64,
 }
 
@@ -81,7 +81,7 @@ impl Drop for WaitEntry<'_> {
     }
 }
 
-/// A request for blocks. It is withdrawn when it is dropped, unless it is empty by then.
+/// A request for DDL locks. It is withdrawn when it is dropped, unless it is empty by then.
 struct DdlLockRequest<'a> {
     holder: &'a mut TableHolder,
     ddl_locks: DdlLocks,
@@ -212,8 +212,8 @@ impl TableHolder {
         self.database.table_locks.keep_usages(self.txn, kept.copied().collect());
     }
 
-    /// Releases the blocks that were placed since a mark, or with `only_for_readers` lets readers pass them. Waits a
-    /// moment until the other gateways know.
+    /// Releases the DDL locks that were placed since a mark, or with `only_for_readers` lets readers pass them. Waits
+    /// briefly for the other gateways to acknowledge that.
     pub(crate) async fn release_ddl_locks(&mut self, mark: HolderMark, only_for_readers: bool) {
         if only_for_readers {
             let newer = self.ddl_lock_log[mark.ddl_locks..].iter_mut();
@@ -250,7 +250,7 @@ impl TableHolder {
         is_granted
     }
 
-    /// Waits for the blocks that are in the way of the `wanted` usages, and takes the `kept` ones among them.
+    /// Waits for the DDL locks that conflict with the `wanted` usages, and takes the `kept` ones among those usages.
     pub(crate) async fn await_use(
         &mut self,
         wanted: &[(u32, Usage)],
@@ -273,7 +273,7 @@ impl TableHolder {
         supervise(&database, txn, wait, table_to_report(wanted.iter().map(|(table, _)| *table)), timeout, granted).await
     }
 
-    /// Places blocks at all gateways, and waits until their tables have no conflicting users.
+    /// Places DDL locks at all gateways, and waits until their tables have no conflicting users.
     pub(crate) async fn acquire_ddl_locks(&mut self, ddl_locks: DdlLocks, policy: WaitPolicy) -> Result<(), TxnError> {
         let ddl_locks = missing_ddl_locks(&self.granted, ddl_locks);
         let Some(table) = table_to_report(ddl_locks.keys().copied()) else { return Ok(()) };
@@ -288,7 +288,7 @@ impl TableHolder {
         Ok(())
     }
 
-    /// Waits until the present users of a table have ended, its readers included. Blocks nobody.
+    /// Waits until the present users of a table have ended, its readers included. Blocks no transaction.
     pub(crate) async fn await_current_users(&mut self, table: u32, timeout: Option<Duration>) -> Result<(), TxnError> {
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
         let ddl_locks = [(table, DdlLock::AllAndReaders)].into();
@@ -297,7 +297,7 @@ impl TableHolder {
         supervise(&database, txn, wait, Some(table), timeout, request.await_end(users)).await
     }
 
-    /// Releases the locks, and waits a moment for that: a client that is told of the end must not meet them again.
+    /// Releases the locks, and waits briefly for that, so that the client's next transaction does not meet them.
     pub(crate) async fn release(mut self) {
         await_delivery(self.begin_release()).await;
     }

@@ -1,7 +1,7 @@
-//! Aborts the owner of an explicit ACCESS EXCLUSIVE lock before a waiter drops its block (rule 33, explicit locks).
+//! Aborts the owner of an explicit ACCESS EXCLUSIVE lock before a waiter drops its DDL lock (rule 33, explicit locks).
 //!
-//! The locks of LOCK TABLE at the leaders keep writers out. Only the block keeps out readers and FOR SHARE, so its
-//! owner must not commit once they have passed. DDL places the same block, but holds no gate and needs no abort.
+//! The locks of LOCK TABLE at the leaders keep writers out. Only the DDL lock keeps out readers and FOR SHARE, so its
+//! owner must not commit once they have passed. DDL places the same lock, but holds no gate and needs no abort.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCESS_GATE: u8 = 0;
 
 impl DatabaseState {
-    /// Revokes the blocks of an owner whose gateway is slow or silent, and returns the tables whose blocks must stay.
+    /// Revokes the DDL locks of an owner whose gateway is slow or silent, and returns the tables whose locks must stay.
     /// If it `may_abort`, this aborts an owner that relies on them.
     pub(super) async fn revoke(&self, owner: Txn, state: &OwnerState, may_abort: bool) -> Vec<u32> {
-        // No message follows a grant, so a requested block may have been granted.
+        // No message follows a grant, so a requested lock may have been granted.
         let ddl_locks = state.granted.iter().chain(&state.requested);
         let tables =
             Vec::from_iter(ddl_locks.filter(|(_, ddl_lock)| **ddl_lock == DdlLock::AllAndReaders).map(|(id, _)| *id));

@@ -1,7 +1,7 @@
-//! Random schedules of the table locks of three gateways, with messages that are late, repeated or overtaken.
+//! Random schedules of the table locks of three gateways, with messages that are late, duplicated or reordered.
 //!
 //! The lock tables are the production code. The transactions take the steps of [`super::holder`] without its timers.
-//! Each remembers all that it has asked for, and no two may believe that they hold a conflicting usage and block.
+//! Each remembers all that it has requested, and no two may assume that they hold a conflicting usage and DDL lock.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -13,7 +13,7 @@ const GATEWAYS: usize = 3;
 const USAGES: [Usage; 5] = [Usage::Read, Usage::SharedRows, Usage::ExclusiveRows, Usage::Definition, Usage::Write];
 const DDL_LOCKS: [DdlLock; 4] = [DdlLock::Writes, DdlLock::AllButLockers, DdlLock::All, DdlLock::AllAndReaders];
 
-/// A request for a block whose responses are outstanding.
+/// A request for a DDL lock whose responses are outstanding.
 struct Round {
     wanted: (u32, DdlLock),
     state: OwnerState,
@@ -37,7 +37,7 @@ struct World {
     gateways: [TableLocks; GATEWAYS],
     /// Copies of delivered messages, which may arrive again.
     copies: Vec<(usize, Txn, OwnerState)>,
-    /// The blocks that were granted after a wait.
+    /// The number of DDL locks that were granted after a wait.
     waited: usize,
 }
 

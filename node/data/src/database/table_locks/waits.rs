@@ -1,11 +1,11 @@
-//! The table locks of all gateways together: deadlocks, abandoned blocks, and `pg_locks`.
+//! The table locks of all gateways together: deadlocks, abandoned DDL locks, and `pg_locks`.
 //!
-//! A cycle that includes a table lock includes a transaction that waits for one, so only those look for such cycles.
-//! A cycle through a queued block ends when the waiter passes it. Any other needs a victim. The owner of a block is
-//! preferred, because an autocommit migration is retried unseen and an application's block is not. If the cycle
-//! includes an advisory lock, a session that waits for one is the victim, and finds that out itself.
+//! A cycle that includes a table lock includes a transaction that waits for one, so only those search for such cycles.
+//! A cycle through a queued DDL lock ends when the waiter passes it. Any other needs a victim. The owner of a DDL lock
+//! is preferred, because an autocommit migration is retried automatically and a transaction block is not. If the cycle
+//! includes an advisory lock, a session that waits for one is the victim, and detects that itself.
 //!
-//! A block counts as abandoned if its gateway does not respond, or if it keeps responding much later than the others
+//! A DDL lock counts as abandoned if its gateway does not respond, or if it keeps responding much later than the others
 //! and is slow to answer pings too. Locks at the leaders stay, unless [`super::revocation`] aborts their owner.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,12 +89,12 @@ impl WaitGraph {
         seen.contains(&to)
     }
 
-    /// The owners of the queued blocks that a waiter is behind.
+    /// The owners of the queued DDL locks that a waiter is behind.
     fn ahead_of(&self, txn: Txn) -> impl Iterator<Item = Txn> {
         self.tables.get(&txn).into_iter().flat_map(|wait| &wait.blockers).filter(|it| it.is_queued).map(|it| it.txn)
     }
 
-    /// The owners of queued blocks that a waiter has to pass, because they are waiting for it.
+    /// The owners of queued DDL locks that a waiter has to pass, because they are waiting for it.
     fn passes(&self, txn: Txn) -> Vec<Txn> {
         self.ahead_of(txn).filter(|owner| self.waits_for(*owner, txn, |_, _, _| true)).collect()
     }
@@ -159,13 +159,13 @@ impl DatabaseState {
             let (mut graph, owners) = Box::pin(self.wait_graph(&mut lags)).await;
             // Responses are also late behind large requests, which do not delay pings.
             let is_slow = |gateway| lags.is_excessive(gateway) && self.router.peers().has_lagged(gateway);
-            // Each owner whose blocks are dropped, with the tables whose blocks stay.
+            // Each owner whose DDL locks are dropped, with the tables whose locks stay.
             let mut dropped = Vec::new();
             for (owner, state) in known.iter().filter(|(owner, _)| gateway_of(**owner) != self.own_number()) {
                 let gateway = gateway_of(*owner);
                 let (heard, is_slow) = (lags.last_response.get(&gateway).copied(), is_slow(gateway));
                 if heard.is_some_and(|heard| heard >= asked) && !is_slow {
-                    // The message that ended these blocks was lost.
+                    // The message that released these locks was lost.
                     dropped.extend((!owners.contains_key(owner)).then_some((*owner, Vec::new())));
                 } else if self.router.peers().has_exited(gateway) {
                     dropped.push((*owner, Vec::new()));

@@ -35,14 +35,14 @@ const QUIESCENT_TICK: Duration = IDLE_TICK.saturating_mul(10);
 /// How long each initial member lets the previous one try to bootstrap the group.
 const BOOTSTRAP_TURN: Duration = Duration::from_secs(2);
 
-/// How long an element that must give up leadership waits for its successor.
+/// How long an element that must give up leadership waits for the next leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs one element until it is destroyed or forgotten, or the instance stops.
 pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
     let (mut maintenance, mut desired_changed_at) = (Maintenance::default(), Instant::now());
     loop {
-        // Read before the order, so that the confirmation cannot be newer than the order.
+        // Read before the desired state, so that the confirmation cannot be newer than that state.
         let confirmed = *elements.confirmed.lock();
         let desired = entry.desired.lock().clone();
         let progressed = step(&elements, &entry, &desired).await;
@@ -71,7 +71,7 @@ pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
                     let missing = missing.display();
                     if is_abandoned || resign_leadership(&element, &desired).await {
                         tracing::error!(database, set, element = desired.element, %missing, "the files of a running element are gone");
-                        // Closing waits until nobody holds the element.
+                        // Closing waits until all references to the element are dropped.
                         drop((state, element));
                         unload(&elements, &entry, &desired).await;
                         continue;
@@ -90,7 +90,7 @@ pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
             }
             () = elements.stop.cancelled() => {
                 let loaded = state.element.is_some();
-                // Closing waits until nobody holds the element.
+                // Closing waits until all references to the element are dropped.
                 drop(state);
                 if loaded {
                     unload(&elements, &entry, &desired).await;
@@ -140,7 +140,7 @@ fn is_waiting(state: &State, desired: &DesiredElement) -> bool {
         && state.status != Status::WaitingForSeed
 }
 
-/// Takes one step towards the order; `false` if there is nothing to do now.
+/// Takes one step towards the desired state; `false` if there is nothing to do now.
 async fn step(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement) -> bool {
     let state = entry.state.lock().clone();
     // A failed step is not retried automatically, but other steps run: an element that failed to open can be unloaded.

@@ -1,7 +1,7 @@
 //! Finds out that a call is waiting for an instance that no longer leads.
 //!
 //! A leader that is frozen or cut off closes no connection, so its calls would wait for their timeouts although the set
-//! has long elected a successor. While a call is slow, its gateway therefore probes all members of the set. The gateway
+//! has long elected another one. While a call is slow, its gateway therefore probes all members of the set. The gateway
 //! needs no element of its own for that.
 //!
 //! One call per set probes on behalf of all, with at most one probe in flight per member. A wrong finding costs only a
