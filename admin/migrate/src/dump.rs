@@ -68,8 +68,8 @@ pub(crate) async fn read(args: &Args, from: &Target, source: &Source) -> Result<
         let script = String::from_utf8(run(&mut command, &archive).await?)
             .map_err(|_| Error::Invalid("the source's schema is not valid UTF-8".to_owned()))?;
         // The database's own entries appear in both sections.
-        let known = std::collections::BTreeSet::from_iter(entries.iter().map(|entry| entry.id));
-        let new = parse(&script).into_iter().filter(|entry| !known.contains(&entry.id));
+        let ids = std::collections::BTreeSet::from_iter(entries.iter().map(|entry| entry.id));
+        let new = parse(&script).into_iter().filter(|entry| !ids.contains(&entry.id));
         entries.extend(new.map(|entry| Entry { is_post_data: section == "post-data", ..entry }));
     }
     entries.retain(|entry| !(entry.kind.starts_with("PUBLICATION") && entry.name.contains(OWN_OBJECT_PREFIX)));

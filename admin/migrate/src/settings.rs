@@ -121,14 +121,14 @@ fn effect(name: &str) -> Option<Effect> {
         // A session cannot see the server's own value of these.
         "role" | "client_encoding" => Some(Effect::Statements),
         _ if name.contains('.') => Some(Effect::Values),
-        _ => SETTINGS.iter().find(|(known, ..)| *known == name).map(|(_, effect, _)| *effect),
+        _ => SETTINGS.iter().find(|(listed, ..)| *listed == name).map(|(_, effect, _)| *effect),
     }
 }
 
 fn is_default(name: &str, value: &str) -> bool {
     // A locale's encoding makes no difference.
     let value = value.split_once('.').filter(|_| name.starts_with("lc_")).map_or(value, |(locale, _)| locale);
-    let mut defaults = SETTINGS.iter().filter(|(known, ..)| *known == name).flat_map(|(.., defaults)| *defaults);
+    let mut defaults = SETTINGS.iter().filter(|(listed, ..)| *listed == name).flat_map(|(.., defaults)| *defaults);
     defaults.any(|default| default.eq_ignore_ascii_case(value))
 }
 
@@ -166,7 +166,7 @@ impl Settings {
             let configured = shared.remove(&name.to_lowercase());
             let is_dumped = configured.as_ref().is_some_and(|(_, is_dumped)| *is_dumped);
             // Other settings with a dot belong to server modules, such as auto_explain.
-            let is_listed = SETTINGS.iter().any(|(known, ..)| *known == name);
+            let is_listed = SETTINGS.iter().any(|(listed, ..)| *listed == name);
             let is_known = ["plpgsql.", "pg_trgm.", "client_encoding"].iter().any(|start| name.starts_with(start));
             let is_overridden = matches!(&*source, "user" | "database user" | "client" | "session");
             let value = match configured {

@@ -211,7 +211,8 @@ impl JobTask {
 
     async fn report(&self, change: Change) {
         // The database may have been renamed since the job began.
-        let Some(name) = self.manager.last_known().databases.get(&self.number).map(|known| known.name.clone()) else {
+        let Some(name) = self.manager.last_known().databases.get(&self.number).map(|database| database.name.clone())
+        else {
             return;
         };
         let command = Command::Backup { name, change, at_ms: now_ms() };

@@ -130,7 +130,7 @@ impl DatabaseChanges {
 
     /// Waits until each instance has the desired state of this sequence, or is recorded as down.
     async fn wait_for_propagation(&self, sequence: u64) {
-        let tell = async |instance| {
+        let notify = async |instance| {
             while self.running_instances().contains_key(&instance) {
                 let response =
                     timeout(2 * RESPONSE_TIMEOUT, self.changes.send(instance, Request::AwaitDesiredState(sequence)))
@@ -141,7 +141,7 @@ impl DatabaseChanges {
                 sleep(RETRY_PAUSE).await;
             }
         };
-        drop(timeout(ANNOUNCE_TIMEOUT, join_all(self.running_instances().into_keys().map(tell))).await);
+        drop(timeout(ANNOUNCE_TIMEOUT, join_all(self.running_instances().into_keys().map(notify))).await);
     }
 
     /// Waits for the end of a creation that the model recorded at `sequence`. Returns the sequence number at which the
@@ -179,13 +179,13 @@ impl DatabaseChanges {
 #[async_trait]
 impl Databases for DatabaseChanges {
     fn list(&self) -> Vec<DatabaseInfo> {
-        self.registry.upgrade().map(|known| known.list()).unwrap_or_default()
+        self.registry.upgrade().map(|registry| registry.list()).unwrap_or_default()
     }
 
     async fn owners(&self) -> BTreeMap<u32, String> {
-        let known = self.registry.upgrade();
+        let registry = self.registry.upgrade();
         let owner = async |info: DatabaseInfo| {
-            Some((info.oid, known.as_ref()?.by_number(info.oid)?.owner(RESPONSE_TIMEOUT).await?))
+            Some((info.oid, registry.as_ref()?.by_number(info.oid)?.owner(RESPONSE_TIMEOUT).await?))
         };
         join_all(self.list().into_iter().map(owner)).await.into_iter().flatten().collect()
     }

@@ -130,7 +130,7 @@ impl DatabaseRegistry {
     /// Executes a disconnect request, unless it was executed before. Must be called within a tokio runtime.
     fn apply_disconnect(&self, database: &str, number: DatabaseNumber, (request, mode): (u64, DisconnectMode)) {
         let mut disconnects = self.disconnects.lock();
-        if disconnects.get(&number).is_some_and(|known| known.request >= request) {
+        if disconnects.get(&number).is_some_and(|entry| entry.request >= request) {
             return;
         }
         disconnects.insert(number, Disconnect { request, ended: None });
@@ -143,8 +143,8 @@ impl DatabaseRegistry {
                 DisconnectMode::Abort => gateway.disconnect_all(&database, TerminationReason::ConnectionCut).await,
             };
             tracing::info!(database, sessions = ended, mode = mode.as_str(), "sessions disconnected by an operator");
-            if let Some(known) = disconnects.lock().get_mut(&number).filter(|known| known.request == request) {
-                known.ended = Some(u32::try_from(ended).unwrap_or(u32::MAX));
+            if let Some(entry) = disconnects.lock().get_mut(&number).filter(|entry| entry.request == request) {
+                entry.ended = Some(u32::try_from(ended).unwrap_or(u32::MAX));
             }
         });
     }
@@ -154,20 +154,20 @@ impl DatabaseRegistry {
         let disconnects = self.disconnects.lock();
         disconnects
             .iter()
-            .filter_map(|(number, known)| known.ended.map(|ended| (*number, known.request, ended)))
+            .filter_map(|(number, entry)| entry.ended.map(|ended| (*number, entry.request, ended)))
             .collect()
     }
 
     /// The result of the last attempt at an epoch here, for each database that is not at durability 1.
     pub fn epoch_attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
         let state = self.state.read();
-        state.by_name.values().filter_map(|known| Some((known.number, known.database.last_epoch_attempt()?))).collect()
+        state.by_name.values().filter_map(|entry| Some((entry.number, entry.database.last_epoch_attempt()?))).collect()
     }
 
     /// The replication slots that this instance maintains, with the number and name of their database.
     pub fn slots(&self) -> Vec<(DatabaseNumber, String, Vec<SlotReport>)> {
         let state = self.state.read();
-        let all = state.by_name.iter().map(|(name, known)| (known.number, name, known.database.replication_slots()));
+        let all = state.by_name.iter().map(|(name, entry)| (entry.number, name, entry.database.replication_slots()));
         all.filter(|(.., slots)| !slots.is_empty()).map(|(number, name, slots)| (number, name.clone(), slots)).collect()
     }
 
@@ -228,11 +228,11 @@ impl DatabaseRegistry {
         let stays =
             |name: &str, number| desired_state.databases.iter().any(|is| is.name == name && is.number == number);
         let mut gone = Vec::new();
-        for (name, known) in Vec::from_iter(state.by_name.extract_if(|name, known| !stays(name, known.number))) {
+        for (name, entry) in Vec::from_iter(state.by_name.extract_if(|name, entry| !stays(name, entry.number))) {
             gone.push(name);
             // A renamed database keeps its coordinator, which must never give out a transaction id twice.
-            if let Some(renamed) = desired_state.databases.iter().find(|directory| directory.number == known.number) {
-                state.by_name.insert(renamed.name.clone(), known);
+            if let Some(renamed) = desired_state.databases.iter().find(|directory| directory.number == entry.number) {
+                state.by_name.insert(renamed.name.clone(), entry);
             }
         }
         state.routers.retain(|number, router| {
@@ -243,11 +243,11 @@ impl DatabaseRegistry {
             let router = state.router(directory.number);
             router.set_directory(directory);
             router.set_departed(desired_state.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
-            if let Some(known) = state.by_name.get_mut(&directory.name).filter(|known| known.number == directory.number)
+            if let Some(entry) = state.by_name.get_mut(&directory.name).filter(|entry| entry.number == directory.number)
             {
-                (known.open, known.loaded) = (directory.open, directory.loaded);
-                known.database.set_directory(directory, desired_state.level);
-                known.database.set_gateways(instances());
+                (entry.open, entry.loaded) = (directory.open, directory.loaded);
+                entry.database.set_directory(directory, desired_state.level);
+                entry.database.set_gateways(instances());
                 continue;
             }
             let dependencies = state.dependencies.as_ref().expect("orders come to members of a grid only");
@@ -267,14 +267,14 @@ impl DatabaseRegistry {
             ));
             database.set_gateways(instances());
             let (open, loaded) = (directory.open, directory.loaded);
-            let known = DatabaseEntry { number: directory.number, open, loaded, database };
-            state.by_name.insert(directory.name.clone(), known);
+            let entry = DatabaseEntry { number: directory.number, open, loaded, database };
+            state.by_name.insert(directory.name.clone(), entry);
         }
         state.listed = listing(desired_state);
         *state.shared.all_databases.write() = state.listed.iter().map(|info| (info.oid, info.name.clone())).collect();
         state.level.send_replace(desired_state.level);
         drop(state);
-        self.disconnects.lock().retain(|number, _| desired_state.databases.iter().any(|known| known.number == *number));
+        self.disconnects.lock().retain(|number, _| desired_state.databases.iter().any(|entry| entry.number == *number));
         for directory in &desired_state.databases {
             if let Some(request) = directory.disconnect {
                 self.apply_disconnect(&directory.name, directory.number, request);
@@ -334,12 +334,12 @@ impl DatabaseRegistry {
 
     /// A database by name, open or not.
     pub fn find(&self, name: &str) -> Option<Arc<Database>> {
-        self.state.read().by_name.get(name).map(|known| known.database.clone())
+        self.state.read().by_name.get(name).map(|entry| entry.database.clone())
     }
 
     /// A database by number, in any state.
     pub fn by_number(&self, number: DatabaseNumber) -> Option<Arc<Database>> {
-        self.state.read().by_name.values().find(|known| known.number == number).map(|known| known.database.clone())
+        self.state.read().by_name.values().find(|entry| entry.number == number).map(|entry| entry.database.clone())
     }
 
     /// The databases that sessions can see, by name.
@@ -358,7 +358,7 @@ impl DatabaseRegistry {
             let mut state = self.state.write();
             state.closed = true;
             state.routers.clear();
-            state.by_name.drain().map(|(_, known)| known.database).collect()
+            state.by_name.drain().map(|(_, entry)| entry.database).collect()
         };
         for database in databases {
             database.shut_down().await;
@@ -468,12 +468,12 @@ impl Databases for DatabaseRegistry {
         if listed.is_some_and(|info| info.is_builtin) {
             return Ok(Arc::new(BuiltinDatabase::new(state.shared.clone(), state.level.subscribe())));
         }
-        let Some(known) = listed.and_then(|_| state.by_name.get(name)) else {
+        let Some(entry) = listed.and_then(|_| state.by_name.get(name)) else {
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
                 .with_hint("quorate-admin dbStatus lists the databases."));
         };
-        if !known.open {
-            let (state, command) = match known.loaded {
+        if !entry.open {
+            let (state, command) = match entry.loaded {
                 true => ("open", format!("quorate-admin dbOpen {name} opens it")),
                 false => (
                     "loaded",
@@ -483,7 +483,7 @@ impl Databases for DatabaseRegistry {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("database \"{name}\" is not {state}"))
                 .with_hint(format!("{command}; quorate-admin dbStatus {name} shows its state.")));
         }
-        Ok(known.database.clone())
+        Ok(entry.database.clone())
     }
 }
 
@@ -493,12 +493,12 @@ mod tests {
 
     #[test]
     fn a_connection_before_startup_completes_gets_the_reason() {
-        let said = |member| {
+        let message = |member| {
             let refused = DatabaseRegistry::new(member).open("demo").err().expect("nothing can be opened yet");
             assert_eq!(refused.code, SqlState::CANNOT_CONNECT_NOW);
             refused.message.clone()
         };
-        assert_eq!(said(false), "this instance does not belong to a grid yet");
-        assert_eq!(said(true), "this instance is starting and does not know its databases yet");
+        assert_eq!(message(false), "this instance does not belong to a grid yet");
+        assert_eq!(message(true), "this instance is starting and does not know its databases yet");
     }
 }

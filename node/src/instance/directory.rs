@@ -183,8 +183,7 @@ impl DataDirectory {
                 return Ok(());
             }
             // These remain after an interrupted start, or exist in an empty file system.
-            if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().chain(&presence::FILES).any(|known| name == *known)
-            {
+            if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().chain(&presence::FILES).any(|own| name == *own) {
                 others.push(name);
             }
         }
@@ -209,11 +208,11 @@ impl DataDirectory {
     /// Opens and locks a directory, and creates it if it is missing. Errors name the directory. Returns the identity
     /// for this start. That is not recorded until the caller writes it, so that a refused start does not count.
     pub fn open(path: &Path) -> anyhow::Result<(Self, Identity)> {
-        let made = CreatedDirectories::directory(path)?;
+        let created = CreatedDirectories::directory(path)?;
         let lock_path = path.join("LOCK");
         let had_lock = may_exist(&lock_path);
         let opened = File::options().create(true).truncate(false).write(true).open(&lock_path);
-        let lock = opened.map_err(file_context("open", &lock_path)).inspect_err(|_| made.remove())?;
+        let lock = opened.map_err(file_context("open", &lock_path)).inspect_err(|_| created.remove())?;
         if let Err(error) = lock.try_lock() {
             anyhow::bail!(
                 "{} is in use by another process ({error}); two instances cannot share a data directory",
@@ -230,7 +229,7 @@ impl DataDirectory {
         make_private(path);
         let mut directory = Self {
             path: path.to_owned(),
-            created: made,
+            created,
             is_new: false,
             is_registered: AtomicBool::new(false),
             written: Mutex::default(),

@@ -149,10 +149,10 @@ impl Distributor {
 /// The databases that should be loaded, once this instance's desired state includes all their lost sets.
 fn loaded<'m>(model: &'m Model, databases: &DatabaseRegistry) -> Vec<(&'m model::Database, Arc<Database>)> {
     let wanted = model.databases.values().filter(|recorded| matches!(recorded.target, Target::Loaded | Target::Open));
-    let known = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
-    known
-        .filter(|(recorded, known)| {
-            known.router().set_replacements().len() == recorded.distribution.set_replacements.len()
+    let found = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
+    found
+        .filter(|(recorded, database)| {
+            database.router().set_replacements().len() == recorded.distribution.set_replacements.len()
         })
         .collect()
 }

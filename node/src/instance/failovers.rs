@@ -37,11 +37,11 @@ fn ms(time: Duration) -> u64 {
 }
 
 fn instance_name(desired_state: Option<&DesiredState>, number: u32) -> String {
-    let known = desired_state
+    let instance = desired_state
         .into_iter()
         .flat_map(|desired_state| &desired_state.instances)
-        .find(|known| known.number == number);
-    known.map_or_else(|| format!("instance {number}"), |known| known.name.clone())
+        .find(|instance| instance.number == number);
+    instance.map_or_else(|| format!("instance {number}"), |instance| instance.name.clone())
 }
 
 /// The fields that all records of a group share. The previous leader was on the instance `old`.
@@ -49,7 +49,7 @@ fn record(desired_state: Option<&DesiredState>, group: GroupId, old: u32) -> pb:
     let database = desired_state
         .into_iter()
         .flat_map(|desired_state| &desired_state.databases)
-        .find(|known| known.number == group.database);
+        .find(|database| database.number == group.database);
     let named = database
         .and_then(|database| Some((&database.name, database.sets.iter().find(|set| set.id == group.set)?.number)));
     pb::Failover {
@@ -67,8 +67,8 @@ impl Failovers {
         leader_timeout: Duration,
     ) -> Arc<Failovers> {
         let lines = std::fs::read_to_string(&path).unwrap_or_default();
-        let kept = Mutex::new(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect());
-        Arc::new(Failovers { path, desired_state, leader_timeout, records: kept, unplanned: AtomicU64::new(0) })
+        let records = Mutex::new(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect());
+        Arc::new(Failovers { path, desired_state, leader_timeout, records, unplanned: AtomicU64::new(0) })
     }
 
     /// Records leader changes until the future is dropped.
@@ -95,7 +95,7 @@ impl Failovers {
             Trigger::ProcessEnded => "process ended",
             Trigger::Silence => "silence",
         };
-        let noted = pb::Failover {
+        let entry = pb::Failover {
             at_ms: millis(failover.began),
             trigger: trigger.to_owned(),
             new_leader: instance_name(desired_state.as_deref(), failover.new),
@@ -108,20 +108,20 @@ impl Failovers {
         };
         if let Some(takeover) = failover.takeover {
             let (group, old, took) =
-                (&noted.group_name, &noted.old_leader, failover.detection + failover.election + takeover);
-            tracing::info!(group, trigger, old, term = noted.term, ms = ms(took), "this instance has taken over");
+                (&entry.group_name, &entry.old_leader, failover.detection + failover.election + takeover);
+            tracing::info!(group, trigger, old, term = entry.term, ms = ms(took), "this instance has taken over");
             self.unplanned.fetch_add((failover.trigger != Trigger::LeadershipTransfer).into(), Ordering::Relaxed);
         }
-        let mut kept = self.records.lock();
-        let surplus = kept.len().saturating_sub(RECORDS_MAX - 1);
-        kept.drain(..surplus);
-        kept.push_back(noted);
+        let mut records = self.records.lock();
+        let surplus = records.len().saturating_sub(RECORDS_MAX - 1);
+        records.drain(..surplus);
+        records.push_back(entry);
     }
 
     fn write(&self) -> std::io::Result<()> {
-        let kept = self.records.lock().clone();
+        let records = self.records.lock().clone();
         let lines: Result<String, _> =
-            kept.iter().map(|noted| serde_json::to_string(noted).map(|line| line + "\n")).collect();
+            records.iter().map(|entry| serde_json::to_string(entry).map(|line| line + "\n")).collect();
         let fresh = self.path.with_extension("new");
         std::fs::write(&fresh, lines?)?;
         std::fs::rename(fresh, &self.path)

@@ -71,11 +71,11 @@ pub(crate) async fn handle(
         }
         InstanceRequest::Sessions { database } => {
             let incarnation = databases.incarnation();
-            let told = |info: &ConnectionInfo| {
+            let describe = |info: &ConnectionInfo| {
                 let statement = info.transaction.map(|_| databases.statement_of(info.process_id)).unwrap_or_default();
                 pb::Connection { statement, ..session(info, incarnation) }
             };
-            InstanceResponse::Sessions(databases.connections(database).iter().map(told).collect())
+            InstanceResponse::Sessions(databases.connections(database).iter().map(describe).collect())
         }
         InstanceRequest::Failovers => InstanceResponse::Failovers(running.failovers.all(&running.raft)),
         InstanceRequest::Configuration => {

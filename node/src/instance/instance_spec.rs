@@ -11,24 +11,26 @@ use crate::management::desired_state_store;
 
 /// With `moved`, adopts the configured host and addresses, unless they conflict with the stored model.
 pub(super) fn accept_move(config: &Config, directory: &DataDirectory, identity: &mut Identity) -> anyhow::Result<()> {
-    let (true, Some(membership), Some(known)) = (config.moved, &identity.grid, &identity.spec) else { return Ok(()) };
+    let (true, Some(membership), Some(recorded)) = (config.moved, &identity.grid, &identity.spec) else {
+        return Ok(());
+    };
     let to = spec(config, identity).location();
-    if to != known.location() {
+    if to != recorded.location() {
         let model = desired_state_store::read(directory)?.and_then(|desired_state| desired_state.model).context(
             "moving an instance needs feature level 2, which this instance has not recorded: start it with its old \
              configuration, and see quorate-admin gridUpgrade",
         )?;
         model.would_relocate(membership.instance, &to).context("choose another host or address")?;
-        (identity.spec, identity.moved) = (Some(known.at(&to)), true);
+        (identity.spec, identity.moved) = (Some(recorded.at(&to)), true);
     }
     Ok(())
 }
 
 /// Refuses a configuration that differs from the specification that the grid recorded.
 pub(super) fn check_unchanged(config: &Config, identity: &Identity) -> anyhow::Result<()> {
-    let (Some(membership), Some(known)) = (&identity.grid, &identity.spec) else { return Ok(()) };
-    let line = |(key, known, now)| format!("\n  {key}: is {now}, was {known}");
-    let differences: Vec<String> = differences(config, known).into_iter().map(line).collect();
+    let (Some(membership), Some(recorded)) = (&identity.grid, &identity.spec) else { return Ok(()) };
+    let line = |(key, recorded, now)| format!("\n  {key}: is {now}, was {recorded}");
+    let differences: Vec<String> = differences(config, recorded).into_iter().map(line).collect();
     anyhow::ensure!(
         differences.is_empty(),
         "the configuration does not match the data directory {}: grid {} has recorded different values for this \
@@ -42,8 +44,8 @@ pub(super) fn check_unchanged(config: &Config, identity: &Identity) -> anyhow::R
 }
 
 /// The keys that differ from the recorded specification, each with the recorded and the configured value.
-pub(super) fn differences(config: &Config, known: &InstanceSpec) -> Vec<(&'static str, String, String)> {
-    let now = spec_with_identity(config, known.identity);
+pub(super) fn differences(config: &Config, recorded: &InstanceSpec) -> Vec<(&'static str, String, String)> {
+    let now = spec_with_identity(config, recorded.identity);
     let roles = |spec: &InstanceSpec| match (spec.data, spec.management) {
         (true, true) => "data,management".to_owned(),
         (true, false) => "data".to_owned(),
@@ -51,16 +53,16 @@ pub(super) fn differences(config: &Config, known: &InstanceSpec) -> Vec<(&'stati
     };
     let group = |spec: &InstanceSpec| spec.data_space_group.map_or("the grid's choice".to_owned(), |n| n.to_string());
     [
-        ("host", known.host.clone(), now.host.clone()),
-        ("instance", known.name.clone(), now.name.clone()),
-        ("data_space_group", group(known), group(&now)),
-        ("roles", roles(known), roles(&now)),
-        ("sql_address", known.sql_address.clone(), now.sql_address.clone()),
-        ("peer_address", known.peer_address.clone(), now.peer_address.clone()),
-        ("single_host", known.single_host.to_string(), now.single_host.to_string()),
+        ("host", recorded.host.clone(), now.host.clone()),
+        ("instance", recorded.name.clone(), now.name.clone()),
+        ("data_space_group", group(recorded), group(&now)),
+        ("roles", roles(recorded), roles(&now)),
+        ("sql_address", recorded.sql_address.clone(), now.sql_address.clone()),
+        ("peer_address", recorded.peer_address.clone(), now.peer_address.clone()),
+        ("single_host", recorded.single_host.to_string(), now.single_host.to_string()),
     ]
     .into_iter()
-    .filter(|(_, known, now)| known != now)
+    .filter(|(_, recorded, now)| recorded != now)
     .collect()
 }
 
@@ -97,8 +99,8 @@ mod tests {
         let (_directory, mut identity) = DataDirectory::open(folder.path()).expect("opened");
         let first = config("host = 'a'\ndata = '/d'\nroles = ['data']\nmanagement_peers = ['m:7510']");
         check_unchanged(&first, &identity).expect("it belongs to no grid yet");
-        let known = spec(&first, &identity);
-        let initial_instances = vec![known.clone()];
+        let recorded = spec(&first, &identity);
+        let initial_instances = vec![recorded.clone()];
         identity.grid = Some(GridMembership {
             uuid: uuid::Uuid::nil(),
             name: "shop".to_owned(),
@@ -109,7 +111,7 @@ mod tests {
             later_managers: Vec::new(),
             replaces_lost_grid: false,
         });
-        identity.spec = Some(known);
+        identity.spec = Some(recorded);
         check_unchanged(&first, &identity).expect("nothing has changed");
         let now = config("host = 'b'\ndata = '/d'\nsql_listen = '127.0.0.1:7600'\nmax_connections = 7");
         let refused = check_unchanged(&now, &identity).expect_err("other roles, another host").to_string();

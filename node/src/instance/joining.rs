@@ -33,7 +33,7 @@ impl Instance {
     /// the bootstrap. If its peers are in a grid already, it joins as a new instance, unless it has lost its data of
     /// that grid.
     pub(super) async fn join(&self, port: &OperatorPort) -> anyhow::Result<GridMembership> {
-        let (mut missed, mut told, mut logged) = (0, false, HashSet::new());
+        let (mut missed, mut has_logged_wait, mut logged) = (0, false, HashSet::new());
         loop {
             let mut counted = false;
             for address in self.contacts(port).await {
@@ -62,7 +62,7 @@ impl Instance {
                 }
             }
             // Only after the peers were asked: if a grid exists, creating another is the wrong advice.
-            if missed == 0 && !std::mem::replace(&mut told, true) {
+            if missed == 0 && !std::mem::replace(&mut has_logged_wait, true) {
                 let InstanceSpec { sql_address: sql, peer_address: admin, management, .. } = &self.spec;
                 if let Some(mark) = port.bootstrap_service.mark().path() {
                     tracing::warn!(

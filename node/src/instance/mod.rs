@@ -412,8 +412,8 @@ impl Instance {
             runtime,
         };
         changes.clone().connect(&roles);
-        let known = self.databases.downgrade();
-        self.databases.connect(Arc::new(database_changes::DatabaseChanges { changes, registry: known }));
+        let registry = self.databases.downgrade();
+        self.databases.connect(Arc::new(database_changes::DatabaseChanges { changes, registry }));
         desired_state.start_applying(self.on_desired_state(elements.clone(), identity));
         let agent = Agent {
             instance: membership.instance,
@@ -452,7 +452,7 @@ impl Instance {
 
     /// The callback that applies each new desired state.
     fn on_desired_state(&self, elements: Arc<Elements>, identity: &Identity) -> OnDesiredState {
-        let (known, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
+        let (registry, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
         let (own, level) = (identity.identity, AtomicU32::new(identity.level()));
         let (stop, credentials) = (self.stop.clone(), self.credentials.clone());
         Box::new(move |desired_state| {
@@ -472,7 +472,7 @@ impl Instance {
                 credentials.set_revoked(model.refused_keys());
             }
             agent::update_peers(desired_state, &peers);
-            known.apply_desired_state(desired_state);
+            registry.apply_desired_state(desired_state);
             elements.apply_desired_state(&desired_state.elements);
         })
     }

@@ -30,8 +30,8 @@ pub(super) async fn accept(
     let (true, Some(membership)) = (config.old_copy, &identity.grid) else { return Ok(()) };
     let (instances, elements) =
         desired_state_store::read(directory)?.map(|then| (then.instances, then.elements)).unwrap_or_default();
-    let known = instances.into_iter().map(|other| other.peer_address);
-    let mut addresses: Vec<String> = known.chain(config.management_peers.iter().map(ToString::to_string)).collect();
+    let stored = instances.into_iter().map(|other| other.peer_address);
+    let mut addresses: Vec<String> = stored.chain(config.management_peers.iter().map(ToString::to_string)).collect();
     addresses.retain(|address| *address != config.peer_address.to_string());
     let non_member =
         Peers::new(PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation });

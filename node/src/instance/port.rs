@@ -108,8 +108,8 @@ impl OperatorPort {
             if initial.identity != own {
                 // Instances that have their membership proceed with it, so continue after an error. One that is missed
                 // here requests its membership itself.
-                let told = bootstrap_protocol::send_membership(&self.peers, &initial.peer_address, membership).await;
-                missed = missed.and(told.map_err(|error| PortError::Unknown(format!("{error:#}"))));
+                let sent = bootstrap_protocol::send_membership(&self.peers, &initial.peer_address, membership).await;
+                missed = missed.and(sent.map_err(|error| PortError::Unknown(format!("{error:#}"))));
             }
         }
         let number = (1..)
@@ -176,13 +176,13 @@ impl Port for OperatorPort {
     }
 
     fn local_model(&self) -> Result<Arc<Model>, PortError> {
-        let ordered = self
+        let desired = self
             .in_grid()?
             .management
             .desired_state()
             .and_then(|desired_state| Some(Arc::new(Model::clone(desired_state.model.as_ref()?))));
         let newest =
-            ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.generation, model.sequence));
+            desired.into_iter().chain(self.last_known()).max_by_key(|model| (model.generation, model.sequence));
         newest.ok_or_else(|| {
             PortError::Failed("this instance has no information about its grid yet; ask a management instance".into())
         })
@@ -198,13 +198,13 @@ impl Port for OperatorPort {
             let mut own = CheckedConfig::new(instance.full_name(), keys);
             if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.errors.is_empty()) {
                 let differences = super::instance_spec::differences(config, &instance.spec).into_iter();
-                let told = |(key, known, now): (&str, _, _)| {
+                let describe = |(key, recorded, now): (&str, _, _)| {
                     (
                         key.to_owned(),
-                        format!("the instance would not start with the value {now}; set it back to {known}"),
+                        format!("the instance would not start with the value {now}; set it back to {recorded}"),
                     )
                 };
-                own.errors.extend(differences.map(told));
+                own.errors.extend(differences.map(describe));
             }
             all.push(own);
         }
@@ -281,56 +281,56 @@ impl Port for OperatorPort {
 
     async fn verify(&self, model: &Model, database: &Database) -> Result<Vec<SetHashes>, PortError> {
         let running = self.running().ok_or(PortError::Refused(Refused::NoGrid))?;
-        let known = self.databases.find(&database.name);
-        let known =
-            known.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
-        Ok(verify::verify(&running, known.router(), model, database).await)
+        let handle = self.databases.find(&database.name);
+        let handle =
+            handle.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
+        Ok(verify::verify(&running, handle.router(), model, database).await)
     }
 
     async fn verify_indexes(&self, database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let reports = known.verify_indexes().await.map_err(|error| error.message.clone())?;
-        let told = |IndexReport { table, index, entries, missing, surplus }| pb::IndexVerification {
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let reports = handle.verify_indexes().await.map_err(|error| error.message.clone())?;
+        let describe = |IndexReport { table, index, entries, missing, surplus }| pb::IndexVerification {
             table,
             index,
             entries,
             missing,
             surplus,
         };
-        Ok(reports.into_iter().map(told).collect())
+        Ok(reports.into_iter().map(describe).collect())
     }
 
     async fn advise(&self, database: &Database, sets: Option<NonZeroU16>) -> Result<pb::DbAdviseReply, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.placement_advice(sets).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.placement_advice(sets).await.map_err(|error| error.message.clone())
     }
 
     async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let reports = known.orphans(delete).await.map_err(|error| error.message.clone())?;
-        let told = |OrphanReport { table, constraint, parent, rows, examples }| pb::Orphans {
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let reports = handle.orphans(delete).await.map_err(|error| error.message.clone())?;
+        let describe = |OrphanReport { table, constraint, parent, rows, examples }| pb::Orphans {
             table,
             constraint,
             parent,
             rows,
             examples,
         };
-        Ok(reports.into_iter().map(told).collect())
+        Ok(reports.into_iter().map(describe).collect())
     }
 
     async fn slot_owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.slot_owners_in(set).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.slot_owners_in(set).await.map_err(|error| error.message.clone())
     }
 
     async fn count_rows(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.count_table_rows(set).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.count_table_rows(set).await.map_err(|error| error.message.clone())
     }
 
     async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.contents_at_risk(scope).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.contents_at_risk(scope).await.map_err(|error| error.message.clone())
     }
 
     fn progress(&self, database: &Database) -> Option<Progress> {
@@ -374,8 +374,8 @@ fn stored_backup(name: quorate_backup::Name) -> pb::StoredBackup {
 #[async_trait]
 impl BackupPort for OperatorPort {
     async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let status = known.epoch_status().await.map_err(|error| error.message.clone())?;
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let status = handle.epoch_status().await.map_err(|error| error.message.clone())?;
         Ok(pb::DbEpochsReply { database: database.name.clone(), ..status })
     }
 

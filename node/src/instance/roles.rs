@@ -132,10 +132,10 @@ impl SessionChanges {
                 else {
                     return Response::Unavailable;
                 };
-                let heard = desired_state.wait_for(|desired_state| {
+                let applied = desired_state.wait_for(|desired_state| {
                     desired_state.as_ref().is_some_and(|desired_state| desired_state.sequence >= sequence)
                 });
-                let is_acknowledged = timeout(PROPAGATION_TIMEOUT, heard).await.is_ok_and(|heard| heard.is_ok());
+                let is_acknowledged = timeout(PROPAGATION_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_ok());
                 return if is_acknowledged { Response::Done(sequence) } else { Response::Unavailable };
             }
             Request::AwaitRoles(version) => {

@@ -121,8 +121,8 @@ async fn serve(
     let Request { database: number, location: place, assignment } = postcard::from_bytes(&message)?;
     let database = databases.upgrade().and_then(|databases| databases.by_number(number));
     let database = database.ok_or_else(|| anyhow::anyhow!("the database is not known here"))?;
-    let kept = open_repositories.lock().remove(&number).filter(|(attempt, _)| attempt == assignment.attempt());
-    let repository = match kept {
+    let cached = open_repositories.lock().remove(&number).filter(|(attempt, _)| attempt == assignment.attempt());
+    let repository = match cached {
         Some((_, repository)) => repository,
         None => open(&place).await?,
     };

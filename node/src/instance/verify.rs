@@ -83,8 +83,8 @@ async fn verify_set(
     let until = Instant::now() + HASH_TIMEOUT;
     let asked = model.copies(set).map(|element| async move {
         let instance = element.instance;
-        let known = &model.instances[&instance];
-        let found = match known.up {
+        let host = &model.instances[&instance];
+        let found = match host.up {
             true => request_hash(running, instance, database, set.id, nonce, until).await,
             false => Err("its instance is down".to_owned()),
         };

@@ -81,7 +81,8 @@ fn is_forgotten(desired_state: &DesiredState, instance: InstanceNumber, identity
         .model
         .as_ref()
         .filter(|model| model.has_allocated(instance) && !model.topology.must_stop(instance));
-    numbered.is_some_and(|model| model.instances.get(&instance).is_none_or(|known| known.spec.identity != identity))
+    numbered
+        .is_some_and(|model| model.instances.get(&instance).is_none_or(|recorded| recorded.spec.identity != identity))
 }
 
 /// Ends the process if the desired state shows that the grid has forgotten this data directory, or has recorded a newer
@@ -147,7 +148,11 @@ pub async fn exit_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
 
 /// The newest incarnation of an instance that management has recorded; 0 if there is none.
 pub fn newest_start(desired_state: &DesiredState, instance: InstanceNumber) -> u64 {
-    desired_state.instances.iter().find(|known| known.number == instance).map_or(0, |known| known.incarnation)
+    desired_state
+        .instances
+        .iter()
+        .find(|recorded| recorded.number == instance)
+        .map_or(0, |recorded| recorded.incarnation)
 }
 
 /// An instance's report to the active manager.
@@ -335,9 +340,9 @@ impl Agent {
     }
 
     fn start_apply(&self, desired_state: DesiredState, asked: Instant) -> PendingApply {
-        let (kept, elements) = (self.management.dependencies.desired_state.clone(), self.elements.clone());
+        let (store, elements) = (self.management.dependencies.desired_state.clone(), self.elements.clone());
         let work = async move {
-            kept.update(desired_state);
+            store.update(desired_state);
             elements.confirm_desired_state(asked);
         };
         PendingApply {
@@ -347,10 +352,10 @@ impl Agent {
     }
 
     async fn report(&self, to: InstanceNumber, pending_apply: Option<&PendingApply>) -> Option<Response> {
-        let keeping_for = pending_apply
+        let apply_time = pending_apply
             .filter(|pending_apply| !pending_apply.work.is_finished())
             .map(|pending_apply| pending_apply.since.elapsed());
-        let known = self.management.dependencies.desired_state.position();
+        let position = self.management.dependencies.desired_state.position();
         let elements = InstanceReport {
             instance: self.instance,
             incarnation: u64::from(self.incarnation),
@@ -363,8 +368,8 @@ impl Agent {
             leading: self.elements.leading(),
             sessions: self.databases.sessions(),
             disconnected: self.databases.disconnected(),
-            known_sequence: known.sequence,
-            generation: known.generation,
+            known_sequence: position.sequence,
+            generation: position.generation,
             moves: self.elements.move_outcomes(),
             behind_witness: self.elements.lagging_replicas(),
             epoch_attempts: self.databases.epoch_attempts(),
@@ -373,7 +378,7 @@ impl Agent {
             key: self.credentials.as_ref().map(|credentials| credentials.subject().key),
             certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.warnings()).collect(),
             moved_to: self.management.unrecorded_move(),
-            disk_hangs: self.management.dependencies.raft.log().current_write_duration().max(keeping_for)
+            disk_hangs: self.management.dependencies.raft.log().current_write_duration().max(apply_time)
                 >= Some(DISK_HANG_THRESHOLD),
             is_disk_slow: self.management.dependencies.raft.log().is_disk_slow(),
             lossy_peers: Vec::from_iter(self.peers.lossy()),

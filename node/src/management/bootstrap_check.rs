@@ -51,7 +51,7 @@ pub(super) fn initial_instances(
                 "{called} at {address} has no management role; remove it from management_peers, or give it that role"
             ));
         }
-        if let Some(same) = initial_instances.iter().find(|known| known.identity == spec.identity) {
+        if let Some(same) = initial_instances.iter().find(|other| other.identity == spec.identity) {
             let (first, also) = (&same.peer_address, full_name(same));
             return Err(if also == called {
                 format!("management_peers names {called} twice, as {first} and as {address}; remove one of them")
@@ -59,7 +59,7 @@ pub(super) fn initial_instances(
                 format!("the data directory of {called} is a copy of that of {also}; start {called} with an empty one")
             });
         }
-        if let Some(same) = initial_instances.iter().find(|known| full_name(known) == called) {
+        if let Some(same) = initial_instances.iter().find(|other| full_name(other) == called) {
             return Err(format!(
                 "two instances are called {called}, at {} and at {address}; change `host` in the configuration of one \
                  (or `instance` if they are on the same machine), and restart it",
@@ -79,7 +79,7 @@ pub(super) fn initial_instances(
         initial_instances.push(InstanceSpec { peer_address: address, ..spec });
     }
     let left_out = waiting.into_iter().find(|(_, peer_info)| {
-        peer_info.grid.is_none() && !initial_instances.iter().any(|known| known.identity == peer_info.spec.identity)
+        peer_info.grid.is_none() && !initial_instances.iter().any(|other| other.identity == peer_info.spec.identity)
     });
     if let Some((address, peer_info)) = left_out {
         return Err(format!(

@@ -212,7 +212,7 @@ impl BootstrapService {
     /// # Errors
     /// Names an unsuitable instance and the remedy. No instance is bound to a grid yet.
     pub async fn check_peers(&self, peers: &Peers, name: &str) -> Result<InitialInstances, String> {
-        let ask = |address: String| async move {
+        let query = |address: String| async move {
             // An instance need not be able to connect to its own address.
             let peer_info =
                 if address == self.spec.peer_address { Ok(self.peer_info()) } else { hello(peers, &address).await };
@@ -225,7 +225,7 @@ impl BootstrapService {
             waiting.values().map(|(address, _)| address.clone()).collect()
         };
         let others = others.into_iter().filter(|address| !self.management_peers.contains(address));
-        let (responses, others) = tokio::join!(join_all(named.map(ask)), join_all(others.map(ask)));
+        let (responses, others) = tokio::join!(join_all(named.map(query)), join_all(others.map(query)));
         // Of the instances that announced themselves, only those that still respond count.
         let waiting = others.into_iter().filter_map(|(address, peer_info)| Some((address, peer_info.ok()?))).collect();
         let peer_infos = || responses.iter().filter_map(|(_, peer_info)| peer_info.as_ref().ok());
@@ -259,17 +259,17 @@ impl BootstrapService {
                 Some(sender) => drop(sender.send(membership)),
                 None => return Err("this instance is joining a grid".into()),
             },
-            State::Member(known, _) if known.uuid == membership.uuid => {}
-            State::Member(known, _) => return Err(format!("this instance belongs to grid {}", known.name)),
+            State::Member(own, _) if own.uuid == membership.uuid => {}
+            State::Member(own, _) => return Err(format!("this instance belongs to grid {}", own.name)),
         }
         Ok(())
     }
 
-    async fn handle(&self, ask: Request) -> Result<Response, String> {
+    async fn handle(&self, request: Request) -> Result<Response, String> {
         let hello = |PeerInfo { spec, grid, configured_grid, level, management_peers, has_mark, mark_error }| {
             Response::Hello { spec, grid, configured_grid, level, management_peers, has_mark, mark_error }
         };
-        match ask {
+        match request {
             Request::Hello => Ok(hello(self.peer_info())),
             Request::Waiting(spec) => {
                 if !self.is_member() {
@@ -282,7 +282,7 @@ impl BootstrapService {
                 Ok(hello(self.peer_info()))
             }
             Request::Identify => match &*self.state.lock() {
-                State::Member(known, _) => Ok(Response::Identity { grid: known.uuid, instance: known.instance }),
+                State::Member(own, _) => Ok(Response::Identity { grid: own.uuid, instance: own.instance }),
                 State::Waiting(_) => Err("this instance belongs to no grid yet".into()),
             },
             Request::UseOldCopy(directory) => {
@@ -352,8 +352,8 @@ fn initial_membership(
         .map(|(number, _)| number)
         .ok_or("only the instances that created the grid can join it as management instances")?;
     // An instance that has run in the grid and has no record of it has lost its votes.
-    let known = group.last_known().instances.get(&instance).map_or(0, |known| known.incarnation);
-    if known > 0 {
+    let incarnation = group.last_known().instances.get(&instance).map_or(0, |recorded| recorded.incarnation);
+    if incarnation > 0 {
         return Err("this instance has already run in the grid".into());
     }
     Ok(GridMembership { instance, ..membership })
@@ -377,8 +377,8 @@ impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let bootstrap_service = self.0.clone();
         Box::pin(async move {
-            let ask = serde_json::from_slice(&message).map_err(|e| format!("{DECODE_ERROR_PREFIX}: {e}"))?;
-            let response = bootstrap_service.handle(ask).await?;
+            let request = serde_json::from_slice(&message).map_err(|e| format!("{DECODE_ERROR_PREFIX}: {e}"))?;
+            let response = bootstrap_service.handle(request).await?;
             serde_json::to_vec(&response).map(Bytes::from).map_err(|e| e.to_string())
         })
     }
@@ -388,8 +388,8 @@ impl Service for Receiver {
     }
 }
 
-async fn send(peers: &Peers, address: &str, ask: &Request) -> anyhow::Result<Response> {
-    let message = serde_json::to_vec(ask).context("encode a message")?;
+async fn send(peers: &Peers, address: &str, request: &Request) -> anyhow::Result<Response> {
+    let message = serde_json::to_vec(request).context("encode a message")?;
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, peers.call_address(address, SERVICE, message.into()));
     let bytes = response.await.with_context(|| format!("wait for the instance at {address}"))?;
     let bytes = bytes.with_context(|| format!("ask the instance at {address}"))?;

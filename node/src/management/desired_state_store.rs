@@ -112,9 +112,9 @@ impl DesiredStateStore {
     }
 
     fn publish(&self, desired_state: DesiredState, on_change: Option<&OnDesiredState>) {
-        let (before, era) = (self.position(), desired_state.position().generation);
-        if before.sequence > 0 && before.generation != era {
-            tracing::warn!(%era, old_era = %before.generation, old_sequence = before.sequence, "management was recovered by force");
+        let (before, generation) = (self.position(), desired_state.position().generation);
+        if before.sequence > 0 && before.generation != generation {
+            tracing::warn!(era = %generation, old_era = %before.generation, old_sequence = before.sequence, "management was recovered by force");
         }
         if let Some(on_change) = on_change {
             on_change(&desired_state);

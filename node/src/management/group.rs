@@ -189,7 +189,7 @@ impl ManagementGroup {
         let Some(term) = self.active_term() else {
             return Err(self.active().filter(|active| *active != self.membership.instance));
         };
-        let (known, instance) = (report.known_sequence, report.elements.instance);
+        let (acknowledged, instance) = (report.known_sequence, report.elements.instance);
         let model = self.last_known();
         if report.generation != self.generation {
             // A report about another generation's desired state is meaningless in this one.
@@ -223,9 +223,9 @@ impl ManagementGroup {
         for (database, attempt) in attempts {
             let received = self.reports.lock();
             let up = model.instances.values().filter(|instance| instance.up);
-            let known =
+            let acknowledged =
                 up.map(|up| received.get(&up.number).map_or(0, |received| received.report.known_sequence)).min();
-            commands.extend(model.command_for_epoch(database, attempt, known.unwrap_or(0), now_ms()));
+            commands.extend(model.command_for_epoch(database, attempt, acknowledged.unwrap_or(0), now_ms()));
         }
         // A deposed member's proposal would fail. Without a proposal, only a quorum check detects that.
         if commands.is_empty() && !self.group.confirm_leadership(term).await {
@@ -264,7 +264,7 @@ impl ManagementGroup {
             }
         }
         let model = self.last_known();
-        Ok((model.sequence > known).then(|| desired_state_for(&model, instance)).flatten())
+        Ok((model.sequence > acknowledged).then(|| desired_state_for(&model, instance)).flatten())
     }
 
     /// The number of sessions of a database on all instances that are up, as last reported. A newly active member waits
@@ -317,7 +317,7 @@ impl ManagementGroup {
     }
 
     fn name_of(&self, instance: InstanceNumber) -> String {
-        self.last_known().instances.get(&instance).map_or_else(|| instance.to_string(), |known| known.full_name())
+        self.last_known().instances.get(&instance).map_or_else(|| instance.to_string(), |recorded| recorded.full_name())
     }
 
     /// The unreachable instances, each with the time at which this member noticed that.
@@ -430,9 +430,9 @@ impl ManagementGroup {
         let mut commands =
             repair::due(model, now_ms(), |instance| self.reports.lock().get(&instance).is_some_and(has_acknowledged));
         for (instance, Unreachable { reason, .. }) in unreachable {
-            let known = &model.instances[&instance];
-            if known.up {
-                let incarnation = known.incarnation;
+            let recorded = &model.instances[&instance];
+            if recorded.up {
+                let incarnation = recorded.incarnation;
                 commands.push(Command::InstanceDown { instance, incarnation, message: reason, at_ms: now_ms() });
             }
         }

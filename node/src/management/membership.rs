@@ -52,8 +52,8 @@ pub struct ManagementMembership {
     pub(super) last_report: Mutex<Option<super::agent::Report>>,
 }
 
-fn group_of(era: Generation) -> GroupId {
-    GroupId { set: era.group(), ..GroupId::MANAGEMENT }
+fn group_of(generation: Generation) -> GroupId {
+    GroupId { set: generation.group(), ..GroupId::MANAGEMENT }
 }
 
 impl ManagementMembership {
@@ -77,8 +77,8 @@ impl ManagementMembership {
 
     /// The member that runs here. A member of an earlier generation is hidden even before it has stopped.
     pub fn member(&self) -> Option<Arc<ManagementGroup>> {
-        let era = self.dependencies.desired_state.position().generation;
-        self.member.lock().clone().filter(|member| member.generation() >= era)
+        let generation = self.dependencies.desired_state.position().generation;
+        self.member.lock().clone().filter(|member| member.generation() >= generation)
     }
 
     /// The member that runs here, if it leads the management group.
@@ -89,8 +89,8 @@ impl ManagementMembership {
     /// This instance's location, while the model records another.
     pub(super) fn unrecorded_move(&self) -> Option<Location> {
         let (here, desired_state) = (self.dependencies.moved_to.as_ref()?, self.dependencies.desired_state.newest()?);
-        let known = desired_state.model.as_ref()?.instances.get(&self.dependencies.membership.instance)?;
-        (known.spec.location() != *here).then(|| here.clone())
+        let instance = desired_state.model.as_ref()?.instances.get(&self.dependencies.membership.instance)?;
+        (instance.spec.location() != *here).then(|| here.clone())
     }
 
     /// The manager that accepted this instance's last report.
@@ -118,9 +118,12 @@ impl ManagementMembership {
     /// The instances that may be the active manager.
     pub(super) fn managers(&self) -> Vec<InstanceNumber> {
         match self.dependencies.desired_state.newest() {
-            Some(desired_state) => {
-                desired_state.instances.iter().filter(|known| known.management).map(|known| known.number).collect()
-            }
+            Some(desired_state) => desired_state
+                .instances
+                .iter()
+                .filter(|instance| instance.management)
+                .map(|instance| instance.number)
+                .collect(),
             None => self.dependencies.membership.contacts().map(|(number, _)| number).collect(),
         }
     }
@@ -159,13 +162,13 @@ impl ManagementMembership {
         if let Some(wanted) = self.pending_change() {
             quorate_budget::run_blocking(|| self.change_to(wanted))?;
         }
-        let MembershipRecord { generation: era, member: Some(element), .. } = *self.record.lock() else {
+        let MembershipRecord { generation, member: Some(element), .. } = *self.record.lock() else {
             return Ok(());
         };
         let Dependencies { membership, directory, raft, consensus, desired_state, .. } = &self.dependencies;
         let machine = Arc::new(ManagementMachine::open(&directory.management())?);
         let options =
-            GroupOptions { id: group_of(era), element, scratch: directory.scratch(0), machine: machine.clone() };
+            GroupOptions { id: group_of(generation), element, scratch: directory.scratch(0), machine: machine.clone() };
         let host = raft.clone();
         let group = consensus.spawn(async move { host.start_group(options).await }).await??;
         *self.member.lock() = Some(ManagementGroup::new(
@@ -173,7 +176,7 @@ impl ManagementMembership {
             machine,
             raft.peers().clone(),
             membership.clone(),
-            era,
+            generation,
             desired_state.clone(),
         ));
         Ok(())
@@ -237,10 +240,10 @@ impl ManagementMembership {
 
     /// Initializes the Raft membership of a generation's group, unless it has one. Each initial member does so in turn,
     /// because the earlier ones may not have learned of the grid.
-    async fn bootstrap_group(&self, group: &Group, era: Generation) {
-        let initial_instances = match era.is_first() {
+    async fn bootstrap_group(&self, group: &Group, generation: Generation) {
+        let initial_instances = match generation.is_first() {
             true => self.dependencies.membership.initial_managers().map(|(number, _)| number).collect(),
-            false => vec![era.bootstrapped_by],
+            false => vec![generation.bootstrapped_by],
         };
         let members: BTreeMap<u64, Member> =
             initial_instances.into_iter().map(|instance| (instance.into(), Member { instance })).collect();

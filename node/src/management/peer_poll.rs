@@ -76,7 +76,7 @@ impl Service for Receiver {
             let response =
                 match serde_json::from_slice(&message).map_err(|error| format!("decode a question: {error}"))? {
                     Request::State => serde_json::to_vec(&membership.management_state().await),
-                    Request::NewerThan(known) => serde_json::to_vec(&membership.model_after(known)),
+                    Request::NewerThan(position) => serde_json::to_vec(&membership.model_after(position)),
                     Request::Moved(address) => {
                         membership.dependencies.raft.peers().set_address(from.instance, &address);
                         serde_json::to_vec(&())
@@ -112,12 +112,12 @@ impl ManagementMembership {
     }
 
     /// The newest model here, if it is newer than `known`.
-    fn model_after(&self, known: Position) -> Option<Model> {
+    fn model_after(&self, position: Position) -> Option<Model> {
         let (desired_state, applied) =
             (self.dependencies.desired_state.newest(), self.member().map(|member| member.last_known()));
-        let ordered = desired_state.as_ref().and_then(|desired_state| desired_state.model.as_deref());
-        let newest = ordered.into_iter().chain(applied.as_deref()).max_by_key(|model| model.position())?;
-        (newest.level >= Feature::ManagementGenerations.level() && newest.position() > known).then(|| newest.clone())
+        let desired = desired_state.as_ref().and_then(|desired_state| desired_state.model.as_deref());
+        let newest = desired.into_iter().chain(applied.as_deref()).max_by_key(|model| model.position())?;
+        (newest.level >= Feature::ManagementGenerations.level() && newest.position() > position).then(|| newest.clone())
     }
 
     /// Sends a request to another instance. The error shows whether that instance is alive.
@@ -136,10 +136,10 @@ impl ManagementMembership {
     }
 
     /// Adopts the model of an instance, which may be this one, if it is newer than `known`.
-    async fn fetch_model_from(&self, instance: InstanceNumber, known: Position) {
+    async fn fetch_model_from(&self, instance: InstanceNumber, position: Position) {
         let model = match instance == self.dependencies.membership.instance {
-            true => self.model_after(known),
-            false => self.send(instance, &Request::NewerThan(known)).await.unwrap_or(None),
+            true => self.model_after(position),
+            false => self.send(instance, &Request::NewerThan(position)).await.unwrap_or(None),
         };
         if let Some(model) = model {
             self.dependencies.desired_state.update_from_model(&model);
@@ -165,12 +165,12 @@ impl ManagementMembership {
         if self.dependencies.desired_state.newest().is_none() {
             return;
         }
-        let known = self.dependencies.desired_state.position();
+        let position = self.dependencies.desired_state.position();
         // Do not wait again for instances that have just failed the handshake.
         let met = self.dependencies.raft.peers().levels();
         let asked = self.peers_with_model().into_iter().filter(|other| met.contains_key(other));
         drop(
-            tokio::time::timeout(STARTUP_TIMEOUT, join_all(asked.map(|other| self.fetch_model_from(other, known))))
+            tokio::time::timeout(STARTUP_TIMEOUT, join_all(asked.map(|other| self.fetch_model_from(other, position))))
                 .await,
         );
     }
@@ -193,9 +193,9 @@ impl ManagementMembership {
                 }
                 (Some(_), _) => continue,
             }
-            let known = self.dependencies.desired_state.position();
+            let position = self.dependencies.desired_state.position();
             let some = asked.chunks(PEERS_PER_POLL).nth(round % asked.len().div_ceil(PEERS_PER_POLL).max(1));
-            join_all(some.into_iter().flatten().map(|other| self.fetch_model_from(*other, known))).await;
+            join_all(some.into_iter().flatten().map(|other| self.fetch_model_from(*other, position))).await;
         }
     }
 
@@ -228,16 +228,16 @@ impl ManagementMembership {
 
     /// Polls all instances. A newer state is adopted, and the instances that only it names are polled too.
     pub async fn poll_peers(&self) -> Result<PeerPoll, PortError> {
-        let kept = &self.dependencies.desired_state;
+        let store = &self.dependencies.desired_state;
         let mut polled = BTreeMap::new();
         let desired_state = loop {
-            let desired_state = kept.newest().ok_or_else(|| {
+            let desired_state = store.newest().ok_or_else(|| {
                 PortError::NoMajority("this instance has not received any state from management yet".into())
             })?;
             let unasked: Vec<_> = desired_state
                 .instances
                 .iter()
-                .map(|known| known.number)
+                .map(|instance| instance.number)
                 .filter(|number| !polled.contains_key(number))
                 .collect();
             if unasked.is_empty() {
@@ -248,25 +248,25 @@ impl ManagementMembership {
                     .await,
             );
             for (number, polled) in &polled {
-                if matches!(polled, PollResponse::State(state) if state.position > kept.position()) {
-                    self.fetch_model_from(*number, kept.position()).await;
+                if matches!(polled, PollResponse::State(state) if state.position > store.position()) {
+                    self.fetch_model_from(*number, store.position()).await;
                 }
             }
         };
         let model = desired_state.model.as_deref();
         let memberships = model.map(Model::memberships).unwrap_or_default();
-        let instances = desired_state.instances.iter().map(|known| PolledInstance {
-            number: known.number,
-            name: known.name.clone(),
-            address: known.peer_address.clone(),
-            membership: known
+        let instances = desired_state.instances.iter().map(|instance| PolledInstance {
+            number: instance.number,
+            name: instance.name.clone(),
+            address: instance.peer_address.clone(),
+            membership: instance
                 .management
-                .then(|| memberships.get(&known.number).map_or(Stage::Voting, |membership| membership.stage)),
+                .then(|| memberships.get(&instance.number).map_or(Stage::Voting, |membership| membership.stage)),
             has_management_role: model
-                .and_then(|model| model.instances.get(&known.number))
-                .is_some_and(|known| known.spec.management),
-            leaving: model.is_some_and(|model| model.topology.wanted.leaving.contains(&known.number)),
-            response: polled.remove(&known.number).unwrap_or(PollResponse::Unreachable),
+                .and_then(|model| model.instances.get(&instance.number))
+                .is_some_and(|instance| instance.spec.management),
+            leaving: model.is_some_and(|model| model.topology.wanted.leaving.contains(&instance.number)),
+            response: polled.remove(&instance.number).unwrap_or(PollResponse::Unreachable),
         });
         Ok(PeerPoll { position: desired_state.position(), level: desired_state.level, instances: instances.collect() })
     }

@@ -187,13 +187,13 @@ pub(super) async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publishe
 /// Sets the sequences whose positions are not `known`, and returns all.
 pub(super) async fn copy_sequences(
     state: &State,
-    known: &BTreeSet<Sequence>,
+    already_set: &BTreeSet<Sequence>,
     publisher: &mut Publisher,
     target: &mut Session,
 ) -> Result<BTreeSet<Sequence>, Error> {
     let all = read_sequences(&mut publisher.session).await?;
     let copied = BTreeSet::from_iter(all.into_iter().filter(|sequence| state.is_copied(&sequence.oid)));
-    set_sequences(&Vec::from_iter(copied.difference(known)), target).await?;
+    set_sequences(&Vec::from_iter(copied.difference(already_set)), target).await?;
     Ok(copied)
 }
 

@@ -181,9 +181,9 @@ impl Elements {
             self.tasks.spawn_graceful("element", on_panic, lifecycle::run(self.clone(), entry));
         }
         // An element that management does not know any more was destroyed long ago.
-        let known: BTreeSet<_> = desired_elements.iter().map(|desired| desired.element).collect();
-        entries.retain(|number, entry| known.contains(number) || entry.state.lock().status != Status::Destroyed);
-        for (_, entry) in entries.iter().filter(|(number, _)| !known.contains(number)) {
+        let listed: BTreeSet<_> = desired_elements.iter().map(|desired| desired.element).collect();
+        entries.retain(|number, entry| listed.contains(number) || entry.state.lock().status != Status::Destroyed);
+        for (_, entry) in entries.iter().filter(|(number, _)| !listed.contains(number)) {
             let mut desired = entry.desired.lock();
             if desired.goal != Goal::Destroyed {
                 desired.goal = Goal::Unloaded;
@@ -242,12 +242,12 @@ impl Elements {
 
     /// Details of this instance's elements of a database. Reads sizes from the file system.
     pub fn details(&self, database: u32) -> Vec<ElementDetails> {
-        let known: Vec<(ElementNumber, State)> = {
+        let states: Vec<(ElementNumber, State)> = {
             let entries = self.entries.lock();
             let of_database = entries.iter().filter(|(_, entry)| entry.desired.lock().database == database);
             of_database.map(|(number, entry)| (*number, entry.state.lock().clone())).collect()
         };
-        known.into_iter().map(|(number, state)| self.details_of(number, &state)).collect()
+        states.into_iter().map(|(number, state)| self.details_of(number, &state)).collect()
     }
 
     fn details_of(&self, number: ElementNumber, state: &State) -> ElementDetails {

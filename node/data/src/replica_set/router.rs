@@ -124,14 +124,14 @@ impl Router {
         self.recovering.store(directory.recovering, Ordering::Relaxed);
         *self.set_replacements.write() = ended.collect();
         let mut sets = self.sets.write();
-        sets.retain(|known, _| directory.sets.iter().any(|set| set.id == *known));
+        sets.retain(|id, _| directory.sets.iter().any(|set| set.id == *id));
         for ((set, scanner), number) in directory.sets.iter().zip(remote_scan::assign(&directory.sets)).zip(1..) {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
-            let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
+            let leader = sets.get(&set.id).and_then(|old| old.leader).filter(|leader| instances.contains(leader));
             let (full_disk_instance, tolerated_full_disks) =
                 (set.low_on_disk.clone(), set.tolerated_full_disks.clone());
-            let search = sets.get(&set.id).map(|known| known.next_leader_search.clone()).unwrap_or_default();
+            let search = sets.get(&set.id).map(|old| old.next_leader_search.clone()).unwrap_or_default();
             sets.insert(
                 set.id,
                 Members {
@@ -175,7 +175,7 @@ impl Router {
 
     /// The number for operators of a set, or of the set that was revived in its place.
     pub fn number_of(&self, set: SetId) -> Option<u32> {
-        self.sets.read().iter().find(|(known, _)| id_of(**known) == id_of(set)).map(|(_, members)| members.number)
+        self.sets.read().iter().find(|(id, _)| id_of(**id) == id_of(set)).map(|(_, members)| members.number)
     }
 
     /// Whether a set has ended, and its slots are served elsewhere.

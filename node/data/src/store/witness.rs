@@ -35,9 +35,11 @@ impl ReplicaPositions {
     /// Asks the copies.
     pub(crate) async fn refresh(self, group: Group) {
         let reported = group.query_durable_indexes().await;
-        let mut known = self.0.lock();
-        *known =
-            reported.into_iter().map(|(copy, held)| (copy, held.max(known.get(&copy).copied().flatten()))).collect();
+        let mut positions = self.0.lock();
+        *positions = reported
+            .into_iter()
+            .map(|(copy, held)| (copy, held.max(positions.get(&copy).copied().flatten())))
+            .collect();
     }
 
     /// The index up to which no replica needs the log.

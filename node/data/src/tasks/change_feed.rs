@@ -94,15 +94,15 @@ async fn maintain(database: &Arc<DatabaseState>, task: &mut FeedTask) -> Result<
 }
 
 fn note_slots(database: &DatabaseState, slots: Vec<SlotReport>) {
-    let mut known = database.slots.write();
+    let mut reported = database.slots.write();
     for slot in &slots {
         if let Some(cause) = &slot.loss
-            && known.iter().any(|old| old.name == slot.name && old.loss.is_none())
+            && reported.iter().any(|old| old.name == slot.name && old.loss.is_none())
         {
             tracing::warn!(database = database.name, slot = slot.name, cause, "a replication slot was invalidated");
         }
     }
-    *known = slots;
+    *reported = slots;
 }
 
 /// `floor` is the LSN up to which this instance has already done so in the set.
@@ -110,14 +110,14 @@ async fn remove_expired(database: &Arc<DatabaseState>, set: SetId, floor: &mut u
     if !first_id(database, set, RECORDS).is_some_and(|id| STORAGE_IDS.contains(&id)) {
         return Ok(());
     }
-    let known = database.refresh_catalog(set).await?;
+    let snapshot = database.refresh_catalog(set).await?;
     // A move could copy the chunks of a record that is removed meanwhile, and nothing would find them again.
-    let is_moving = known.map.slots().any(|(slot, _)| known.map.target(slot).is_some());
-    let slots = known.sets.iter().find(|(own, _)| *own == set && !is_moving);
+    let is_moving = snapshot.map.slots().any(|(slot, _)| snapshot.map.target(slot).is_some());
+    let slots = snapshot.sets.iter().find(|(own, _)| *own == set && !is_moving);
     let Some(slot) = slots.and_then(|(_, slots)| slots.first()) else { return Ok(()) };
-    let Some(past) = database.historical_snapshot_after(0).await? else { return Ok(()) };
+    let Some(historical) = database.historical_snapshot_after(0).await? else { return Ok(()) };
     let has_chunks = first_id(database, set, CHUNKS) == Some(CHUNKS);
-    let (ranges, lsn) = expired_ranges(&*past, Placement::Slot(*slot), has_chunks).await?;
+    let (ranges, lsn) = expired_ranges(&*historical, Placement::Slot(*slot), has_chunks).await?;
     if lsn != *floor
         && let Some(replica) = database.router.led_element(set).map(|element| element.replica())
         && replica.discard(Timestamp::ZERO, ranges).await == Ok(true)

@@ -155,22 +155,22 @@ impl DatabaseState {
         let began = Instant::now();
         loop {
             tokio::time::sleep(pause).await;
-            let (known, asked) = (self.table_locks.state.lock().owners.clone(), Instant::now());
+            let (local_owners, asked) = (self.table_locks.state.lock().owners.clone(), Instant::now());
             let (mut graph, owners) = Box::pin(self.wait_graph(&mut lags)).await;
             // Responses are also late behind large requests, which do not delay pings.
             let is_slow = |gateway| lags.is_excessive(gateway) && self.router.peers().has_lagged(gateway);
             // Each owner whose DDL locks are dropped, with the tables whose locks stay.
             let mut dropped = Vec::new();
-            for (owner, state) in known.iter().filter(|(owner, _)| gateway_of(**owner) != self.own_number()) {
+            for (owner, state) in local_owners.iter().filter(|(owner, _)| gateway_of(**owner) != self.own_number()) {
                 let gateway = gateway_of(*owner);
-                let (heard, is_slow) = (lags.last_response.get(&gateway).copied(), is_slow(gateway));
-                if heard.is_some_and(|heard| heard >= asked) && !is_slow {
+                let (responded, is_slow) = (lags.last_response.get(&gateway).copied(), is_slow(gateway));
+                if responded.is_some_and(|responded| responded >= asked) && !is_slow {
                     // The message that released these locks was lost.
                     dropped.extend((!owners.contains_key(owner)).then_some((*owner, Vec::new())));
                 } else if self.router.peers().has_exited(gateway) {
                     dropped.push((*owner, Vec::new()));
                 } else {
-                    let may_abort = is_slow || heard.unwrap_or(began).elapsed() >= LOCK_SILENCE_MAX;
+                    let may_abort = is_slow || responded.unwrap_or(began).elapsed() >= LOCK_SILENCE_MAX;
                     dropped.push((*owner, Box::pin(self.revoke(*owner, state, may_abort)).await));
                 }
             }
@@ -183,7 +183,7 @@ impl DatabaseState {
                     if remaining.is_empty() {
                         state.owners.remove(owner);
                     } else if let Some(held) = state.owners.get_mut(owner)
-                        && held.number == known[owner].number
+                        && held.number == local_owners[owner].number
                     {
                         held.granted.retain(|table, _| remaining.contains(table));
                         held.requested.retain(|table, _| remaining.contains(table));
@@ -249,8 +249,8 @@ impl DatabaseState {
                 }));
             }
         }
-        let known = self.catalog_snapshot();
-        locks.retain(|lock| known.catalog.relation_name(lock.relation).is_some());
+        let snapshot = self.catalog_snapshot();
+        locks.retain(|lock| snapshot.catalog.relation_name(lock.relation).is_some());
         locks
     }
 }
