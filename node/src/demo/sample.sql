@@ -1,5 +1,5 @@
--- What the demo's database holds at first: a copy in every replica set (country), rows spread by their own key (customer), and
--- rows that live in the replica set of the customer whom they belong to (purchase).
+-- The demo's sample tables: one duplicated in every replica set (country), one distributed by its own key (customer),
+-- and one whose rows are stored in their customer's replica set (purchase).
 
 CREATE TABLE country (
     code char(2) PRIMARY KEY,

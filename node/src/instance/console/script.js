@@ -1,4 +1,5 @@
-// Keeps asking its instance, and changes of the page only what differs, so that focus and selection stay. Whatever the grid says is set as text.
+// Polls the instance, and updates only the parts of the page that differ, so that focus and selection are preserved.
+// All data from the grid is inserted as text.
 "use strict";
 
 const GRID_EVERY_MS = 300, WORK_EVERY_MS = 2000, PLACEMENT_EVERY_MS = 60e3, ANSWER_MAX_MS = 4000, HOUR_MS = 3600e3;
@@ -33,7 +34,7 @@ const duration = ms => ms == null ? "" : ms < 1e3 ? `${rounded(ms)} ms` : ms < 1
 const moment = ms => ms ? make("span", { class: "time" }, new Date(ms).toLocaleString("sv").slice(Date.now() - ms < 20 * HOUR_MS ? 11 : 0)) : "";
 const command = line => make("div", { class: "command" }, make("code", {}, line), make("button", { type: "button", "aria-label": `Copy ${line}` }, "Copy"));
 
-// A heading that begins with # is that of numbers.
+// A heading that begins with # marks a numeric column.
 function table(headings, rows, otherwise) {
   if (rows.length === 0) return faint(otherwise);
   const looks = n => headings[n].startsWith("#") ? { class: "number" } : {}, name = n => headings[n].replace("#", "");
@@ -42,7 +43,7 @@ function table(headings, rows, otherwise) {
     make("tbody", {}, rows.map(row => make("tr", {}, row.map((cell, n) => make("td", { "data-heading": name(n), ...looks(n) }, cell))))));
 }
 
-// What to do, with the command in it set apart.
+// A remedy, with its command highlighted.
 function step(text) {
   const [, before, line] = text.match(/^(.*?)\s*\(on [^:]+: (quorate .*)\)$/) ?? text.match(/^(.*?)(quorate-admin .*)$/) ?? [0, text];
   const host = text.match(/\((on [^:]+): quorate /);
@@ -182,7 +183,7 @@ document.addEventListener("click", ({ target }) => {
     target.setAttribute("aria-pressed", paused);
     target.textContent = paused ? "Paused" : "Pause";
   } else if (target.matches(".command button")) {
-    // Without TLS a page has no clipboard; then the line is selected at least.
+    // Without TLS a page has no clipboard, so the line is only selected.
     getSelection().selectAllChildren(target.previousSibling);
     navigator.clipboard?.writeText(target.previousSibling.textContent).catch(() => {});
   }
