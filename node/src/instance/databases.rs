@@ -1,4 +1,4 @@
-//! The databases that this instance knows from its orders.
+//! The registry of the databases in this instance's desired state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
@@ -16,6 +16,7 @@ use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::{DatabaseDirectory, DesiredState};
 use quorate_management::service::SlotReport;
 use quorate_management::{DatabaseNumber, DisconnectMode};
+use quorate_platform::{OnPanic, TaskStatus, Tasks};
 use quorate_raft::peers::{Identity, Peers, Service};
 use quorate_sql::databases::{DatabaseInfo, Locale};
 use quorate_sql::error::{Error, SqlState};
@@ -26,19 +27,19 @@ use quorate_txn::protocol::GatewayId;
 use quorate_txn::traits::SetRouter;
 use tokio::sync::watch;
 
-/// What databases of one gateway process need.
+/// The services that the databases of one gateway process use.
 pub struct Dependencies {
-    /// This process.
+    /// The id of this process.
     pub gateway: GatewayId,
-    /// The way to others.
+    /// The connections to other instances.
     pub peers: Peers,
     /// This instance's elements.
     pub elements: Arc<Elements>,
     /// The instance's clock.
     pub clock: Arc<Clock>,
-    /// Bounds of transactions.
+    /// The limits and timeouts of transactions.
     pub config: Config,
-    /// Between two periodic epochs; zero: there are none.
+    /// The interval of periodic epochs; zero disables them.
     pub epoch_interval: Duration,
 }
 
@@ -47,7 +48,7 @@ pub struct Dependencies {
 pub struct DatabaseRegistry {
     state: RwLock<State>,
     gateway: OnceLock<Weak<Gateway>>,
-    /// The newest wish to disconnect sessions of each database, and how many were ended once none is left that it concerns.
+    /// The latest disconnect request of each database and, once it is complete, the number of sessions that it ended.
     disconnects: Arc<Mutex<BTreeMap<DatabaseNumber, Disconnect>>>,
 }
 
@@ -68,9 +69,9 @@ struct State {
     /// The grid's feature level, for sessions of built-in databases.
     level: watch::Sender<FeatureLevel>,
     shared: SharedState,
-    /// Whether orders have come since the process began: before that, nothing is known of any database.
+    /// Whether a desired state has arrived since the process started. Until then no database is known.
     has_desired_state: bool,
-    /// The instance ends: there are no databases any more.
+    /// The instance is stopping, and has closed its databases.
     closed: bool,
     /// No replica set of any open database can be reached.
     is_cut_off: bool,
@@ -84,12 +85,12 @@ struct DatabaseEntry {
 }
 
 impl DatabaseRegistry {
-    /// None yet. `member`: whether the instance belongs to a grid, which it is about to join again.
+    /// An empty registry. `member` is set if the instance belongs to a grid, which it is about to rejoin.
     pub fn new(member: bool) -> Self {
         Self { state: RwLock::new(State { member, ..State::default() }), ..Self::default() }
     }
 
-    /// The instance is in a grid now.
+    /// Called when the instance has joined its grid.
     pub fn join(&self, dependencies: Dependencies) {
         self.state.write().dependencies = Some(dependencies);
     }
@@ -105,7 +106,7 @@ impl DatabaseRegistry {
         self.gateway.get().and_then(Weak::upgrade)
     }
 
-    /// Sessions of each database that has any.
+    /// The number of sessions of each database that has any.
     pub fn sessions(&self) -> Vec<(String, u32)> {
         let mut counts = BTreeMap::new();
         for connection in self.gateway().iter().flat_map(|gateway| gateway.connections()) {
@@ -126,10 +127,10 @@ impl DatabaseRegistry {
         }
     }
 
-    /// Acts on a wish to disconnect sessions, once. Must be called within a tokio runtime.
+    /// Executes a disconnect request, unless it was executed before. Must be called within a tokio runtime.
     fn apply_disconnect(&self, database: &str, number: DatabaseNumber, (request, mode): (u64, DisconnectMode)) {
         let mut disconnects = self.disconnects.lock();
-        if disconnects.get(&number).is_some_and(|known| known.request >= request) {
+        if disconnects.get(&number).is_some_and(|entry| entry.request >= request) {
             return;
         }
         disconnects.insert(number, Disconnect { request, ended: None });
@@ -142,32 +143,37 @@ impl DatabaseRegistry {
                 DisconnectMode::Abort => gateway.disconnect_all(&database, TerminationReason::ConnectionCut).await,
             };
             tracing::info!(database, sessions = ended, mode = mode.as_str(), "sessions disconnected by an operator");
-            if let Some(known) = disconnects.lock().get_mut(&number).filter(|known| known.request == request) {
-                known.ended = Some(u32::try_from(ended).unwrap_or(u32::MAX));
+            if let Some(entry) = disconnects.lock().get_mut(&number).filter(|entry| entry.request == request) {
+                entry.ended = Some(u32::try_from(ended).unwrap_or(u32::MAX));
             }
         });
     }
 
-    /// Wishes to disconnect that were fulfilled here: database, number of the wish, sessions ended.
+    /// The completed disconnect requests: the database, the request's number, and the number of sessions ended.
     pub fn disconnected(&self) -> Vec<(DatabaseNumber, u64, u32)> {
         let disconnects = self.disconnects.lock();
         disconnects
             .iter()
-            .filter_map(|(number, known)| known.ended.map(|ended| (*number, known.request, ended)))
+            .filter_map(|(number, entry)| entry.ended.map(|ended| (*number, entry.request, ended)))
             .collect()
     }
 
-    /// What came of the last epoch that was tried here, for each database that is not at durability 1.
+    /// The result of the last attempt at an epoch here, for each database that is not at durability 1.
     pub fn epoch_attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
         let state = self.state.read();
-        state.by_name.values().filter_map(|known| Some((known.number, known.database.last_epoch_attempt()?))).collect()
+        state.by_name.values().filter_map(|entry| Some((entry.number, entry.database.last_epoch_attempt()?))).collect()
     }
 
     /// The replication slots that this instance maintains, with the number and name of their database.
     pub fn slots(&self) -> Vec<(DatabaseNumber, String, Vec<SlotReport>)> {
         let state = self.state.read();
-        let all = state.by_name.iter().map(|(name, known)| (known.number, name, known.database.replication_slots()));
+        let all = state.by_name.iter().map(|(name, entry)| (entry.number, name, entry.database.replication_slots()));
         all.filter(|(.., slots)| !slots.is_empty()).map(|(number, name, slots)| (number, name.clone(), slots)).collect()
+    }
+
+    /// The statuses of the background tasks of each database, by its name.
+    pub fn task_statuses(&self) -> BTreeMap<String, BTreeMap<&'static str, TaskStatus>> {
+        self.state.read().by_name.iter().map(|(name, entry)| (name.clone(), entry.database.task_statuses())).collect()
     }
 
     /// The sessions of a database.
@@ -176,7 +182,7 @@ impl DatabaseRegistry {
         all.into_iter().filter(|connection| connection.database == database).collect()
     }
 
-    /// What a session runs or ran last, without its constants.
+    /// A session's current or last statement, without its constants.
     pub fn statement_of(&self, process_id: i32) -> String {
         self.gateway().map(|gateway| gateway.statement_of(process_id)).unwrap_or_default()
     }
@@ -189,22 +195,22 @@ impl DatabaseRegistry {
         }
     }
 
-    /// Which start of the instance this is; 0 before it is in a grid.
+    /// The number of this start of the instance; 0 before it has joined a grid.
     pub fn incarnation(&self) -> u32 {
         self.state.read().dependencies.as_ref().map_or(0, |dependencies| dependencies.gateway.incarnation())
     }
 
-    /// The way to a database's sets, made when an element asks for it first.
+    /// The router to a database's replica sets. It is created on first use.
     pub fn sets(self: &Arc<Self>, database: u32) -> Arc<dyn SetRouter> {
         self.state.write().router(database)
     }
 
-    /// A weak handle for those whom this owns.
+    /// A weak handle for objects that the registry owns.
     pub fn downgrade(self: &Arc<Self>) -> Weak<Self> {
         Arc::downgrade(self)
     }
 
-    /// Takes over which databases there are, unless they are shut down. Must be called within a tokio runtime.
+    /// Adopts the databases of a desired state, except after shutdown. Must be called within a tokio runtime.
     pub fn apply_desired_state(&self, desired_state: &DesiredState) {
         let mut state = self.state.write();
         if state.closed {
@@ -213,20 +219,20 @@ impl DatabaseRegistry {
         state.has_desired_state = true;
         if let Some(model) = &desired_state.model {
             if model.roles.seed.is_some() && state.shared.roles.get().seed.is_none() {
-                // They were believed. One that slips past this can run no statement.
+                // These sessions were trusted without a password. One that escapes this can run no statement.
                 self.gateway().iter().for_each(|gateway| gateway.end_all());
             }
             state.shared.roles.take(&model.roles);
         }
-        // The name may be another database's by now.
+        // The name may belong to another database by now.
         let stays =
             |name: &str, number| desired_state.databases.iter().any(|is| is.name == name && is.number == number);
         let mut gone = Vec::new();
-        for (name, known) in Vec::from_iter(state.by_name.extract_if(|name, known| !stays(name, known.number))) {
+        for (name, entry) in Vec::from_iter(state.by_name.extract_if(|name, entry| !stays(name, entry.number))) {
             gone.push(name);
             // A renamed database keeps its coordinator, which must never give out a transaction id twice.
-            if let Some(renamed) = desired_state.databases.iter().find(|directory| directory.number == known.number) {
-                state.by_name.insert(renamed.name.clone(), known);
+            if let Some(renamed) = desired_state.databases.iter().find(|directory| directory.number == entry.number) {
+                state.by_name.insert(renamed.name.clone(), entry);
             }
         }
         state.routers.retain(|number, router| {
@@ -237,11 +243,11 @@ impl DatabaseRegistry {
             let router = state.router(directory.number);
             router.set_directory(directory);
             router.set_departed(desired_state.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
-            if let Some(known) = state.by_name.get_mut(&directory.name).filter(|known| known.number == directory.number)
+            if let Some(entry) = state.by_name.get_mut(&directory.name).filter(|entry| entry.number == directory.number)
             {
-                (known.open, known.loaded) = (directory.open, directory.loaded);
-                known.database.set_directory(directory, desired_state.level);
-                known.database.set_gateways(instances());
+                (entry.open, entry.loaded) = (directory.open, directory.loaded);
+                entry.database.set_directory(directory, desired_state.level);
+                entry.database.set_gateways(instances());
                 continue;
             }
             let dependencies = state.dependencies.as_ref().expect("orders come to members of a grid only");
@@ -261,14 +267,14 @@ impl DatabaseRegistry {
             ));
             database.set_gateways(instances());
             let (open, loaded) = (directory.open, directory.loaded);
-            let known = DatabaseEntry { number: directory.number, open, loaded, database };
-            state.by_name.insert(directory.name.clone(), known);
+            let entry = DatabaseEntry { number: directory.number, open, loaded, database };
+            state.by_name.insert(directory.name.clone(), entry);
         }
         state.listed = listing(desired_state);
         *state.shared.all_databases.write() = state.listed.iter().map(|info| (info.oid, info.name.clone())).collect();
         state.level.send_replace(desired_state.level);
         drop(state);
-        self.disconnects.lock().retain(|number, _| desired_state.databases.iter().any(|known| known.number == *number));
+        self.disconnects.lock().retain(|number, _| desired_state.databases.iter().any(|entry| entry.number == *number));
         for directory in &desired_state.databases {
             if let Some(request) = directory.disconnect {
                 self.apply_disconnect(&directory.name, directory.number, request);
@@ -284,36 +290,39 @@ impl DatabaseRegistry {
         self.state.read().is_cut_off
     }
 
-    /// Keeps [`Self::is_cut_off`] up to date. Never returns.
-    pub async fn watch_reachability(self: Arc<Self>) {
-        loop {
-            quorate_raft::aligned_tick(if self.is_cut_off() {
+    /// Starts the task that keeps [`Self::is_cut_off`] up to date.
+    pub fn watch_reachability(self: Arc<Self>, tasks: &Tasks) {
+        let tick = |this: &Arc<Self>| {
+            quorate_raft::aligned_tick(if this.is_cut_off() {
                 quorate_raft::IDLE_TICK / 6
             } else {
                 2 * quorate_raft::IDLE_TICK
             })
-            .await;
-            let routers: Vec<Arc<Router>> = {
-                let state = self.state.read();
-                state
-                    .by_name
-                    .values()
-                    .filter(|it| it.open)
-                    .filter_map(|it| state.routers.get(&it.number))
-                    .cloned()
-                    .collect()
-            };
-            let mut responses: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
-            let mut is_cut_off = !routers.is_empty();
-            while is_cut_off && let Some(is_reached) = responses.next().await {
-                is_cut_off = !is_reached;
-            }
-            if is_cut_off != self.is_cut_off() {
-                self.state.write().is_cut_off = is_cut_off;
-                match is_cut_off {
-                    true => tracing::warn!("no replica set can be reached, so new sessions are refused"),
-                    false => tracing::info!("a replica set can be reached again"),
-                }
+        };
+        tasks.every("reachability", OnPanic::EndTask, self, tick, |this| Box::pin(this.check_reachability()));
+    }
+
+    async fn check_reachability(&self) {
+        let routers: Vec<Arc<Router>> = {
+            let state = self.state.read();
+            state
+                .by_name
+                .values()
+                .filter(|it| it.open)
+                .filter_map(|it| state.routers.get(&it.number))
+                .cloned()
+                .collect()
+        };
+        let mut responses: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
+        let mut is_cut_off = !routers.is_empty();
+        while is_cut_off && let Some(is_reached) = responses.next().await {
+            is_cut_off = !is_reached;
+        }
+        if is_cut_off != self.is_cut_off() {
+            self.state.write().is_cut_off = is_cut_off;
+            match is_cut_off {
+                true => tracing::warn!("no replica set can be reached, so new sessions are refused"),
+                false => tracing::info!("a replica set can be reached again"),
             }
         }
     }
@@ -325,12 +334,12 @@ impl DatabaseRegistry {
 
     /// A database by name, open or not.
     pub fn find(&self, name: &str) -> Option<Arc<Database>> {
-        self.state.read().by_name.get(name).map(|known| known.database.clone())
+        self.state.read().by_name.get(name).map(|entry| entry.database.clone())
     }
 
     /// A database by number, in any state.
     pub fn by_number(&self, number: DatabaseNumber) -> Option<Arc<Database>> {
-        self.state.read().by_name.values().find(|known| known.number == number).map(|known| known.database.clone())
+        self.state.read().by_name.values().find(|entry| entry.number == number).map(|entry| entry.database.clone())
     }
 
     /// The databases that sessions can see, by name.
@@ -338,7 +347,7 @@ impl DatabaseRegistry {
         self.state.read().listed.clone()
     }
 
-    /// Says how sessions create and change databases; once, before any orders.
+    /// Sets the handler for statements that create and change databases. Called once, before any desired state.
     pub fn connect(&self, databases: Arc<dyn storage::databases::Databases>) {
         assert!(self.state.read().shared.databases.set(databases).is_ok(), "an instance enters its grid once");
     }
@@ -349,7 +358,7 @@ impl DatabaseRegistry {
             let mut state = self.state.write();
             state.closed = true;
             state.routers.clear();
-            state.by_name.drain().map(|(_, known)| known.database).collect()
+            state.by_name.drain().map(|(_, entry)| entry.database).collect()
         };
         for database in databases {
             database.shut_down().await;
@@ -388,7 +397,7 @@ fn listing(desired_state: &DesiredState) -> Vec<DatabaseInfo> {
 }
 
 impl State {
-    /// 57P03 unless it is known which databases and roles there are.
+    /// Fails with 57P03 unless the databases and roles are known.
     fn admit(&self) -> Result<(), Error> {
         let (message, hint) = if self.closed {
             ("the instance is shutting down", "Connect to another instance.")
@@ -415,7 +424,7 @@ impl State {
     }
 }
 
-/// Receives the questions of other gateways' sessions.
+/// Serves the requests of other gateways' sessions.
 pub struct SessionRequestReceiver(pub Weak<DatabaseRegistry>);
 
 impl Service for SessionRequestReceiver {
@@ -459,12 +468,12 @@ impl Databases for DatabaseRegistry {
         if listed.is_some_and(|info| info.is_builtin) {
             return Ok(Arc::new(BuiltinDatabase::new(state.shared.clone(), state.level.subscribe())));
         }
-        let Some(known) = listed.and_then(|_| state.by_name.get(name)) else {
+        let Some(entry) = listed.and_then(|_| state.by_name.get(name)) else {
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
                 .with_hint("quorate-admin dbStatus lists the databases."));
         };
-        if !known.open {
-            let (state, command) = match known.loaded {
+        if !entry.open {
+            let (state, command) = match entry.loaded {
                 true => ("open", format!("quorate-admin dbOpen {name} opens it")),
                 false => (
                     "loaded",
@@ -474,7 +483,7 @@ impl Databases for DatabaseRegistry {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("database \"{name}\" is not {state}"))
                 .with_hint(format!("{command}; quorate-admin dbStatus {name} shows its state.")));
         }
-        Ok(known.database.clone())
+        Ok(entry.database.clone())
     }
 }
 
@@ -484,12 +493,12 @@ mod tests {
 
     #[test]
     fn a_connection_before_startup_completes_gets_the_reason() {
-        let said = |member| {
+        let message = |member| {
             let refused = DatabaseRegistry::new(member).open("demo").err().expect("nothing can be opened yet");
             assert_eq!(refused.code, SqlState::CANNOT_CONNECT_NOW);
             refused.message.clone()
         };
-        assert_eq!(said(false), "this instance does not belong to a grid yet");
-        assert_eq!(said(true), "this instance is starting and does not know its databases yet");
+        assert_eq!(message(false), "this instance does not belong to a grid yet");
+        assert_eq!(message(true), "this instance is starting and does not know its databases yet");
     }
 }

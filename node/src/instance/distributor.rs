@@ -1,6 +1,7 @@
-//! The active manager's work on the databases themselves: it brings their maps to the goals in the model, and lets their sets forget old outcomes.
+//! The active manager's work inside databases: brings their distribution maps to the goals in the model, and releases
+//! old transaction outcomes.
 //!
-//! Nothing here has to be the only one at work, or to end well: the next active manager goes on from what is stored.
+//! A task need not be the only one for its goal, or end cleanly: the next active manager resumes from the stored state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,32 +17,33 @@ use quorate_management::model::lifecycle::Target;
 use quorate_management::model::{self, DatabaseNumber};
 use quorate_management::planning::planner::{self, NextStep};
 use quorate_management::{Command, Model};
+use quorate_platform::Tasks;
 use quorate_txn::distribution::{Goal, MoveObserver, Phase};
 use quorate_txn::traits::SetRouter as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
-use super::panics;
+use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 
-/// Between two looks at the model, and two attempts at a goal.
+/// The polling interval for the model, and the pause between two attempts at a goal.
 const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 
-/// Before the next attempt after a panic, each of which is logged.
+/// The pause after a panic. It is long, because each panic is logged.
 const PANIC_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Outcomes are released so many times within their retention.
+/// The number of releases of outcomes per retention period.
 const RELEASES_PER_RETENTION: u32 = 10;
 
-/// See the module's text.
+/// The tasks of the distribution goals.
 #[derive(Default)]
 pub(crate) struct Distributor {
     tasks: Mutex<BTreeMap<DatabaseNumber, RunningGoal>>,
 }
 
-/// An errand and the task that runs it.
+/// A goal's state, and the task that works on it.
 type RunningGoal = (Arc<GoalTask>, AbortOnDropHandle<()>);
 
 /// The work for one goal.
@@ -56,7 +58,7 @@ struct GoalTask {
 #[derive(Default)]
 struct GoalProgress {
     progress: Progress,
-    /// While rows are copied: since when, without the time in which that was paused.
+    /// While rows are copied: the start of copying, shifted by the time spent paused.
     copying_since: Option<Instant>,
     throttle: Throttle,
 }
@@ -68,7 +70,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// When all that was charged so far is within so many bytes a second; 0 is no limit.
+    /// Charges `bytes`, and returns when the work may continue at `bandwidth` bytes per second. 0 is no limit.
     pub(super) fn charge(&mut self, bytes: u64, bandwidth: u64) -> Instant {
         let now = Instant::now();
         let cost =
@@ -78,7 +80,7 @@ impl Throttle {
 }
 
 impl Distributor {
-    /// How far the goal of a database is, if it is worked on here.
+    /// The progress of a database's goal, if this instance works on it.
     pub(crate) fn progress(&self, database: &model::Database) -> Option<Progress> {
         let version = database.distribution.goal.as_ref()?.version;
         let tasks = self.tasks.lock();
@@ -86,38 +88,35 @@ impl Distributor {
         Some(goal_task.goal_progress.lock().progress.clone())
     }
 
-    /// Runs until it is dropped.
-    pub(crate) async fn run(
-        self: Arc<Self>,
-        management: Arc<ManagementMembership>,
-        databases: Arc<DatabaseRegistry>,
+    /// Starts the task that starts and ends the goals' tasks, and the task that releases outcomes after `retention`.
+    pub(crate) fn start(
+        tasks: &Tasks,
+        management: &Arc<ManagementMembership>,
+        databases: &Arc<DatabaseRegistry>,
         retention: Duration,
-    ) {
-        // The tasks end with this, whoever else holds the distributor.
-        let this = scopeguard::guard(self, |this| this.tasks.lock().clear());
-        let active = || management.member().filter(|member| member.group().term().is_some());
-        let distributing = async {
-            loop {
-                quorate_raft::aligned_tick(POLL_INTERVAL).await;
-                this.reconcile(active(), &databases);
-            }
-        };
-        let releasing = async {
-            for round in (1..=RELEASES_PER_RETENTION).cycle() {
-                tokio::time::sleep(retention / RELEASES_PER_RETENTION).await;
-                if let Some(model) = active().map(|manager| manager.last_known()) {
-                    // The panic hook logs a panic, and the next round retries.
-                    drop(
-                        panics::catch(release_outcomes(&model, &databases, retention, round == RELEASES_PER_RETENTION))
-                            .await,
-                    );
-                }
-            }
-        };
-        tokio::join!(distributing, releasing);
+    ) -> Arc<Self> {
+        let this = Arc::new(Self::default());
+        // The goals' tasks must end with this one, although other references to `this` remain.
+        let guard = scopeguard::guard(this.clone(), |this| this.tasks.lock().clear());
+        let (state, tick) =
+            ((guard, management.clone(), databases.clone()), |_: &_| quorate_raft::aligned_tick(POLL_INTERVAL));
+        tasks.every("distribution", END_PROCESS, state, tick, |(this, management, databases)| {
+            Box::pin(async { this.reconcile(management.active_member(), databases) })
+        });
+
+        let (state, tick) = ((0, management.clone(), databases.clone()), move |_: &_| {
+            tokio::time::sleep(retention / RELEASES_PER_RETENTION)
+        });
+        tasks.every("outcome_release", END_PROCESS, state, tick, move |(round, management, databases)| {
+            *round = (*round + 1) % RELEASES_PER_RETENTION;
+            let release = release_outcomes(management, databases, retention, *round == 0);
+            // The panic hook logs a panic, and the next round retries.
+            Box::pin(async { panics::catch(release).await.unwrap_or(Err(())) })
+        });
+        this
     }
 
-    /// Has a task at work for each goal, and no others.
+    /// Starts a task for each goal that has none, and aborts all other tasks.
     fn reconcile(&self, manager: Option<Arc<ManagementGroup>>, databases: &DatabaseRegistry) {
         let mut tasks = self.tasks.lock();
         let mut before = std::mem::take(&mut *tasks);
@@ -147,22 +146,29 @@ impl Distributor {
     }
 }
 
-/// The databases that are to be in memory, once this instance's orders know of all their losses.
+/// The databases that should be loaded, once this instance's desired state includes all their lost sets.
 fn loaded<'m>(model: &'m Model, databases: &DatabaseRegistry) -> Vec<(&'m model::Database, Arc<Database>)> {
     let wanted = model.databases.values().filter(|recorded| matches!(recorded.target, Target::Loaded | Target::Open));
-    let known = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
-    known
-        .filter(|(recorded, known)| {
-            known.router().set_replacements().len() == recorded.distribution.set_replacements.len()
+    let found = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
+    found
+        .filter(|(recorded, database)| {
+            database.router().set_replacements().len() == recorded.distribution.set_replacements.len()
         })
         .collect()
 }
 
 /// A database of one replica set keeps outcomes only from when it had more. A release would wake it if it is idle, so
 /// it takes part only in a round `for_all`.
-async fn release_outcomes(model: &Model, databases: &DatabaseRegistry, retention: Duration, for_all: bool) {
+async fn release_outcomes(
+    management: &ManagementMembership,
+    databases: &DatabaseRegistry,
+    retention: Duration,
+    for_all: bool,
+) -> Result<(), ()> {
+    let Some(model) = management.active_member().map(|manager| manager.last_known()) else { return Ok(()) };
+    let mut result = Ok(());
     for (recorded, database) in
-        loaded(model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
+        loaded(&model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
     {
         let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
         if (for_all || sets.len() > 1)
@@ -170,8 +176,10 @@ async fn release_outcomes(model: &Model, databases: &DatabaseRegistry, retention
         {
             tracing::debug!(database = recorded.name, %error, "keeping transaction outcomes until all replica sets \
                  respond");
+            result = Err(());
         }
     }
+    result
 }
 
 impl GoalTask {
@@ -193,7 +201,7 @@ impl GoalTask {
                 Ok(None) => self.set_state("the stored map is newer than this goal".to_owned()),
                 Err(why) => {
                     self.set_state(format!("waiting: {why}"));
-                    // A set may be down for days.
+                    // Log each reason once: a set may be down for days.
                     if why != logged {
                         tracing::info!(database = name, why = ?why, "retrying the distribution");
                         logged = why;
@@ -206,7 +214,7 @@ impl GoalTask {
         if quorate_txn::failpoint::should_pause("distribution.reached") {
             std::future::pending::<()>().await;
         }
-        // Until the model has no such goal any more, which ends this task.
+        // The task is aborted once the model no longer has this goal.
         loop {
             let model = self.manager.last_known();
             if model.databases.get(&self.number).is_some_and(|database| model.replacements(database).next().is_some()) {
@@ -235,7 +243,7 @@ impl GoalTask {
         self.goal_progress.lock().progress.state = state;
     }
 
-    /// Whether operators have paused the goal, and the bytes a second that they allow it.
+    /// Whether the goal is paused, and its bandwidth limit in bytes per second.
     fn limits(&self) -> (bool, u64) {
         let model = self.manager.last_known();
         let distribution = model.databases.get(&self.number).map(|database| &database.distribution);
@@ -274,7 +282,7 @@ impl MoveObserver for GoalTask {
             let GoalProgress { progress, copying_since, throttle } = &mut *self.goal_progress.lock();
             if let Some(since) = copying_since {
                 (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
-                // Rows are inserted meanwhile.
+                // Rows may have been inserted since they were counted.
                 progress.rows = progress.rows.max(progress.rows_done);
                 let left = since.elapsed().as_secs_f64() * (progress.rows - progress.rows_done) as f64
                     / progress.rows_done as f64;

@@ -1,6 +1,7 @@
-//! The changes of leaders that this instance has seen: in its log, and the last of them in the file `failovers`, a line of JSON each.
+//! Records the leader changes that this instance has seen: in its log, and the latest ones as JSON lines in the file
+//! `failovers`.
 //!
-//! The file is for people. It is not synced, and what cannot be read of it is left out.
+//! The file is only informational. It is not synced, and unreadable lines are skipped.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -20,14 +21,14 @@ use crate::management::desired_state_store::DesiredStateStore;
 
 const RECORDS_MAX: usize = 1000;
 
-/// See the module's text.
+/// The recorded leader changes.
 pub(crate) struct Failovers {
     path: PathBuf,
     desired_state: Arc<DesiredStateStore>,
-    /// A leader that was not heard for so long is missed.
+    /// A leader that is silent for this long is reported as missing.
     pub leader_timeout: Duration,
     records: Mutex<VecDeque<pb::Failover>>,
-    /// Since the start, those that were no handover.
+    /// The number of leader changes since the start that were not leadership transfers.
     unplanned: AtomicU64,
 }
 
@@ -36,19 +37,19 @@ fn ms(time: Duration) -> u64 {
 }
 
 fn instance_name(desired_state: Option<&DesiredState>, number: u32) -> String {
-    let known = desired_state
+    let instance = desired_state
         .into_iter()
         .flat_map(|desired_state| &desired_state.instances)
-        .find(|known| known.number == number);
-    known.map_or_else(|| format!("instance {number}"), |known| known.name.clone())
+        .find(|instance| instance.number == number);
+    instance.map_or_else(|| format!("instance {number}"), |instance| instance.name.clone())
 }
 
-/// What all records of a group have, whose leader was on the instance `old`.
+/// The fields that all records of a group share. The previous leader was on the instance `old`.
 fn record(desired_state: Option<&DesiredState>, group: GroupId, old: u32) -> pb::Failover {
     let database = desired_state
         .into_iter()
         .flat_map(|desired_state| &desired_state.databases)
-        .find(|known| known.number == group.database);
+        .find(|database| database.number == group.database);
     let named = database
         .and_then(|database| Some((&database.name, database.sets.iter().find(|set| set.id == group.set)?.number)));
     pb::Failover {
@@ -66,11 +67,11 @@ impl Failovers {
         leader_timeout: Duration,
     ) -> Arc<Failovers> {
         let lines = std::fs::read_to_string(&path).unwrap_or_default();
-        let kept = Mutex::new(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect());
-        Arc::new(Failovers { path, desired_state, leader_timeout, records: kept, unplanned: AtomicU64::new(0) })
+        let records = Mutex::new(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect());
+        Arc::new(Failovers { path, desired_state, leader_timeout, records, unplanned: AtomicU64::new(0) })
     }
 
-    /// Records until it is dropped.
+    /// Records leader changes until the future is dropped.
     pub(super) async fn run(self: Arc<Self>, mut seen: Receiver<Failover>) {
         loop {
             match seen.recv().await {
@@ -94,7 +95,7 @@ impl Failovers {
             Trigger::ProcessEnded => "process ended",
             Trigger::Silence => "silence",
         };
-        let noted = pb::Failover {
+        let entry = pb::Failover {
             at_ms: millis(failover.began),
             trigger: trigger.to_owned(),
             new_leader: instance_name(desired_state.as_deref(), failover.new),
@@ -107,31 +108,31 @@ impl Failovers {
         };
         if let Some(takeover) = failover.takeover {
             let (group, old, took) =
-                (&noted.group_name, &noted.old_leader, failover.detection + failover.election + takeover);
-            tracing::info!(group, trigger, old, term = noted.term, ms = ms(took), "this instance has taken over");
+                (&entry.group_name, &entry.old_leader, failover.detection + failover.election + takeover);
+            tracing::info!(group, trigger, old, term = entry.term, ms = ms(took), "this instance has taken over");
             self.unplanned.fetch_add((failover.trigger != Trigger::LeadershipTransfer).into(), Ordering::Relaxed);
         }
-        let mut kept = self.records.lock();
-        let surplus = kept.len().saturating_sub(RECORDS_MAX - 1);
-        kept.drain(..surplus);
-        kept.push_back(noted);
+        let mut records = self.records.lock();
+        let surplus = records.len().saturating_sub(RECORDS_MAX - 1);
+        records.drain(..surplus);
+        records.push_back(entry);
     }
 
     fn write(&self) -> std::io::Result<()> {
-        let kept = self.records.lock().clone();
+        let records = self.records.lock().clone();
         let lines: Result<String, _> =
-            kept.iter().map(|noted| serde_json::to_string(noted).map(|line| line + "\n")).collect();
+            records.iter().map(|entry| serde_json::to_string(entry).map(|line| line + "\n")).collect();
         let fresh = self.path.with_extension("new");
         std::fs::write(&fresh, lines?)?;
         std::fs::rename(fresh, &self.path)
     }
 
-    /// How often an element here has taken over from a leader that had not asked for it.
+    /// How often an element here has become leader without a leadership transfer.
     pub(super) fn unplanned(&self) -> u64 {
         self.unplanned.load(Ordering::Relaxed)
     }
 
-    /// All that are kept, and the leaders that are missed now.
+    /// All stored records, and one for each leader that is missing now.
     pub(super) fn all(&self, raft: &RaftHost) -> Vec<pb::Failover> {
         let (desired_state, mut all) = (self.desired_state.newest(), Vec::from(self.records.lock().clone()));
         for group in raft.groups().into_iter().filter(quorate_raft::Group::is_voter) {

@@ -1,4 +1,4 @@
-//! What the operators' service needs of this instance, in a grid or not.
+//! Implements the interface through which the admin service uses this instance, whether or not it is in a grid.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -35,16 +35,16 @@ use crate::management::group::{ManagementGroup, now_ms};
 /// How long the first election of a new grid may take.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The port.
+/// This instance's implementation of [`Port`] and [`BackupPort`].
 pub(crate) struct OperatorPort {
     pub peers: Peers,
     pub bootstrap_service: Arc<BootstrapService>,
     pub databases: Arc<DatabaseRegistry>,
     pub directory: Arc<DataDirectory>,
-    /// If other instances are called with TLS.
+    /// Set if calls to other instances use TLS.
     pub credentials: Option<Arc<Credentials>>,
     pub running: watch::Receiver<Option<Arc<Services>>>,
-    /// It belonged to a grid when it was started, so that while nothing runs it is starting.
+    /// The instance belonged to a grid when the process started. Without running services it is then still starting.
     pub member: bool,
 }
 
@@ -57,7 +57,7 @@ impl OperatorPort {
         self.running()?.management.member()
     }
 
-    /// What runs, or why nothing does.
+    /// The running services, or the reason why there are none.
     fn in_grid(&self) -> Result<Arc<Services>, PortError> {
         self.running().ok_or_else(|| if self.is_member() { not_running() } else { self.no_grid().into() })
     }
@@ -73,7 +73,7 @@ impl OperatorPort {
         self.member || self.bootstrap_service.is_member()
     }
 
-    /// Makes a grid of these instances, which are numbered from 1 in their order.
+    /// Creates a grid of these instances, which are numbered from 1 in their order.
     pub(super) async fn create_grid_of(
         &self,
         initial_instances: InitialInstances,
@@ -91,7 +91,7 @@ impl OperatorPort {
             later_managers: Vec::new(),
             replaces_lost_grid: !former_members.is_empty(),
         };
-        // The model decides whether such a grid can be; asked before anybody is bound to it.
+        // Validate the grid against the model before any instance is bound to it.
         let trial = Command::CreateGrid {
             uuid: membership.uuid,
             name: membership.name.clone(),
@@ -106,9 +106,10 @@ impl OperatorPort {
         for (number, initial) in (1..).zip(&membership.initial_instances) {
             let membership = GridMembership { instance: number, ..membership.clone() };
             if initial.identity != own {
-                // Whoever was told goes on with it, so the others have to hear of it too; who is missed here asks for its place.
-                let told = bootstrap_protocol::send_membership(&self.peers, &initial.peer_address, membership).await;
-                missed = missed.and(told.map_err(|error| PortError::Unknown(format!("{error:#}"))));
+                // Instances that have their membership proceed with it, so continue after an error. One that is missed
+                // here requests its membership itself.
+                let sent = bootstrap_protocol::send_membership(&self.peers, &initial.peer_address, membership).await;
+                missed = missed.and(sent.map_err(|error| PortError::Unknown(format!("{error:#}"))));
             }
         }
         let number = (1..)
@@ -140,12 +141,12 @@ impl OperatorPort {
     }
 }
 
-/// The management member, or where to look for one.
+/// The local management member, or an error that names a manager.
 fn require_member(running: &Services) -> Result<Arc<ManagementGroup>, PortError> {
     running.management.member().ok_or_else(|| PortError::NotActive { active: running.management.manager_address() })
 }
 
-/// Nothing was decided, and asking again soon helps.
+/// An error that means: nothing was decided, and a retry may succeed soon.
 fn not_running() -> PortError {
     PortError::NoMajority("this instance is starting or stopping".into())
 }
@@ -175,13 +176,13 @@ impl Port for OperatorPort {
     }
 
     fn local_model(&self) -> Result<Arc<Model>, PortError> {
-        let ordered = self
+        let desired = self
             .in_grid()?
             .management
             .desired_state()
             .and_then(|desired_state| Some(Arc::new(Model::clone(desired_state.model.as_ref()?))));
         let newest =
-            ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.generation, model.sequence));
+            desired.into_iter().chain(self.last_known()).max_by_key(|model| (model.generation, model.sequence));
         newest.ok_or_else(|| {
             PortError::Failed("this instance has no information about its grid yet; ask a management instance".into())
         })
@@ -197,13 +198,13 @@ impl Port for OperatorPort {
             let mut own = CheckedConfig::new(instance.full_name(), keys);
             if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.errors.is_empty()) {
                 let differences = super::instance_spec::differences(config, &instance.spec).into_iter();
-                let told = |(key, known, now): (&str, _, _)| {
+                let describe = |(key, recorded, now): (&str, _, _)| {
                     (
                         key.to_owned(),
-                        format!("the instance would not start with the value {now}; set it back to {known}"),
+                        format!("the instance would not start with the value {now}; set it back to {recorded}"),
                     )
                 };
-                own.errors.extend(differences.map(told));
+                own.errors.extend(differences.map(describe));
             }
             all.push(own);
         }
@@ -280,56 +281,56 @@ impl Port for OperatorPort {
 
     async fn verify(&self, model: &Model, database: &Database) -> Result<Vec<SetHashes>, PortError> {
         let running = self.running().ok_or(PortError::Refused(Refused::NoGrid))?;
-        let known = self.databases.find(&database.name);
-        let known =
-            known.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
-        Ok(verify::verify(&running, known.router(), model, database).await)
+        let handle = self.databases.find(&database.name);
+        let handle =
+            handle.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
+        Ok(verify::verify(&running, handle.router(), model, database).await)
     }
 
     async fn verify_indexes(&self, database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let reports = known.verify_indexes().await.map_err(|error| error.message.clone())?;
-        let told = |IndexReport { table, index, entries, missing, surplus }| pb::IndexVerification {
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let reports = handle.verify_indexes().await.map_err(|error| error.message.clone())?;
+        let describe = |IndexReport { table, index, entries, missing, surplus }| pb::IndexVerification {
             table,
             index,
             entries,
             missing,
             surplus,
         };
-        Ok(reports.into_iter().map(told).collect())
+        Ok(reports.into_iter().map(describe).collect())
     }
 
     async fn advise(&self, database: &Database, sets: Option<NonZeroU16>) -> Result<pb::DbAdviseReply, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.placement_advice(sets).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.placement_advice(sets).await.map_err(|error| error.message.clone())
     }
 
     async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let reports = known.orphans(delete).await.map_err(|error| error.message.clone())?;
-        let told = |OrphanReport { table, constraint, parent, rows, examples }| pb::Orphans {
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let reports = handle.orphans(delete).await.map_err(|error| error.message.clone())?;
+        let describe = |OrphanReport { table, constraint, parent, rows, examples }| pb::Orphans {
             table,
             constraint,
             parent,
             rows,
             examples,
         };
-        Ok(reports.into_iter().map(told).collect())
+        Ok(reports.into_iter().map(describe).collect())
     }
 
     async fn slot_owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.slot_owners_in(set).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.slot_owners_in(set).await.map_err(|error| error.message.clone())
     }
 
     async fn count_rows(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.count_table_rows(set).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.count_table_rows(set).await.map_err(|error| error.message.clone())
     }
 
     async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.contents_at_risk(scope).await.map_err(|error| error.message.clone())
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        handle.contents_at_risk(scope).await.map_err(|error| error.message.clone())
     }
 
     fn progress(&self, database: &Database) -> Option<Progress> {
@@ -353,14 +354,14 @@ impl Port for OperatorPort {
     }
 
     fn audit(&self, entry: &str) {
-        // A full disk must not keep the operator out who comes to help.
+        // A full disk must not lock out the operator who would repair it.
         if let Err(error) = quorate_budget::run_blocking(|| self.directory.audit(entry)) {
             tracing::warn!(error = format!("{error:#}"), entry, "the audit log cannot be written");
         }
     }
 }
 
-/// Runs work on a repository, and words its errors and panics for the operator.
+/// Runs work on a repository, and turns its errors and panics into messages for the operator.
 async fn with_repository<T>(work: impl Future<Output = Result<T, quorate_backup::Error>>) -> Result<T, String> {
     backups::catch_panic(work).await.map_err(|error| error.to_string())
 }
@@ -373,8 +374,8 @@ fn stored_backup(name: quorate_backup::Name) -> pb::StoredBackup {
 #[async_trait]
 impl BackupPort for OperatorPort {
     async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String> {
-        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let status = known.epoch_status().await.map_err(|error| error.message.clone())?;
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let status = handle.epoch_status().await.map_err(|error| error.message.clone())?;
         Ok(pb::DbEpochsReply { database: database.name.clone(), ..status })
     }
 

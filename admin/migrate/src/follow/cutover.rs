@@ -108,7 +108,7 @@ async fn reopen_after(error: Error, migration: &Migration<'_>, mut guard: Publis
         }
     }
     print_line("The cutover has failed. The source is open again, and still has all data.");
-    // What is left of the way back is removed by the next run too.
+    // The next run also removes any remains of the reverse replication.
     drop(reverse::remove_unused(migration, &mut guard).await);
     // If the record stays, the next run reopens the source once more, which does no harm.
     if let Ok(mut target) = migration.staging.connect_to_write(&migration.database).await {
@@ -187,19 +187,19 @@ pub(super) async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publishe
 /// Sets the sequences whose positions are not `known`, and returns all.
 pub(super) async fn copy_sequences(
     state: &State,
-    known: &BTreeSet<Sequence>,
+    already_set: &BTreeSet<Sequence>,
     publisher: &mut Publisher,
     target: &mut Session,
 ) -> Result<BTreeSet<Sequence>, Error> {
     let all = read_sequences(&mut publisher.session).await?;
     let copied = BTreeSet::from_iter(all.into_iter().filter(|sequence| state.is_copied(&sequence.oid)));
-    set_sequences(&Vec::from_iter(copied.difference(known)), target).await?;
+    set_sequences(&Vec::from_iter(copied.difference(already_set)), target).await?;
     Ok(copied)
 }
 
 /// The inner error means that the copy certainly keeps its name, and the outer one that the outcome is unknown.
 async fn rename(migration: &Migration<'_>, deadline: Instant, reopen_sql: &str) -> Result<Result<(), Error>, Error> {
-    let (name, mut backoff) = (&migration.staging.target().database, Backoff::default());
+    let (name, mut backoff) = (&migration.staging.target().database, Backoff::new());
     let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&migration.database), identifier(name));
     let unknown = |cause: &dyn std::fmt::Display| {
         Error::Invalid(format!(

@@ -1,8 +1,8 @@
 //! The elements of this instance: reconciles each with its desired state, step by step, and reports its status.
 //!
 //! Reconciliation is level-triggered. One task per element compares the desired state with the actual one, takes the
-//! next step and waits for a change. A failed step is retried only when the order's attempt number rises or the process
-//! restarts. The same task runs the element's periodic maintenance.
+//! next step and waits for a change. A failed step is retried only when the desired state's attempt number rises or the
+//! process restarts. The same task runs the element's periodic maintenance.
 
 mod lifecycle;
 
@@ -18,6 +18,7 @@ use quorate_management::model::moves::Outcome;
 use quorate_management::planning::desired_state::{DesiredElement, Goal};
 use quorate_management::service::messages::{SurvivingCopy, TransactionLocks};
 use quorate_management::{ElementNumber, ElementReport, Status};
+use quorate_platform::{OnPanic, Tasks};
 use quorate_proto::admin::ElementDetails;
 use quorate_raft::GroupId;
 use quorate_txn::protocol::SetId;
@@ -25,7 +26,6 @@ use quorate_txn::traits::SetRouter;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::context::ElementContext;
 use super::survivor_bootstrap;
@@ -45,7 +45,7 @@ pub struct Elements {
     confirmed: Mutex<Option<Instant>>,
     changed: watch::Sender<u64>,
     stop: CancellationToken,
-    tasks: TaskTracker,
+    tasks: Tasks,
 }
 
 struct Entry {
@@ -98,11 +98,12 @@ impl Elements {
             confirmed: Mutex::default(),
             changed: watch::channel(0).0,
             stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
+            tasks: Tasks::default(),
         })
     }
 
-    /// Sets how elements reach the other sets of their database. Must be called once, before [`Self::apply_desired_state`].
+    /// Sets how elements reach the other sets of their database. Must be called once, before
+    /// [`Self::apply_desired_state`].
     pub fn connect(&self, sets: RouterLookup) {
         let first = self.sets.set(sets).is_ok();
         assert!(first, "elements are connected once");
@@ -176,15 +177,13 @@ impl Elements {
                 lagging_replicas: Mutex::default(),
             });
             entries.insert(desired.element, entry.clone());
-            self.tasks.spawn(quorate_raft::abort_on_panic(
-                "the work of an element panicked",
-                lifecycle::run(self.clone(), entry),
-            ));
+            let on_panic = OnPanic::EndProcess(quorate_raft::fatal);
+            self.tasks.spawn_graceful("element", on_panic, lifecycle::run(self.clone(), entry));
         }
         // An element that management does not know any more was destroyed long ago.
-        let known: BTreeSet<_> = desired_elements.iter().map(|desired| desired.element).collect();
-        entries.retain(|number, entry| known.contains(number) || entry.state.lock().status != Status::Destroyed);
-        for (_, entry) in entries.iter().filter(|(number, _)| !known.contains(number)) {
+        let listed: BTreeSet<_> = desired_elements.iter().map(|desired| desired.element).collect();
+        entries.retain(|number, entry| listed.contains(number) || entry.state.lock().status != Status::Destroyed);
+        for (_, entry) in entries.iter().filter(|(number, _)| !listed.contains(number)) {
             let mut desired = entry.desired.lock();
             if desired.goal != Goal::Destroyed {
                 desired.goal = Goal::Unloaded;
@@ -194,8 +193,8 @@ impl Elements {
         }
     }
 
-    /// Removes an unloaded element that management no longer lists. Its files stay, since nobody ordered their
-    /// deletion.
+    /// Removes an unloaded element that management no longer lists. Its files stay, since their deletion was not
+    /// requested.
     fn remove_if_unlisted(&self, entry: &Entry, desired: &DesiredElement) -> bool {
         let mut entries = self.entries.lock();
         let forgotten = entry.is_unlisted.load(Ordering::Relaxed);
@@ -243,12 +242,12 @@ impl Elements {
 
     /// Details of this instance's elements of a database. Reads sizes from the file system.
     pub fn details(&self, database: u32) -> Vec<ElementDetails> {
-        let known: Vec<(ElementNumber, State)> = {
+        let states: Vec<(ElementNumber, State)> = {
             let entries = self.entries.lock();
             let of_database = entries.iter().filter(|(_, entry)| entry.desired.lock().database == database);
             of_database.map(|(number, entry)| (*number, entry.state.lock().clone())).collect()
         };
-        known.into_iter().map(|(number, state)| self.details_of(number, &state)).collect()
+        states.into_iter().map(|(number, state)| self.details_of(number, &state)).collect()
     }
 
     fn details_of(&self, number: ElementNumber, state: &State) -> ElementDetails {
@@ -342,7 +341,6 @@ impl Elements {
             let _entries = self.entries.lock();
             self.stop.cancel();
         }
-        self.tasks.close();
         self.tasks.wait().await;
         // The machine may be switched off next.
         quorate_budget::run_blocking(|| self.apply_durability(&[]));
@@ -374,9 +372,9 @@ impl Elements {
         }
         let (database, element, set) = (&desired.database_name, desired.element, desired.set);
         if status.is_failed() {
-            tracing::error!(database, set, element, status = status.as_str(), message, "element");
+            tracing::error!(database, set, element, status = status.as_str(), message, "element status changed");
         } else {
-            tracing::info!(database, set, element, status = status.as_str(), message, "element");
+            tracing::info!(database, set, element, status = status.as_str(), message, "element status changed");
         }
         self.changed.send_modify(|version| *version += 1);
     }

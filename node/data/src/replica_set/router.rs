@@ -1,8 +1,9 @@
 //! Routes requests from a gateway to the leaders of one database's replica sets, and receives those of other instances.
 //!
-//! Any member of a set may be asked, if necessary through a third instance, and responds with the leader that it knows.
-//! A request that changes state goes to one element only, and is not retried once it may have arrived. Until then, the
-//! search for the leader continues. A call that waits for a deposed leader ends as lost once a [`successor`] responds.
+//! A request may go to any member of a set, if necessary through a third instance, which responds with the leader that
+//! it knows. A request that changes state goes to one element only, and is not retried once it may have arrived. Until
+//! then, the search for the leader continues. A call that waits for a deposed leader ends as lost once the
+//! [`next_leader`] responds.
 
 mod next_leader;
 
@@ -123,14 +124,14 @@ impl Router {
         self.recovering.store(directory.recovering, Ordering::Relaxed);
         *self.set_replacements.write() = ended.collect();
         let mut sets = self.sets.write();
-        sets.retain(|known, _| directory.sets.iter().any(|set| set.id == *known));
+        sets.retain(|id, _| directory.sets.iter().any(|set| set.id == *id));
         for ((set, scanner), number) in directory.sets.iter().zip(remote_scan::assign(&directory.sets)).zip(1..) {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
-            let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
+            let leader = sets.get(&set.id).and_then(|old| old.leader).filter(|leader| instances.contains(leader));
             let (full_disk_instance, tolerated_full_disks) =
                 (set.low_on_disk.clone(), set.tolerated_full_disks.clone());
-            let search = sets.get(&set.id).map(|known| known.next_leader_search.clone()).unwrap_or_default();
+            let search = sets.get(&set.id).map(|old| old.next_leader_search.clone()).unwrap_or_default();
             sets.insert(
                 set.id,
                 Members {
@@ -174,7 +175,7 @@ impl Router {
 
     /// The number for operators of a set, or of the set that was revived in its place.
     pub fn number_of(&self, set: SetId) -> Option<u32> {
-        self.sets.read().iter().find(|(known, _)| id_of(**known) == id_of(set)).map(|(_, members)| members.number)
+        self.sets.read().iter().find(|(id, _)| id_of(**id) == id_of(set)).map(|(_, members)| members.number)
     }
 
     /// Whether a set has ended, and its slots are served elsewhere.
@@ -288,7 +289,7 @@ impl Router {
     /// Like [`Router::send`], but gives the response up as lost when another instance turns out to lead.
     async fn send_unless_deposed(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, SendError> {
         let mut response = std::pin::pin!(self.send(to, set, request));
-        // This instance's own element is not frozen, and steps down when it hears of a successor.
+        // This instance's own element is not frozen, and steps down when it learns of the next leader.
         if to == self.own {
             return response.await;
         }
