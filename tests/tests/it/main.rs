@@ -39,6 +39,7 @@ mod fast_paths;
 mod formats;
 mod generated;
 mod generations;
+mod golden_scripts;
 mod growth;
 mod host;
 mod idle;
