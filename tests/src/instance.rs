@@ -39,7 +39,7 @@ pub struct Instance {
     folder: PathBuf,
     program: PathBuf,
     child: Option<Child>,
-    /// From the next start on its fsyncs are noted, so that it can lose its power.
+    /// From the next start on, its fsyncs are recorded for power cuts, and its disk can be given faults.
     pub tracks_syncs: bool,
 }
 
@@ -59,6 +59,11 @@ impl Instance {
     /// Its data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
+    }
+
+    /// Its disk, which obeys only a process that was started with [`Instance::tracks_syncs`].
+    pub fn disk(&self) -> Disk<'_> {
+        Disk::of(&self.folder)
     }
 
     /// Whether management has recorded its newest start, by the orders that it keeps.
@@ -125,7 +130,7 @@ impl Instance {
         command.arg("start").arg("--config").arg(self.folder.join("quorate.toml")).arg("--exit-with-parent");
         command.env("QUORATE_LOG", LOG_FILTER);
         if self.tracks_syncs {
-            Disk::of(&self.folder).attach(&mut command).expect("the temporary directory can be written");
+            self.disk().attach(&mut command).expect("the temporary directory can be written");
         }
         command.stdin(Stdio::piped()).stdout(log.try_clone().expect("a file handle can be copied")).stderr(log);
         command
@@ -171,7 +176,7 @@ impl Instance {
     /// Unless [`Instance::tracks_syncs`].
     pub fn lose_unsynced(&self) {
         let mut rng = rand::SeedableRng::from_os_rng();
-        Disk::of(&self.folder).lose_unsynced(&mut rng).expect("its fsyncs were noted");
+        self.disk().lose_unsynced(&mut rng).expect("its fsyncs were noted");
     }
 
     /// Closes its standard input, as the end of its parent would: it stops cleanly and at once.

@@ -8,9 +8,10 @@ use futures::future::join_all;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::proxy::Link;
 use quorate_tests::wait::{Stalls, eventually};
+use quorate_torture::grid::disk::Condition;
 
 use crate::probes::get;
-use crate::troubleshooting::with_faulty_disk;
+use crate::troubleshooting::start_with_faulty_disk;
 use crate::witnesses::await_verdict;
 
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -190,20 +191,20 @@ mod long {
     async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {
         let mut grid = Grid::start().await;
         grid.kill(3);
-        let folder = with_faulty_disk(&mut grid).await;
+        start_with_faulty_disk(&mut grid).await;
         grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
-        for (fault, first_id) in [("slow", 0), ("hangs", 1000)] {
+        for (fault, first_id) in [(Condition::VerySlow, 0), (Condition::Hangs, 1000)] {
             grid.await_leaders_spread().await;
-            std::fs::write(folder.path().join(fault), "").unwrap();
+            grid.instance(3).disk().set(fault).unwrap();
             assert_served_by(&grid, [1, 2], first_id).await;
-            if fault == "hangs" {
+            if fault == Condition::Hangs {
                 await_verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
             } else {
                 // Long enough for several syncs, each of which outlasts the election timeout.
                 tokio::time::sleep(Duration::from_secs(3)).await;
             }
             assert_served_by(&grid, [1, 2], first_id + 500).await;
-            std::fs::remove_file(folder.path().join(fault)).unwrap();
+            grid.instance(3).disk().set(Condition::Healthy).unwrap();
             grid.settled().await;
         }
         assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 240);

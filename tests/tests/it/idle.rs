@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
+use quorate_torture::grid::disk::Condition;
 
 use super::probes::{get, listen, metric};
-use super::troubleshooting::with_faulty_disk;
+use super::troubleshooting::start_with_faulty_disk;
 use super::witnesses::await_verdict;
 
 /// Longer than between two looks of a gateway at the catalog.
@@ -71,7 +72,7 @@ mod long {
         let address = format!("127.0.0.1:{}", grid.port());
         grid.reconfigure(1, "http_listen", &address).await;
         grid.kill(3);
-        let folder = with_faulty_disk(&mut grid).await;
+        start_with_faulty_disk(&mut grid).await;
         grid.await_leaders_spread().await;
         let mut open = grid.session(2);
         open.batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 30)").await.unwrap();
@@ -90,10 +91,9 @@ mod long {
         })
         .await;
 
-        let hangs = folder.path().join("hangs");
-        std::fs::write(&hangs, "").unwrap();
+        grid.instance(3).disk().set(Condition::Hangs).unwrap();
         await_verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
-        std::fs::remove_file(hangs).unwrap();
+        grid.instance(3).disk().set(Condition::Healthy).unwrap();
         grid.settled().await;
 
         // Every horizon lies in the past by now.

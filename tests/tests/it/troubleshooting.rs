@@ -7,6 +7,7 @@ use std::process::Command;
 use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
 use quorate_tests::instance::Instance;
 use quorate_tests::ports::Ports;
+use quorate_torture::grid::disk::Condition;
 
 use crate::lifecycle::{await_status, count};
 use crate::topology::{await_topology, fill, load_of, replace_in_place};
@@ -175,42 +176,29 @@ async fn a_start_with_a_wrong_host_or_a_duplicate_directory_is_refused() {
     assert_recovered(grid).await;
 }
 
-/// Starts instance 3 on a disk that hangs, is slow or is full, while the folder has a file `hangs`, `slow` or `full`.
-pub(super) async fn with_faulty_disk(grid: &mut Grid) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let library = folder.path().join("disk.so");
-    assert!(
-        Command::new("cc")
-            .args(["-shared", "-fPIC", "tests/it/ailing_disk.c", "-o"])
-            .arg(&library)
-            .status()
-            .unwrap()
-            .success()
-    );
-    let mut command = grid.instance(3).command();
-    command.env("LD_PRELOAD", library).current_dir(&folder);
-    grid.instance(3).start_as(command);
+/// Starts instance 3 on a disk that can be given faults.
+pub(super) async fn start_with_faulty_disk(grid: &mut Grid) {
+    grid.instance(3).tracks_syncs = true;
+    grid.restart(3);
     grid.settled().await;
-    folder
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_hung_or_was_full_serves_again() {
     let mut grid = grid_with_third_down().await;
-    let folder = with_faulty_disk(&mut grid).await;
-    let [hangs, full] = ["hangs", "full"].map(|name| folder.path().join(name));
+    start_with_faulty_disk(&mut grid).await;
 
     grid.admin_at(1).must("mgmtActiveSwitch").await;
-    fs::write(&hangs, "").unwrap();
-    // New orders, which it cannot keep.
+    grid.instance(3).disk().set(Condition::Hangs).unwrap();
+    // A new desired state, which the instance cannot store.
     grid.admin().must("gridBalance -bandwidth 100").await;
     fill(&grid, "u", 1).await;
     await_verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
-    fs::remove_file(hangs).unwrap();
+    grid.instance(3).disk().set(Condition::Healthy).unwrap();
     grid.settled().await;
 
     grid.expect_error("No space left");
-    fs::write(full, "").unwrap();
+    grid.instance(3).disk().set(Condition::Full).unwrap();
     fill(&grid, "v", 1).await;
     assert!(!grid.instance(3).await_exit(SETTLE).await.success() && grid.log_text(3).contains("No space left"));
     grid.restart(3);

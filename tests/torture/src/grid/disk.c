@@ -1,4 +1,4 @@
-// Preloaded into an instance: lets its files fail on demand, and notes how much of each has reached the disk. See disk.rs.
+// Preloaded into an instance: injects disk faults, and records how much of each file is synced. See disk.rs.
 
 #define _GNU_SOURCE
 #include <errno.h>
@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 // As `Condition` in disk.rs.
-enum { SOUND, FULL, WRITES_FAIL, SYNCS_FAIL, SLOW };
+enum { HEALTHY, FULL, WRITES_FAIL, SYNCS_FAIL, SLOW, VERY_SLOW, HANGS };
 
 static const volatile char *condition = "";
 static int journal = -1;
@@ -26,7 +26,7 @@ __attribute__((constructor)) static void attach(void) {
     close(folder);
 }
 
-// Any regular file but the instance's own messages. Asked of the kernel itself, since libfaketime changes the times that libc tells.
+// Any regular file but standard output and error. A raw system call, since libfaketime changes libc's file times.
 static int is_data(int fd, struct statx *file) {
     return fd > 2 && syscall(SYS_statx, fd, "", AT_EMPTY_PATH, STATX_TYPE | STATX_INO | STATX_SIZE | STATX_BTIME, file) == 0 && S_ISREG(file->stx_mode);
 }
@@ -52,7 +52,9 @@ ssize_t pwrite(int fd, const void *bytes, size_t length, off_t at) { return pwri
 static int sync_by(long call, int fd) {
     struct statx file;
     if (!is_data(fd, &file)) return syscall(call, fd);
+    while (*condition == HANGS) usleep(10 * 1000);
     if (*condition == SLOW) usleep(300 * 1000);
+    if (*condition == VERY_SLOW) sleep(1);
     if (*condition == SYNCS_FAIL) return errno = EIO, -1;
     // The log has zeros ahead of where it is written.
     off_t written = lseek(fd, 0, SEEK_CUR);

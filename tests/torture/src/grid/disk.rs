@@ -37,6 +37,10 @@ pub enum Condition {
     SyncsFail,
     /// An fsync takes 300 ms longer.
     Slow,
+    /// An fsync takes a second longer, which exceeds the election timeout.
+    VerySlow,
+    /// An fsync waits until the condition changes.
+    Hangs,
 }
 
 /// By the folder of its instance.
