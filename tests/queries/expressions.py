@@ -19,6 +19,8 @@ _OIDS = {
     Kind.NUMERIC: ((1700, 1231),),
     Kind.TEXT: ((25, 1009), (1043, 1015)),
     Kind.TIMESTAMP: ((1114, 1115),),
+    Kind.DATE: ((1082, 1182),),
+    Kind.BOOLEAN: ((16, 1000),),
 }
 # Other types that a value can be cast to and still be compared with its own kind, through a mixed operator.
 _RELATED_TYPES = {
@@ -26,6 +28,32 @@ _RELATED_TYPES = {
     Kind.NUMERIC: ("float8", "float4", "bigint"),
     Kind.TEXT: ("varchar", "char(8)", "name"),
     Kind.TIMESTAMP: ("date", "timestamptz"),
+    Kind.DATE: ("timestamp", "timestamptz"),
+    Kind.BOOLEAN: ("boolean",),
+}
+# Expressions of each kind. {0} and {1} are values of that kind, and {INTEGER}, {TEXT} and {DATE} values of these.
+# Some have no inner parentheses, so that the servers must agree on precedence.
+_ARITHMETIC = ("({0} + 1)", "({0} - {1})", "({0} % 5)", "({0} * 2)", "(-{0})", "abs({0} - 7)", "(3 - {0} * {1} + 1)")
+_OPERATIONS = {
+    Kind.INTEGER: (
+        *_ARITHMETIC,
+        *("({0} / 3)", "(({0} - 9) / nullif({1}, 0))", "(({0} - 9) % nullif({1}, 0))", "({0} + 3000000000)"),
+        *("length({TEXT})", "({DATE} - date '2026-01-01')"),
+    ),
+    Kind.NUMERIC: (
+        *_ARITHMETIC,
+        *("round({0})", "round({0}::numeric / nullif({1}, 0), 4)", "({0} + {INTEGER})", "({INTEGER})::numeric"),
+    ),
+    Kind.TEXT: (
+        *("lower({0})", "({0} || {1})", "left({0}, 1)", "reverse({0})", "btrim({0}, 'a')", "substr({0}, 0, 3)"),
+        *("upper({0})", "({INTEGER})::text", "concat({0}, {INTEGER})"),
+    ),
+    Kind.TIMESTAMP: ("({0} + interval '6 hours')", "date_trunc('day', {0})"),
+    Kind.DATE: ("({0} + 1)", "({0} - 31)"),
+    Kind.BOOLEAN: (
+        *("(NOT {0})", "({0} IS TRUE)", "({0} OR NOT {1} AND {INTEGER} + 1 > 4)", "({INTEGER} < 5 IS NULL)"),
+        *("({TEXT} || 'a' LIKE '_a')", "({TEXT} LIKE '%1')"),
+    ),
 }
 
 
@@ -152,6 +180,10 @@ class Expressions(ABC):
         matching = [it for it in fields if it.kind == kind]
         return self.rng.choice(matching).text if matching and self.chance(0.95) else self.typed_literal(kind)
 
+    def operation(self, scope: Scope, kind: Kind) -> str:
+        others = {it.name: self.leaf(scope, it) for it in (Kind.INTEGER, Kind.TEXT, Kind.DATE)}
+        return self.rng.choice(_OPERATIONS[kind]).format(self.leaf(scope, kind), self.leaf(scope, kind), **others)
+
     def expression(self, scope: Scope, kind: Kind, subqueries: float = 0.15) -> Part:
         first = self.leaf(scope, kind)
         if self.spend(scope, subqueries):
@@ -167,18 +199,12 @@ class Expressions(ABC):
             otherwise = self.one_of("", f" ELSE {second}")
             return sql("CASE WHEN ", condition, " THEN ", result, otherwise, " END", simpler=[result])
 
-        def operator() -> Part:
-            if kind == Kind.TEXT:
-                return self.one_of(f"lower({first})", f"({first} || {second})", f"left({first}, 1)")
-            if kind == Kind.TIMESTAMP:
-                return self.one_of(f"({first} + interval '6 hours')", f"date_trunc('day', {first})")
-            common = (f"({first} + 1)", f"({first} - {second})", f"({first} % 5)", f"({first} * 2)")
-            return self.one_of(*common, f"({first} / 3)" if kind == Kind.INTEGER else f"round({first})")
-
         def function() -> Part:
-            return f"{self.one_of('coalesce', 'coalesce', 'nullif', 'greatest')}({first}, {second})"
+            return f"{self.one_of('coalesce', 'coalesce', 'nullif', 'greatest', 'least')}({first}, {second})"
 
-        return sql(self.weighted((2, case), (3, operator), (2, function)), simpler=[first])
+        if kind == Kind.BOOLEAN and self.chance(0.4):
+            return sql("(", self.condition(scope, 1), ")", simpler=[first])
+        return sql(self.weighted((2, case), (5, lambda: self.operation(scope, kind)), (2, function)), simpler=[first])
 
     def condition(self, scope: Scope, depth: int = 0, subqueries: float = 0.4) -> Part:
         if self.spend(scope, subqueries):
@@ -213,6 +239,12 @@ class Expressions(ABC):
             (5, lambda: sql(f"{name} {operator} ", self.constant(field))),
             (4, with_field),
             (2, with_expression),
+            (1, lambda: self.operation(scope, Kind.BOOLEAN)),
+            (0.5, lambda: f"{name} BETWEEN {self.leaf(scope, field.kind)} AND {self.leaf(scope, field.kind)}"),
+            (
+                0.5,
+                lambda: f"{name} {self.one_of('IN', 'NOT IN')} ({self.leaf(scope, field.kind)}, {self.literal(field)})",
+            ),
             (1, indexed_expression),
             (2, lambda: f"{name} IS {self.one_of('', 'NOT ', 'NOT ')}NULL"),
             (0.5, lambda: sql(f"{name} IS {self.one_of('', 'NOT ')}DISTINCT FROM ", self.constant(field))),

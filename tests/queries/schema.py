@@ -20,6 +20,8 @@ class Kind(Enum):
     NUMERIC = "numeric"
     TEXT = "text"
     TIMESTAMP = "timestamp"
+    DATE = "date"
+    BOOLEAN = "boolean"
 
     @property
     def type(self) -> str:
@@ -29,7 +31,7 @@ class Kind(Enum):
         return self == other or {self, other} == {Kind.INTEGER, Kind.NUMERIC}
 
     def text(self, number: int) -> str:
-        """The text form of this kind's value for an integer. Different integers give different values."""
+        """The text form of this kind's value for an integer. Only booleans repeat their values."""
         if self == Kind.NUMERIC:
             return f"{number}.5" if number % 4 == 3 else f"{number}.0" if number % 4 == 2 else str(number)
         if self == Kind.TEXT:
@@ -37,13 +39,17 @@ class Kind(Enum):
             return "" if number == 2 else "aAbé"[number % 4] + (str(number // 4) if number // 4 else "")
         if self == Kind.TIMESTAMP:
             return str(datetime.datetime(2026, 1, 1) + datetime.timedelta(hours=6 * number))
+        if self == Kind.DATE:
+            return str(datetime.date(2025, 12, 28) + datetime.timedelta(days=number))
+        if self == Kind.BOOLEAN:
+            return "true" if number % 2 else "false"
         return str(number)
 
     def literal(self, value: str | None) -> str:
         if value is None:
             return f"NULL::{self.type}"
-        if self == Kind.TIMESTAMP:
-            return f"timestamp '{value}'"
+        if self in (Kind.TIMESTAMP, Kind.DATE):
+            return f"{self.type} '{value}'"
         return f"'{value}'" if self == Kind.TEXT else f"({value})" if value.startswith("-") else value
 
 
@@ -62,7 +68,7 @@ class Column:
     def kind(self) -> Kind:
         if "int" in self.type:
             return Kind.INTEGER
-        return {"numeric": Kind.NUMERIC, "timestamp": Kind.TIMESTAMP}.get(self.type.split("(")[0], Kind.TEXT)
+        return Kind.TEXT if self.type.startswith("varchar") else Kind(self.type.split("(")[0])
 
 
 @dataclass(frozen=True)
@@ -89,6 +95,7 @@ TABLES = (
             Column("name", "text", 20, nulls=0.1),
             Column("balance", "numeric(8,2)", 40, nulls=0.2),
             Column("seen", "timestamp", 40, nulls=0.2),
+            Column("active", "boolean", 2, nulls=0.2),
         ),
         ("(team)", "(lower(name))", "(seen DESC NULLS LAST)", "(balance) WHERE team IS NOT NULL", "(name, team DESC)"),
     ),
@@ -117,8 +124,9 @@ TABLES = (
             Column("category", "bigint", 25, nulls=0.2, skewed=True),
             Column("amount", "numeric(8,1)", 30, nulls=0.1),
             Column("note", "varchar(12)", 20, nulls=0.4),
+            Column("due", "date", 40, nulls=0.1),
         ),
-        ("(category DESC, amount)", "(item, note NULLS FIRST)", "((category + 1))"),
+        ("(category DESC, amount)", "(item, note NULLS FIRST)", "((category + 1))", "(due)"),
         "DISTRIBUTE BY HASH (item)",
     ),
     Table(
@@ -142,8 +150,10 @@ TABLES = (
             Column("item", "numeric", 60, nulls=0.1),
             Column("action", "text", 8, nulls=0.2, skewed=True),
             Column("logged", "timestamp", 40, nulls=0.1),
+            Column("day", "date", 20, nulls=0.2),
+            Column("handled", "boolean", 2, nulls=0.2),
         ),
-        ("(account)", "(item DESC)", "(action, logged)"),
+        ("(account)", "(item DESC)", "(action, logged)", "(handled, day)"),
     ),
     Table(
         "category",

@@ -73,6 +73,10 @@ def _names(fields: Sequence[Field]) -> str:
     return ", ".join(it.text for it in fields)
 
 
+def _extremes(kind: Kind) -> tuple[str, str]:
+    return ("bool_and", "bool_or") if kind == Kind.BOOLEAN else ("min", "max")
+
+
 class _Generator(Expressions):
     def __init__(self, rng: random.Random) -> None:
         super().__init__(rng)
@@ -343,7 +347,9 @@ class _Generator(Expressions):
         keys = list(dict.fromkeys(self.pick(source.fields) for _ in range(self.one_of(0, 1, 1, 1, 2))))
         aggregates = [self._aggregate(source, kind) for kind in kinds or (Kind.INTEGER, self.one_of(*Kind))]
         grouped = scope.having([*keys, *aggregates])
-        items, fields = self._items(grouped, kinds, grouped.fields)
+        windows = [self._window(Source("", grouped.fields))] if self.chance(0.15) else []
+        visible = (*grouped.fields, *windows)
+        items, fields = self._items(scope.having(visible), kinds, visible)
         form = self.one_of(*("{}",) * 9, "ROLLUP ({})", "CUBE ({})", "GROUPING SETS ({}, (), ())")
         if form != "{}" and isinstance(where, Sql):
             # After `key = constant`, PostgreSQL 15 wrongly skips sorting by the key, which other sets leave NULL.
@@ -363,11 +369,14 @@ class _Generator(Expressions):
         if not matching:
             return Field(f"CASE WHEN count(*) > 1 THEN {self.typed_literal(kind)} END", kind, computed=True)
         field = self.rng.choice(matching)
-        calls = [f"min({field.text}){only}", f"max({field.text}){only}"]
+        if self.chance(0.2):
+            field = replace(field, text=f"coalesce({self.operation(Scope(source.fields), kind)}, {field.text})")
+        calls = [f"{name}({field.text}){only}" for name in _extremes(kind)]
         if kind == Kind.INTEGER:
             calls.append(f"(sum({field.text}){only})::bigint")
         elif kind == Kind.NUMERIC:
-            calls += [f"sum({field.text}){only}", f"round(avg({field.text}){only}, 2)"]
+            number = self.pick([it for it in source.fields if it.kind.comparable(kind)]).text
+            calls += [f"sum({field.text}){only}", f"round(avg({number}){only}, 2)"]
         elif kind == Kind.TEXT:
             calls.append(f"string_agg({self.one_of('', 'DISTINCT ')}{field.text}, ',' ORDER BY {field.text}){only}")
         return Field(self.rng.choice(calls), kind, field.span, computed=True)
@@ -375,7 +384,7 @@ class _Generator(Expressions):
     def _window(self, source: Source) -> Field:
         field, key = self.pick(source.fields), self.pick(source.fields)
         partition = f"PARTITION BY {self.pick(source.fields).text}" if self.chance(0.7) else ""
-        calls = [("count(*)", Kind.INTEGER), (f"{self.one_of('min', 'max')}({field.text})", field.kind)]
+        calls = [("count(*)", Kind.INTEGER), (f"{self.one_of(*_extremes(field.kind))}({field.text})", field.kind)]
         if field.kind.comparable(Kind.NUMERIC):
             calls.append((f"sum({field.text})", Kind.NUMERIC))
         if source.identity and self.chance(0.5):
@@ -390,8 +399,8 @@ class _Generator(Expressions):
             calls += [("rank()", Kind.INTEGER), ("dense_rank()", Kind.INTEGER)]
             exclude = self.one_of("", "", "", " EXCLUDE CURRENT ROW", " EXCLUDE GROUP", " EXCLUDE TIES")
             frames = ["", "", f" GROUPS BETWEEN 1 PRECEDING AND CURRENT ROW{exclude}"]
-            if key.kind != Kind.TEXT:
-                offset = "interval '1 day'" if key.kind == Kind.TIMESTAMP else "2"
+            if key.kind not in (Kind.TEXT, Kind.BOOLEAN):
+                offset = "2" if key.kind.comparable(Kind.NUMERIC) else "interval '1 day'"
                 frames.append(f" RANGE BETWEEN {offset} PRECEDING AND {offset} FOLLOWING{exclude}")
         call, kind = self.rng.choice(calls)
         return Field(f"{call} OVER ({(partition + order).strip()}{self.rng.choice(frames)})", kind, 6, computed=True)
@@ -404,7 +413,7 @@ class _Generator(Expressions):
         """Rows that this order does not tell apart are equal in every column."""
         columns = self.rng.sample([it.text for it in query.fields], len(query.fields))
         if not (source := query.source) or self.chance(0.25):
-            return self._order(columns)
+            return self._order([it.removeprefix("c") for it in columns] if self.chance(0.3) else columns)
         leading = self.one_of((), (self.pick(source.fields),), (self.pick(source.fields),), *source.keys[:1])
         return self._order([it.text for it in (*leading, *source.identity)] + ([] if source.identity else columns))
 

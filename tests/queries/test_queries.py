@@ -38,7 +38,7 @@ class GeneratorTest(unittest.TestCase):
         constructs = (
             "LEFT JOIN|RIGHT JOIN|FULL JOIN|CROSS JOIN|LATERAL|WITH RECURSIVE|UNION|INTERSECT|EXCEPT|HAVING|"
             "DISTINCT ON| OVER |NOT EXISTS|NOT IN (SELECT|ALL (SELECT|ARRAY(|VALUES|unnest|OFFSET|$1|UPDATE| USING |"
-            "GROUPING SETS|::date|::float8|WITH w AS|CREATE VIEW|BEGIN ATOMIC|RENAME"
+            "GROUPING SETS|::date|::float8|WITH w AS|CREATE VIEW|BEGIN ATOMIC|RENAME|bool_and|bool_or|date '"
         )
         self.assertEqual([it for it in constructs.split("|") if it not in text], [])
 

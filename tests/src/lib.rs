@@ -6,7 +6,7 @@
 //! - [`namespaces`] are hosts with addresses of their own
 //! - [`sql`] is a careful SQL client; [`admin`] runs `quorate-admin`
 //! - [`check`] judges what clients did
-//! - [`postgres`] is a PostgreSQL server to compare with, [`random_query`] thinks of what to ask both
+//! - [`postgres`] is a PostgreSQL server to compare with
 //! - [`s3`] is a place for backups that can be made to misbehave
 //! - [`released`] unpacks released programs, to meet today's
 //! - [`wait`] waits for conditions with a deadline, [`ports`] hands out ports
@@ -19,7 +19,6 @@ pub mod grid;
 pub mod instance;
 pub mod namespaces;
 pub mod postgres;
-pub mod random_query;
 pub mod released;
 pub mod replication;
 pub mod s3;

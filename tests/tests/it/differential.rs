@@ -12,15 +12,12 @@
 //! place. Those runs are rolled back.
 //!
 //! One test also changes the distribution of the tables between the statements.
-//!
-//! Random queries are compared besides. `QUORATE_FIRST` and `QUORATE_RUNS` set which seeds are asked, `QUORATE_SEED` one alone.
 
 use std::fmt::Write as _;
 use std::ops::Range;
 
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::postgres::Postgres;
-use quorate_tests::random_query::{Queries, SCHEMA};
 use quorate_tests::sql::{Failure, Session};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -272,36 +269,6 @@ async fn compare_scripts(directory: &str, options: Options, variation: Variation
     twice
 }
 
-/// Which seeds of random queries to ask, a hundred queries each.
-fn seeds() -> std::ops::Range<u64> {
-    let number =
-        |variable: &str| std::env::var(variable).ok().map(|text| text.parse::<u64>().expect("it is a whole number"));
-    let (first, runs) = match number("QUORATE_SEED") {
-        Some(seed) => (seed, 1),
-        None => (number("QUORATE_FIRST").unwrap_or(1), number("QUORATE_RUNS").unwrap_or(3)),
-    };
-    first..first + runs
-}
-
-/// Equal numbers with different numbers of places behind the point, as one of them: which of them stands for several is open. Rows with
-/// numbers have no order that was asked for; that of all others stays.
-fn without_scale(answer: StatementResult) -> StatementResult {
-    const NUMERIC: u32 = 1700;
-    let StatementResult::Rows(columns, mut rows) = answer else { return answer };
-    if columns.iter().all(|(_, kind)| *kind != NUMERIC) {
-        return StatementResult::Rows(columns, rows);
-    }
-    for row in &mut rows {
-        for (value, _) in row.iter_mut().zip(&columns).filter(|(_, (_, kind))| *kind == NUMERIC) {
-            if let Some(number) = value.as_mut().filter(|number| number.contains('.')) {
-                *number = number.trim_end_matches('0').trim_end_matches('.').to_owned();
-            }
-        }
-    }
-    rows.sort();
-    StatementResult::Rows(columns, rows)
-}
-
 mod long {
     use super::*;
 
@@ -322,46 +289,5 @@ mod long {
         for directory in ["differential", "differential/schemas"] {
             compare_scripts(directory, Options::default(), Variation::Moves).await;
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs PostgreSQL"]
-    async fn random_query_results_match_postgresql() {
-        let grid = Grid::start().await;
-        let postgres = Postgres::start().await;
-        let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
-        for statement in SCHEMA {
-            ours.batch(statement).await.unwrap();
-            theirs.batch(statement).await.unwrap();
-        }
-        // Both give up what takes long: a join of everything with everything.
-        for session in [&mut ours, &mut theirs] {
-            session.batch("SET statement_timeout = '10s'").await.unwrap();
-        }
-        let (mut report, mut rows, mut failed) = (String::new(), 0, 0);
-        for seed in seeds() {
-            for query in Queries::new(seed).take(100) {
-                let there = without_scale(run_statement(&mut theirs, &query).await);
-                let here = without_scale(run_statement(&mut ours, &query).await);
-                match (&here, &there) {
-                    // What fails for some rows depends on the order in which conditions are looked at, which is open.
-                    (StatementResult::Refused(code), _) | (_, StatementResult::Refused(code))
-                        if code.starts_with("22") || ["21000", "53200", "57014"].contains(&code.as_str()) =>
-                    {
-                        failed += 1;
-                    }
-                    // What the reference says is not supported, and comparisons in a row, which only PostgreSQL
-                    // refuses.
-                    (StatementResult::Refused(code), _) if code == "0A000" => failed += 1,
-                    (_, StatementResult::Refused(code)) if code == "42601" => failed += 1,
-                    _ if here == there => rows += 1,
-                    _ => writeln!(report, "seed {seed}: {query}\n  here:       {here:?}\n  PostgreSQL: {there:?}")
-                        .unwrap(),
-                }
-            }
-        }
-        assert!(report.is_empty(), "{report}");
-        assert!(rows > 4 * failed, "{rows} queries were answered and {failed} failed: that proves little");
-        grid.finish().await;
     }
 }
