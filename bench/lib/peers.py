@@ -3,7 +3,6 @@
 import argparse
 import contextlib
 import os
-import signal
 import sys
 import tempfile
 import time
@@ -15,6 +14,7 @@ import psycopg
 from psycopg.rows import TupleRow
 
 import servers
+from harness.process import exit_on_signals
 
 Connection = psycopg.Connection[TupleRow]
 
@@ -120,8 +120,7 @@ def settle(quorate: Peer, seconds: float) -> None:
 
 def run(benchmark: Callable[[], bool]) -> NoReturn:
     """Exits with 0 if the benchmark meets its target, 1 if it misses it, and 2 if it has no result."""
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda received, _frame: sys.exit(128 + received))
+    exit_on_signals()
     try:
         sys.exit(0 if benchmark() else 1)
     except (BenchmarkError, psycopg.Error, OSError, RuntimeError) as error:

@@ -1,16 +1,20 @@
 """The servers under comparison: each is started, loaded, and stopped here, and knows its processes and its gateways."""
-import glob
+import contextlib
 import http.client
 import json
 import os
-import pwd
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).absolute().parents[2] / "tests"))
+from harness import process
+from harness.ports import Ports
+from harness.servers import POSTGRES_ACCOUNT, demo, initdb, postgres_binaries, postmaster
 
 DEMO_PEER_PORT_OFFSET = 10
 SMALL_MEMORY_LIMIT_MIB = 512
@@ -20,16 +24,7 @@ EQUAL_CACHE_MEMORY_LIMIT_MIB = 1856
 
 def free_ports(count, lowest=15000):
     """First of `count` consecutive ports that nobody listens on, below the range that the system hands out."""
-    for first in range(lowest, 32768 - count, count):
-        try:
-            for port in range(first, first + count):
-                with socket.socket() as probe:
-                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                    probe.bind(("127.0.0.1", port))
-            return first
-        except OSError:
-            continue
-    sys.exit("no free ports")
+    return Ports(lowest).take(count)
 
 
 def processes():
@@ -103,10 +98,7 @@ class Server:
 
 
 def run(command, **options):
-    done = subprocess.run(command, capture_output=True, text=True, **options)
-    if done.returncode:
-        raise RuntimeError(f"{' '.join(command)}: {(done.stderr or done.stdout)[-800:]}")
-    return done.stdout
+    return process.run(command, timeout=None, **options)
 
 
 def optimized(program: str) -> str:
@@ -120,29 +112,28 @@ class Quorate(Server):
     """A grid as `quorate demo` makes it."""
 
     name, user, database, steps = "quorate", "quorate", "demo", "dtpg"
+    placement = "hash"
 
     def __init__(self, program, folder, instances, replica_sets, options=(), memory_limit_mib=SMALL_MEMORY_LIMIT_MIB):
         self.options, self.memory_limit_mib = options, memory_limit_mib
         self.program, self.folder, self.instances, self.replica_sets = optimized(program), folder, instances, replica_sets
-        self.process = None
+        self.running = contextlib.ExitStack()
 
     def start(self, under: Sequence[str] = ()) -> None:
         """`under` is a command that runs the program."""
         base = self.ports[0] if self.ports else free_ports(20 + self.instances, self.first_port)
         self.ports = list(range(base, base + self.instances))
-        command = [*under, self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
+        command = [*under, os.path.abspath(shutil.which(self.program)), "demo", "--data", os.path.abspath(self.folder), "--base-port", str(base),
                    "--instances", str(self.instances), "--replica-sets", str(self.replica_sets), *self.options]
         if "--memory-limit" in run([self.program, "demo", "--help"]):
             command.append(f"--memory-limit={self.memory_limit_mib}MiB")
         else:
             # The demos of earlier releases always use this limit.
             self.memory_limit_mib = SMALL_MEMORY_LIMIT_MIB
-        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
-        self.roots = [self.process.pid]
-        for line in self.process.stdout:
-            if line.strip() == "ready":
-                return
-        raise RuntimeError(f"{' '.join(command)} ended before it was ready")
+        os.makedirs(os.path.dirname(self.folder), exist_ok=True)
+        self.roots = [self.running.enter_context(demo(command, Path(f"{self.folder}.log"), is_measured=True))]
+        if self.placement != "hash":
+            self.sql(f"ALTER DATABASE {self.database} PLACEMENT {self.placement}")
 
     def log_entries(self) -> int:
         """The number of entries that the Raft logs of all replica sets have had."""
@@ -159,13 +150,7 @@ class Quorate(Server):
         return logged[0] if logged else f"memory_limit is {self.memory_limit_mib} MiB"
 
     def stop(self):
-        if self.process:
-            self.process.terminate()
-            try:
-                self.process.wait(30)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-            self.process = None
+        self.running.close()
 
 
 class Postgres(Server):
@@ -174,8 +159,6 @@ class Postgres(Server):
     name, user, database, steps = "postgres", "postgres", "bench", "dtgvp"
     # Durability is never loosened; sizes are such that no checkpoint falls into a run.
     settings = """
-listen_addresses = '127.0.0.1'
-unix_socket_directories = ''
 max_connections = 200
 shared_buffers = 512MB
 min_wal_size = 1GB
@@ -193,58 +176,35 @@ synchronous_commit = on
     def __init__(self, folder):
         self.folder = folder
         self.nodes = [os.path.join(folder, name) for name in ("primary", "s1", "s2")]
-        found = sorted(glob.glob("/usr/lib/postgresql/*/bin"), key=lambda path: int(path.split("/")[-2]))
-        self.programs = found[-1] if found else os.path.dirname(shutil.which("initdb") or "")
-        if not self.programs:
-            sys.exit("PostgreSQL is missing: scripts/install-prerequisites bench")
-        self.started = []
-
-    def own(self, program, *arguments):
-        """Runs one of PostgreSQL's programs, which refuse to run as root, as `postgres` then. Their output goes to a file: a server
-        started by one of them keeps a pipe open."""
-        command = [os.path.join(self.programs, program), *arguments]
-        options = {"cwd": self.folder}
-        if os.getuid() == 0:
-            account = pwd.getpwnam("postgres")
-            options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=[])
-        path = os.path.join(self.folder, "commands.log")
-        with open(path, "a", encoding="utf-8") as log:
-            if subprocess.run(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, **options).returncode:
-                with open(path, encoding="utf-8") as written:
-                    raise RuntimeError(f"{' '.join(command)}: {written.read()[-800:]}")
+        self.programs = postgres_binaries()
+        self.running = contextlib.ExitStack()
 
     def start(self) -> None:
         first = free_ports(3, self.first_port)
         os.makedirs(self.folder, exist_ok=True)
-        if os.getuid() == 0:
-            shutil.chown(self.folder, "postgres", "postgres")
         primary, *standbys = self.nodes
-        self.own("initdb", "-D", primary, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8")
-        self.configure(primary, self.settings + f"port = {first}\n")
-        with open(os.path.join(primary, "pg_hba.conf"), "a", encoding="utf-8") as access:
-            access.write("host replication postgres 127.0.0.1/32 trust\n")
-        self.start_node(primary)
-        self.ports = [first]
+        initdb(self.programs, Path(primary), "--locale=C.UTF-8")
+        self.configure(primary, self.settings)
+        self.ports, self.roots = [first], []
+        self.start_node(primary, first)
         for number, standby in enumerate(standbys, 1):
-            self.own("pg_basebackup", "-D", standby, "-X", "stream", "-c", "fast", "-h", "127.0.0.1", "-p", str(first), "-U", "postgres")
             upstream = f"host=127.0.0.1 port={first} user=postgres application_name=s{number}"
-            self.configure(standby, f"port = {first + number}\nprimary_conninfo = '{upstream}'\n")
+            run([f"{self.programs}/pg_basebackup", "-D", f"s{number}", "-X", "stream", "-c", "fast", "-d", upstream],
+                cwd=self.folder, user=POSTGRES_ACCOUNT)
+            self.configure(standby, f"primary_conninfo = '{upstream}'\n")
             open(os.path.join(standby, "standby.signal"), "w", encoding="utf-8").close()
+            self.start_node(standby, first + number)
         self.sql("alter system set synchronous_standby_names = 'ANY 1 (s1,s2)'", "postgres")
         self.sql("select pg_reload_conf()", "postgres")
-        for standby in standbys:
-            self.start_node(standby)
         self.wait_streaming()
         self.sql("create database bench", "postgres")
-        self.roots = [int(open(os.path.join(node, "postmaster.pid"), encoding="utf-8").readline()) for node in self.nodes]
 
     def configure(self, node, text):
         with open(os.path.join(node, "postgresql.conf"), "a", encoding="utf-8") as file:
             file.write(text)
 
-    def start_node(self, node):
-        self.own("pg_ctl", "-D", node, "-l", node + ".log", "-w", "-t", "60", "start")
-        self.started.append(node)
+    def start_node(self, node, port):
+        self.roots.append(self.running.enter_context(postmaster(self.programs, Path(node), port)))
 
     def wait_streaming(self):
         question = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state = 'quorum'"
@@ -258,13 +218,7 @@ synchronous_commit = on
         self.sql("checkpoint")
 
     def stop(self):
-        # The primary first: it waits for its standbys to have everything.
-        for node in self.started:
-            try:
-                self.own("pg_ctl", "-D", node, "-m", "fast", "-w", "-t", "60", "stop")
-            except RuntimeError as error:
-                print(error, file=sys.stderr)
-        self.started = []
+        self.running.close()
 
 
 class Etcd(Server):

@@ -12,6 +12,7 @@ import random
 import shutil
 import statistics
 import tempfile
+from pathlib import Path
 
 import peers
 import servers
@@ -63,7 +64,7 @@ def main() -> bool:
         with open(f"{folder}/rows", "w", encoding="ascii") as rows:
             rows.writelines(f"{key}\t{vector(generator, arguments.dimensions)}\n" for key in range(arguments.rows))
         postgres = servers.Postgres(f"{folder}/postgres")
-        postgres.programs = arguments.postgres or install(f"{folder}/programs")
+        postgres.programs = Path(arguments.postgres or install(f"{folder}/programs")).absolute()
         memory = servers.EQUAL_CACHE_MEMORY_LIMIT_MIB
         quorate = servers.Quorate(arguments.quorate, f"{folder}/quorate", 1, 1, memory_limit_mib=memory)
         for server in (postgres, quorate):

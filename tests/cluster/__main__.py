@@ -14,7 +14,7 @@ from pathlib import Path
 
 import psycopg
 
-from programs.harness.process import HarnessError, exit_on_signals, run
+from harness.process import HarnessError, exit_on_signals, run
 
 from . import control_plane, guards
 from .bank import Bank

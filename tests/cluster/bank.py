@@ -8,7 +8,7 @@ import time
 
 import psycopg
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 
 ACCOUNTS = 50
 SCHEMA = f"""CREATE TABLE account (id int PRIMARY KEY, balance int); CREATE TABLE transfer (id int PRIMARY KEY);

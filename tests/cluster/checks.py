@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 
 PACKAGING = Path(__file__).parents[2] / "packaging"
 CHART = PACKAGING / "helm/quorate"

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from programs.harness.process import run, service
+from harness.process import run, service
 
 SERVER = "https://127.0.0.1:6443"
 # There are no nodes, whose controllers would remove the pods.

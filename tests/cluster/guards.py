@@ -3,7 +3,7 @@
 import functools
 from pathlib import Path
 
-from programs.harness.process import run
+from harness.process import run
 
 from .checks import CHART, MANIFEST, SECRET, expect, expect_refusal, until
 from .control_plane import Api, Object

@@ -19,7 +19,7 @@ import urllib.error
 from dataclasses import dataclass
 from pathlib import Path
 
-from programs.harness.process import run
+from harness.process import run
 
 from .control_plane import Api, Object
 

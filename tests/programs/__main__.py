@@ -13,11 +13,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from harness import servers
+from harness.cache import CACHE, cached
+from harness.ports import Ports
+from harness.process import HarnessError, exit_on_signals
+
 from . import recipes, round_trip
-from .harness import servers
-from .harness.cache import CACHE, cached
-from .harness.ports import Ports
-from .harness.process import HarnessError, exit_on_signals
 from .recipe import Context, Recipe, Step
 
 HERE = Path(__file__).parent

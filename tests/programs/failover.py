@@ -11,10 +11,11 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from .harness import servers
-from .harness.ports import HOST
-from .harness.process import HarnessError
-from .harness.servers import Database
+from harness import servers
+from harness.ports import HOST
+from harness.process import HarnessError
+from harness.servers import Database
+
 from .recipe import Context
 from .subscriber import until
 

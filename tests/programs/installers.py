@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from .harness.apt import private_apt
-from .harness.process import HarnessError, run
+from harness.apt import private_apt
+from harness.process import HarnessError, run
 
 
 class Installer(Protocol):

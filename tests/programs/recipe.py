@@ -12,10 +12,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
-from .harness import process
-from .harness.ports import Ports, is_listening
-from .harness.process import HarnessError
-from .harness.servers import Database
+from harness import process
+from harness.ports import Ports, is_listening
+from harness.process import HarnessError
+from harness.servers import Database
+
 from .installers import Installer
 
 T = TypeVar("T")
@@ -62,7 +63,7 @@ class Context:
             process.service(command, log=log, ready=lambda: is_listening(port), env=self.environment)
         )
 
-    def follow(self, source: Database, *command: str | Path) -> contextlib.AbstractContextManager[None]:
+    def follow(self, source: Database, *command: str | Path) -> contextlib.AbstractContextManager[int]:
         """Runs a client of another database for the duration of a block."""
         environment = self.environment | source.variables
         return process.service(command, log=self.folder / "follow.log", ready=lambda: True, env=environment)

@@ -5,8 +5,8 @@ import re
 import tempfile
 from pathlib import Path
 
-from .harness.process import HarnessError, client_environment, run
-from .harness.servers import Database, Server
+from harness.process import HarnessError, client_environment, run
+from harness.servers import Database, Server
 
 COPY_BLOCK = re.compile(r"(?ms)^(COPY [^\n]* FROM stdin;\n)(.*?)^\\\.\n")
 # The server's version, and a key that pg_dump draws for each run.

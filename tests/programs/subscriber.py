@@ -3,8 +3,8 @@
 import time
 from collections.abc import Callable
 
-from .harness.process import HarnessError
-from .harness.servers import Database
+from harness.process import HarnessError
+from harness.servers import Database
 
 TABLES = """
 CREATE TABLE account (id int PRIMARY KEY, balance numeric(12, 2), rank int UNIQUE, tags text[], doc jsonb);

@@ -5,9 +5,9 @@ import contextlib
 import sys
 from pathlib import Path
 
-from programs.harness import servers
-from programs.harness.ports import Ports
-from programs.harness.process import HarnessError, exit_on_signals
+from harness import servers
+from harness.ports import Ports
+from harness.process import HarnessError, exit_on_signals
 
 from . import schema
 from .comparison import WORK_MEMORIES, Comparison

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from psycopg import OperationalError, pq
 from psycopg.pq.abc import PGresult
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 
 from .tree import Rendered
 

@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from programs.harness import servers
-from programs.harness.cache import CACHE
-from programs.harness.ports import Ports
-from programs.harness.process import HarnessError, exit_on_signals
+from harness import servers
+from harness.cache import CACHE
+from harness.ports import Ports
+from harness.process import HarnessError, exit_on_signals
 
 from . import baseline, corpus, report
 from .compare import Judgement, Verdict, judge

@@ -11,10 +11,10 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
-from programs.harness import servers
-from programs.harness.ports import Ports
-from programs.harness.process import HarnessError, exit_on_signals
-from programs.harness.servers import Database
+from harness import servers
+from harness.ports import Ports
+from harness.process import HarnessError, exit_on_signals
+from harness.servers import Database
 
 KNOWN = Path(__file__).with_name("catalog_differences.txt")
 HEADER = "# How Quorate's catalogs differ from PostgreSQL 15's. `make catalogs ARGS=--update` writes this file.\n"

@@ -6,9 +6,9 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from programs.harness.apt import private_apt
-from programs.harness.cache import cached
-from programs.harness.process import HarnessError, run
+from harness.apt import private_apt
+from harness.cache import cached
+from harness.process import HarnessError, run
 
 from .script import Statement, split
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from psycopg.pq import TransactionStatus
 
-from programs.harness.servers import Server
+from harness.servers import Server
 
 from .corpus import RegressionFile
 from .script import Statement

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 
 from .lexer import is_blank, token_at, tokens
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import psycopg
 from psycopg import pq
 
-from programs.harness.process import HarnessError
-from programs.harness.servers import Database
+from harness.process import HarnessError
+from harness.servers import Database
 
 from .script import Statement
 

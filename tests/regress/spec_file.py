@@ -4,7 +4,7 @@ import random
 import re
 from dataclasses import dataclass, field
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 
 # Comments, and the markers in parentheses that only stabilize the output of PostgreSQL's own tester, are skipped.
 _TOKEN = re.compile(r'#[^\n]*|\([^)]*\)|(\{[^}]*\}|"[^"]*"|\w+)')

@@ -13,10 +13,10 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 
-from programs.harness import servers
-from programs.harness.ports import Ports
-from programs.harness.process import HarnessError, exit_on_signals
-from programs.harness.servers import Database
+from harness import servers
+from harness.ports import Ports
+from harness.process import HarnessError, exit_on_signals
+from harness.servers import Database
 
 from . import corpus
 from .session import Answer, Session

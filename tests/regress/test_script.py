@@ -3,7 +3,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 
 from .script import split
 

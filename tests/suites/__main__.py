@@ -9,10 +9,10 @@ import time
 from pathlib import Path
 from xml.etree import ElementTree
 
-from programs.harness import servers
-from programs.harness.cache import CACHE, cached
-from programs.harness.ports import Ports
-from programs.harness.process import HarnessError, client_environment, exit_on_signals, run
+from harness import servers
+from harness.cache import CACHE, cached
+from harness.ports import Ports
+from harness.process import HarnessError, client_environment, exit_on_signals, run
 
 from .libraries import HERE, LAUNCHERS
 

@@ -5,10 +5,10 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
-from programs.harness.cache import cached
-from programs.harness.ports import HOST
-from programs.harness.process import Command, run
-from programs.harness.servers import USER, Database
+from harness.cache import cached
+from harness.ports import HOST
+from harness.process import Command, run
+from harness.servers import USER, Database
 from programs.installers import Pip
 
 HERE = Path(__file__).parent

@@ -3,8 +3,8 @@
 import functools
 import shutil
 
+from harness.process import HarnessError
 from programs import failover
-from programs.harness.process import HarnessError
 from programs.installers import Pip
 from programs.recipe import Context, Recipe, expect_equal
 

@@ -2,9 +2,9 @@
 
 import shutil
 
-from programs.harness.ports import HOST
-from programs.harness.process import HarnessError
-from programs.harness.servers import USER
+from harness.ports import HOST
+from harness.process import HarnessError
+from harness.servers import USER
 from programs.installers import Npm
 from programs.recipe import Context, Recipe, expect_in
 

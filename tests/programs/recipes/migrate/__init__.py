@@ -2,7 +2,7 @@
 
 import subprocess
 
-from programs.harness import servers
+from harness import servers
 from programs.installers import Preinstalled
 from programs.recipe import Context, Recipe, expect_equal, expect_in
 

@@ -1,6 +1,6 @@
 """MLflow's tracking store and model registry through SQLAlchemy. Its migrations create a PL/pgSQL row trigger."""
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 from programs.installers import Pip
 from programs.recipe import Context, Recipe, expect_equal, expect_in
 

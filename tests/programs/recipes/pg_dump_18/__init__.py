@@ -3,8 +3,8 @@
 import tempfile
 from pathlib import Path
 
-from programs.harness import servers
-from programs.harness.servers import Database
+from harness import servers
+from harness.servers import Database
 from programs.installers import Conda
 from programs.recipe import Context, Recipe
 from programs.round_trip import expect_same, restore

@@ -1,6 +1,6 @@
 """pg_restore with four jobs, of a dump that pg_dump has taken from PostgreSQL."""
 
-from programs.harness import servers
+from harness import servers
 from programs.installers import Preinstalled
 from programs.recipe import Context, Recipe
 

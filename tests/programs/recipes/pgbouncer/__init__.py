@@ -2,8 +2,8 @@
 
 import os
 
-from programs.harness.ports import HOST
-from programs.harness.servers import USER, Database
+from harness.ports import HOST
+from harness.servers import USER, Database
 from programs.installers import Debian
 from programs.recipe import Context, Recipe, expect_equal, expect_in
 

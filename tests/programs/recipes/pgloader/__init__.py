@@ -3,7 +3,7 @@
 import contextlib
 import sqlite3
 
-from programs.harness.process import HarnessError
+from harness.process import HarnessError
 from programs.installers import Debian
 from programs.recipe import Context, Recipe
 

@@ -1,7 +1,7 @@
 """PostGraphile, which reads the whole catalog in one query and derives a GraphQL API from it."""
 
-from programs.harness.http import request
-from programs.harness.ports import HOST
+from harness.http import request
+from harness.ports import HOST
 from programs.installers import Npm
 from programs.recipe import Context, Recipe, expect_equal
 

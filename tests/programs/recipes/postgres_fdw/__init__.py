@@ -1,7 +1,7 @@
 """postgres_fdw in a PostgreSQL server, whose foreign tables are in the database under test."""
 
-from programs.harness import servers
-from programs.harness.ports import HOST
+from harness import servers
+from harness.ports import HOST
 from programs.installers import Preinstalled
 from programs.recipe import Context, Recipe, expect_equal
 

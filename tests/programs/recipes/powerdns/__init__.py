@@ -1,7 +1,7 @@
 """PowerDNS with its PostgreSQL backend: a signed zone, queried with dig."""
 
-from programs.harness.ports import HOST
-from programs.harness.servers import USER
+from harness.ports import HOST
+from harness.servers import USER
 from programs.installers import Debian
 from programs.recipe import Context, Recipe, expect_equal, expect_in
 

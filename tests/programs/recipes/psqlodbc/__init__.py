@@ -1,7 +1,7 @@
 """psqlODBC under unixODBC: the isql prompt, and pyodbc with parameters, ODBC's escapes and its catalog functions."""
 
-from programs.harness.ports import HOST
-from programs.harness.servers import USER
+from harness.ports import HOST
+from harness.servers import USER
 from programs.installers import Debian
 from programs.recipe import Context, Recipe, Step, expect_in
 

@@ -7,9 +7,9 @@ import secrets
 import shutil
 from typing import Any
 
-from programs.harness.ports import HOST
-from programs.harness.process import HarnessError
-from programs.harness.servers import USER
+from harness.ports import HOST
+from harness.process import HarnessError
+from harness.servers import USER
 from programs.recipe import Context
 
 

@@ -5,8 +5,8 @@ import functools
 import re
 from collections.abc import Iterator
 
+from harness import servers
 from programs import failover
-from programs.harness import servers
 from programs.installers import Preinstalled
 from programs.recipe import Context, Recipe, expect_equal
 from programs.subscriber import subscribe

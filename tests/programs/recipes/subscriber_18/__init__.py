@@ -4,8 +4,8 @@ import functools
 import tempfile
 from pathlib import Path
 
+from harness import servers
 from programs import failover
-from programs.harness import servers
 from programs.installers import Conda
 from programs.recipe import Context, Recipe
 from programs.subscriber import subscribe

@@ -2,7 +2,7 @@
 
 import json
 
-from programs.harness.servers import Database
+from harness.servers import Database
 from programs.installers import Pip
 from programs.recipe import Context, Recipe
 

@@ -1,6 +1,6 @@
 """Unleash, a feature flag server: several hundred migrations with functions, triggers and views, then its API."""
 
-from programs.harness.http import request
+from harness.http import request
 from programs.installers import Npm
 from programs.recipe import Context, Recipe, expect_equal
 

@@ -8,10 +8,10 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from programs.harness.http import request
-from programs.harness.ports import HOST
-from programs.harness.process import HarnessError
-from programs.harness.servers import USER
+from harness.http import request
+from harness.ports import HOST
+from harness.process import HarnessError
+from harness.servers import USER
 from programs.installers import Debian
 from programs.recipe import Context, Recipe, expect_equal
 

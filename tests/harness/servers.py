@@ -13,9 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .ports import HOST, Ports
-from .process import HarnessError, client_environment, run, service
+from .process import Command, HarnessError, client_environment, run, service
 
 USER = "postgres"
+# PostgreSQL refuses to run as root.
+POSTGRES_ACCOUNT = "nobody" if os.geteuid() == 0 else None
 
 
 @dataclass(frozen=True)
@@ -115,6 +117,21 @@ class _Postgres(Server):
         self.maintenance.sql(f'DROP DATABASE "{name}" WITH (FORCE)')
 
 
+def demo(command: Command, log: Path, *, is_measured: bool = False) -> contextlib.AbstractContextManager[int]:
+    """Runs a `quorate demo` command, and yields its pid once it is ready.
+
+    A measured grid keeps the caller's environment, and its session too, because Linux may divide the CPU by session.
+    """
+    log.unlink(missing_ok=True)
+    return service(
+        [*command, "--no-shell"],
+        log=log,
+        ready=lambda: "ready" in log.read_text().splitlines(),
+        env=None if is_measured else client_environment(),
+        is_detached=not is_measured,
+    )
+
+
 @contextlib.contextmanager
 def quorate(
     binary: Path, ports: Ports, *, instances: int, replica_sets: int, placement: str = "hash"
@@ -130,45 +147,46 @@ def quorate(
     with tempfile.TemporaryDirectory(prefix="quorate-grid-") as folder:
         log = Path(folder, "demo.log")
         options = [f"--data={folder}/data", f"--base-port={base_port}", f"--instances={instances}"]
-        options.append("--memory-limit=512MiB")
-        with service(
-            [binary, "demo", "--no-shell", *options],
-            log=log,
-            ready=lambda: "ready" in log.read_text().splitlines(),
-            env=client_environment(),
-        ):
+        with demo([binary, "demo", *options, "--memory-limit=512MiB"], log):
             yield Grid(admin, base_port, replica_sets, placement, log)
 
 
 @contextlib.contextmanager
 def postgres(ports: Ports, binaries: Path | None = None) -> Iterator[Server]:
     """Runs a private PostgreSQL server with Quorate's locale."""
-    binaries = binaries or _postgres_binaries()
-    # PostgreSQL refuses to run as root.
-    user = "nobody" if os.geteuid() == 0 else None
+    binaries = binaries or postgres_binaries()
     port = ports.take()
     with tempfile.TemporaryDirectory(prefix="quorate-postgres-") as folder:
-        if user:
-            shutil.chown(folder, user)
-        locale = ["--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8"]
-        initdb = [str(binaries / "initdb"), "-D", "data", "-U", USER, "--auth=trust", "--no-sync", *locale]
-        run(initdb, cwd=Path(folder), env=client_environment(), user=user)
-        settings = [f"--port={port}", f"--listen_addresses={HOST}", "--unix_socket_directories=", "--timezone=UTC"]
+        data = Path(folder, "data")
+        initdb(binaries, data, "--no-sync", "--locale=C", "--lc-ctype=C.UTF-8")
         # Without autovacuum, plans and row order do not depend on timing.
-        settings += ["--fsync=off", "--autovacuum=off", "--jit=off"]
-        log = Path(folder, "postgres.log")
-        with service(
-            [binaries / "postgres", "-D", "data", *settings],
-            log=log,
-            ready=lambda: "ready to accept connections" in log.read_text(),
-            env=client_environment(),
-            user=user,
-            stop_signal=signal.SIGQUIT,
-        ):
+        with postmaster(binaries, data, port, "--timezone=UTC", "--fsync=off", "--autovacuum=off", "--jit=off"):
             yield _Postgres(Database(port, "postgres"))
 
 
-def _postgres_binaries() -> Path:
+def initdb(binaries: Path, data: Path, *options: str) -> None:
+    """Creates a data directory, and gives its parent to PostgreSQL's account."""
+    if POSTGRES_ACCOUNT:
+        shutil.chown(data.parent, POSTGRES_ACCOUNT)
+    command: Command = [binaries / "initdb", "-D", data.name, "-U", USER, "--auth=trust", "--encoding=UTF8", *options]
+    run(command, cwd=data.parent, env=client_environment(), user=POSTGRES_ACCOUNT)
+
+
+def postmaster(binaries: Path, data: Path, port: int, *settings: str) -> contextlib.AbstractContextManager[int]:
+    """Runs PostgreSQL on a data directory, and yields its pid once it accepts connections."""
+    log = data.with_suffix(".log")
+    address = [f"--port={port}", f"--listen_addresses={HOST}", "--unix_socket_directories="]
+    return service(
+        [binaries / "postgres", "-D", data.name, *address, *settings],
+        log=log,
+        ready=lambda: "ready to accept" in log.read_text(),
+        env=client_environment(),
+        user=POSTGRES_ACCOUNT,
+        stop_signal=signal.SIGQUIT,
+    )
+
+
+def postgres_binaries() -> Path:
     """Prefers version 15, which Quorate follows. Debian keeps the server's binaries off the PATH."""
     for initdb in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), key=lambda path: "15" not in path.parts):
         return initdb.parent

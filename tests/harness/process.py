@@ -1,4 +1,4 @@
-"""Child processes. Each runs in its own process group, so that stopping it also stops its children."""
+"""Child processes. By default each runs in its own session, so that stopping it also stops its children."""
 
 import contextlib
 import os
@@ -9,11 +9,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import IO
 
 Command = Sequence[str | Path]
 
 
-class HarnessError(Exception):
+class HarnessError(RuntimeError):
     """A step failed. The message is meant for the user."""
 
 
@@ -34,12 +35,15 @@ def run(
     cwd: Path | None = None,
     env: Mapping[str, str] | None = None,
     user: str | None = None,
-    timeout: float = 900,
+    input: str | None = None,
+    stdin: IO[bytes] | None = None,
+    timeout: float | None = 900,
 ) -> str:
     """Returns the standard output of a command. Raises HarnessError if the command fails or times out."""
-    with _spawn(command, cwd, env, subprocess.PIPE, subprocess.PIPE, user) as process:
+    source = stdin or (subprocess.DEVNULL if input is None else subprocess.PIPE)
+    with _spawn(command, cwd, env, user, stdin=source) as process:
         try:
-            output, errors = process.communicate(timeout=timeout)
+            output, errors = process.communicate(input, timeout)
         except subprocess.TimeoutExpired:
             raise HarnessError(f"{_show(command)} did not finish within {timeout:.0f} s") from None
     if process.returncode:
@@ -56,16 +60,20 @@ def service(
     env: Mapping[str, str] | None = None,
     user: str | None = None,
     stop_signal: signal.Signals = signal.SIGTERM,
-) -> Iterator[None]:
-    """Runs a server in the folder of its log for the duration of the block, which starts once `ready` is true."""
-    with log.open("a") as file, _spawn(command, log.parent, env, file.fileno(), file.fileno(), user) as process:
+    is_detached: bool = True,
+) -> Iterator[int]:
+    """Runs a server in the folder of its log for the duration of the block. Yields its pid once `ready` is true."""
+    with (
+        log.open("a") as file,
+        _spawn(command, log.parent, env, user, output=file.fileno(), is_detached=is_detached) as process,
+    ):
         try:
             deadline = time.monotonic() + 120
             while not ready():
                 if process.poll() is not None or time.monotonic() > deadline:
                     raise HarnessError(f"{_show(command)} did not start\n{log.read_text(errors='replace')}")
                 time.sleep(0.1)
-            yield
+            yield process.pid
         finally:
             process.send_signal(stop_signal)
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -74,7 +82,14 @@ def service(
 
 @contextlib.contextmanager
 def _spawn(
-    command: Command, cwd: Path | None, env: Mapping[str, str] | None, stdout: int, stderr: int, user: str | None
+    command: Command,
+    cwd: Path | None,
+    env: Mapping[str, str] | None,
+    user: str | None,
+    *,
+    stdin: int | IO[bytes] = subprocess.DEVNULL,
+    output: int = subprocess.PIPE,
+    is_detached: bool = True,
 ) -> Iterator["subprocess.Popen[str]"]:
     account = pwd.getpwnam(user) if user else None
     try:
@@ -82,12 +97,12 @@ def _spawn(
             command,
             cwd=cwd,
             env=env,
-            stdin=subprocess.DEVNULL,
-            stdout=stdout,
-            stderr=stderr,
+            stdin=stdin,
+            stdout=output,
+            stderr=output,
             encoding="utf-8",
             errors="replace",
-            start_new_session=True,
+            start_new_session=is_detached,
             user=account.pw_uid if account else None,
             group=account.pw_gid if account else None,
             extra_groups=[] if account else None,
@@ -99,7 +114,7 @@ def _spawn(
             yield process
         finally:
             if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
+                (os.killpg if is_detached else os.kill)(process.pid, signal.SIGKILL)
 
 
 def _show(command: Command) -> str:

@@ -1,0 +1,1 @@
+"""Servers, processes and installations, for the Python tests and the benchmarks."""

@@ -1,1 +1,0 @@
-"""Servers, processes and installations. Shared with tests/regress."""
