@@ -6,9 +6,10 @@
 #   make test-quick  only the tests that start no server                                    (ARGS="name of a test")
 #   make test-sql    only the golden scripts, with the least building                       (ARGS="views")
 #   make test-release  the tests that need optimized code; CI runs them after make test     (ARGS="name of a test")
-#   make test-long   million-row tests and the torture canaries, which CI leaves out        (ARGS="name of a test")
+#   make test-long   million-row tests, golden scripts on a server, torture canaries        (ARGS="name of a test")
 #   make test-cluster  the image and the Helm chart on a Kubernetes control plane; as root  (ARGS=--update)
 #   make check    formatting, clippy and docs, warnings denied; reads only
+#   make docs     the manual as a searchable site
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
 #   make suites   the test suites of Django and SQLAlchemy; fails below 97 %                (ARGS="--library django …")
@@ -18,21 +19,8 @@
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
-#   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
-#   make bench-epochs   durability 0 beside 1, and a GiB backed up and restored             (ARGS="--mib 100 …")
-#   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
-#   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
-#   make bench-forum    the latency of ORM-style queries beside PostgreSQL                  (ARGS="EXISTS --scale 1 …")
-#   make bench-tpcc     TPC-C beside PostgreSQL with two synchronous standbys               (ARGS="--distribute …")
-#   make bench-scale-out  the busiest instance's CPU time with 3 and 12 instances           (ARGS="--workloads tpcc …")
-#   make bench-tpch     TPC-H beside PostgreSQL with two synchronous standbys               (ARGS="q06 --scale 1 …")
-#   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
-#   make bench-aging    CPU time, memory and files over half an hour; space after DELETE    (ARGS="--minutes 6 …")
-#   make bench-objects  the cost of many partitions, schemas and databases; an increment    (ARGS="databases …")
-#   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
-#   make bench-triggers the CPU time of an UPDATE with row triggers, beside PostgreSQL      (ARGS="--rows 200000 …")
-#   make bench-vectors  the CPU time of an exact vector search, beside pgvector             (ARGS="--dimensions 768 …")
-#   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
+#   make bench NAME=tpch  one benchmark of bench/; `make bench-tpch` is the same            (ARGS=--help)
+#   make bench NAME=results  rewrites bench/RESULTS.md from one build: about an hour        (ARGS="--short …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  many seeds of transactions, then of the whole grid: about an hour        (RUNS=40000 SEEDS=1000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
@@ -127,6 +115,7 @@ test-release: build-release-tests
 test-long: build-release-tests
 	@scripts/install-prerequisites prometheus psycopg
 	$(NEXTEST) --release $(RELEASE_TESTS) --profile long $(ARGS)
+	$(if $(ARGS),,tests/queries/run --quorate "$(BIN)/quorate" --instances 3 --seed 3)
 
 .PHONY: build-release-tests
 build-release-tests:
@@ -204,56 +193,34 @@ check-clippy:
 check-docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --locked --no-deps --document-private-items
 
+.PHONY: docs
+docs:
+	@exec scripts/build-docs
+
 .PHONY: fix
 fix:
 	@scripts/install-prerequisites build
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
-.PHONY: bench
-bench:
-	@scripts/install-prerequisites build bench
-	@scripts/build release --example etcd_load
-	@bench/run --quorate "$(BIN)/quorate" --etcd-load "$(BIN)/examples/etcd_load" $(ARGS)
+.PHONY: bench compare
+# Only from the command line, because some systems set NAME in the environment.
+ifeq ($(origin NAME),command line)
+bench: bench-$(NAME)
+else
+bench: bench-run
 	@bench/neighbours --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 	@exec bench/tls --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
+endif
+compare: bench-compare
 
-.PHONY: bench-indexes
-bench-indexes: build
-	@scripts/install-prerequisites bench
-	@exec bench/indexes --quorate "$(BIN)/quorate" $(ARGS)
+# Some benchmarks need a program of tests/examples, or tools such as sysbench and valgrind.
+EXAMPLE :=
+bench-run: EXAMPLE := etcd_load
+bench-tpch bench-compare bench-results: EXAMPLE := tpch_rows
+NEED_BENCH_TOOLS := compare epochs hosts indexes instructions neighbours results run tls
 
-.PHONY: bench-epochs
-bench-epochs: build
-	@scripts/install-prerequisites bench
-	@exec bench/epochs --quorate "$(BIN)/quorate" $(ARGS)
-
-.PHONY: bench-neighbours
-bench-neighbours: build
-	@scripts/install-prerequisites bench
-	@exec bench/neighbours --quorate "$(BIN)/quorate" $(ARGS)
-
-.PHONY: bench-instructions
-bench-instructions: build
-	@scripts/install-prerequisites bench
-	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
-
-.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips bench-scale-out
-bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips bench-scale-out: bench-%: build
-	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
-
-.PHONY: bench-aging bench-objects
-bench-aging bench-objects: bench-%: build
-	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
-
-.PHONY: bench-tpch
-bench-tpch:
-	@scripts/install-prerequisites build bench
-	@scripts/build release --example tpch_rows
-	@exec bench/tpch --quorate "$(BIN)/quorate" --tpch-rows "$(BIN)/examples/tpch_rows" $(ARGS)
-
-.PHONY: compare
-compare:
-	@scripts/install-prerequisites build bench
-	@scripts/build release --example tpch_rows
-	@exec bench/compare --quorate "$(BIN)/quorate" --tpch-rows "$(BIN)/examples/tpch_rows" $(ARGS)
+bench-%: bench/%
+	@scripts/install-prerequisites build $(if $(filter $*,$(NEED_BENCH_TOOLS)),bench)
+	@scripts/build release $(EXAMPLE:%=--example %)
+	@exec $< --quorate "$(BIN)/quorate" $(if $(EXAMPLE),--$(subst _,-,$(EXAMPLE)) "$(BIN)/examples/$(EXAMPLE)") $(ARGS)

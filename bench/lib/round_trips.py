@@ -79,6 +79,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--rtt", type=peers.positive, default=20, metavar="MS", help="round-trip time (default: 20)")
     parser.add_argument("--runs", type=int, choices=range(1, 81), default=21, metavar="N", help="default: 21")
     parser.add_argument("--replica-sets", type=peers.positive, default=3, metavar="N", help="for trips (default: 3)")
+    parser.add_argument("--placement", choices=("hash", "auto"), help="for trips (default: hash)")
     parser.add_argument("--seconds", type=float, default=5, metavar="S", help="of each CPU measurement (default: 5)")
     parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     parser.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
@@ -103,7 +104,7 @@ def count_round_trips(arguments: argparse.Namespace) -> bool:
     with directory(arguments) as folder, contextlib.ExitStack() as cleanup:
         grid = DelayedGrid(arguments.quorate, folder, arguments.base_port)
         cleanup.callback(grid.stop)
-        grid.start(arguments.replica_sets)
+        grid.start(arguments.replica_sets, arguments.placement)
         peer, keys, rtt, met = load(grid), itertools.count(1), arguments.rtt / 1000, True
         added = grid.proxies.echo_time(rtt / 2) - grid.proxies.echo_time(0)
         connections = [cleanup.enter_context(peer.connect(level)) for level in LEVELS]
