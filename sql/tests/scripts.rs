@@ -1,15 +1,19 @@
 //! Runs the golden scripts of `testscripts/` against the database in memory.
 //!
-//! `UPDATE_GOLDENFILES=1 make test-sql` rewrites the expected output; read the diff before you commit it. `ARGS=schema`,
-//! or `QUORATE_SCRIPT=testscripts/schema`, limits the run to one folder or file. Commands, each for the session that
+//! `UPDATE_GOLDENFILES=1 make test-sql` rewrites the expected output; read the diff before you commit it.
+//! `ARGS=schema`, or `QUORATE_SCRIPT=testscripts/schema`, limits the run to one folder or file. `make test-long` runs
+//! the same scripts on a real instance: see `tests/tests/it/golden_scripts.rs`. Each command is for the session that
 //! its prefix names (`a: > SELECT 1`):
 //!
-//! - `> SQL`: a simple query. Rows are shown with `|` between values, NULL as `∅`, then the tag; errors with SQLSTATE and position.
-//! - `bind SQL VALUE...`: the extended protocol with values as text (`NULL` is NULL) and a Sync right behind; `[types]` shows parameters
-//!   and columns first, `[nosync]` leaves the Sync to the command `sync`. `rebind VALUE...` runs the statement of the last `bind` again.
+//! - `> SQL`: a simple query. Rows are shown with `|` between values, NULL as `∅`, then the tag; errors with SQLSTATE
+//!   and position.
+//! - `bind SQL VALUE...`: the extended protocol with values as text (`NULL` is NULL), followed by a Sync. `[types]`
+//!   shows parameters and columns first, and `[nosync]` leaves the Sync to the command `sync`. `rebind VALUE...` runs
+//!   the statement of the last `bind` again.
 //! - `data TEXT...`: the pieces that the next COPY FROM STDIN gets. `fail` makes the client give up in its middle.
-//! - `status`, `sync`, `cancelled` (the next statement is cancelled while it runs), `gateway` (the session is opened at another gateway),
-//!   `lose N` (the next N commits lose a race), `as ROLE` (the session is opened anew, as a role that it has proved), `secure` (all have to).
+//! - `status`, `sync`, `cancelled` (the next statement is cancelled while it runs), `gateway` (the session is opened at
+//!   another gateway), `lose N` (the next N commits hit a serialization conflict), `as ROLE` (the session is reopened,
+//!   authenticated as that role), `secure` (all sessions must authenticate).
 //! - `placement auto` or `placement hash` sets the database's option. `collation NAME` sets its default collation.
 //! - `stemmers 18` sets its option STEMMERS.
 

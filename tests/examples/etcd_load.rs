@@ -1,7 +1,9 @@
-//! Loads etcd for `bench/run` as pgbench loads the others: each client has a connection of its own, and sends its next request when it has the
-//! answer to the last. Keys are drawn evenly; reads are linearizable. Any error ends the run.
+//! A load generator for etcd in `bench/run`, modelled on pgbench: each client has its own connection, and sends its
+//! next request after the last response. Keys are uniformly distributed, and reads are linearizable. Any error ends the
+//! run.
 //!
-//! Arguments: `fill`, `upsert` or `get`; the port on this machine; clients; seconds; keys. It prints each request's latency in microseconds, a line each.
+//! Arguments: `fill`, `upsert` or `get`; the local port; clients; seconds; keys. Prints one line for each request, with
+//! its latency in microseconds.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};

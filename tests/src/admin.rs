@@ -13,7 +13,7 @@ use crate::sql::PASSWORD;
 
 /// No command that does not wait for the grid takes longer.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// But `dbVerify`, which goes through all rows and entries.
+/// The time limit for `dbVerify`, which reads all rows and index entries.
 pub const VERIFY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How a command ended.
@@ -35,7 +35,7 @@ impl CommandOutput {
     }
 }
 
-/// An operator who knows some of the instances.
+/// Runs `quorate-admin` against some of the instances.
 #[derive(Clone, Debug)]
 pub struct Admin {
     /// Value of `--at`.
@@ -46,19 +46,19 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// An operator who asks the instances with these ports, in this order.
+    /// An operator that tries the instances with these ports, in this order.
     pub fn new(peer_ports: impl IntoIterator<Item = u16>) -> Admin {
         let addresses: Vec<String> = peer_ports.into_iter().map(|port| format!("127.0.0.1:{port}")).collect();
         Admin { at: addresses.join(","), program: program("quorate-admin"), certificates: None }
     }
 
-    /// The same with another program.
+    /// A copy that runs another `quorate-admin` binary.
     #[must_use]
     pub fn with_program(&self, program: &Path) -> Admin {
         Admin { program: program.to_owned(), ..self.clone() }
     }
 
-    /// The same with these certificates, or without any.
+    /// A copy that uses these certificates, or none.
     #[must_use]
     pub fn with_certificates(&self, certificates: Option<&Path>) -> Admin {
         Admin { certificates: certificates.map(Path::to_owned), ..self.clone() }
@@ -114,7 +114,7 @@ impl Admin {
         output
     }
 
-    /// Runs a line that must succeed, and gives its output.
+    /// Runs a command line that must succeed, and returns its output.
     ///
     /// # Panics
     /// When it does not.

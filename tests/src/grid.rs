@@ -1,8 +1,8 @@
 //! A grid under test: its instances, the database `demo` in it, and the means to break it.
 //!
-//! Instances are named by their number, from 1. Everything lies in a temporary directory, which stays when a test fails; its
-//! place and the end of every log are printed then. [`Grid::finish`] ends a test: it heals what was broken, compares all replicas, and
-//! looks for errors in the logs. A grid that is dropped without it only ends its processes.
+//! Instances are numbered from 1. All files are in a temporary directory. When a test fails, that is kept, and its path
+//! and the end of every log are printed. [`Grid::finish`] ends a test: it heals all faults, compares all replicas, and
+//! checks the logs for errors. A grid that is dropped without it only kills its processes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -30,12 +30,12 @@ pub const SETTLE: Duration = Duration::from_secs(60);
 /// Lines of each log that a failed test prints.
 const LOG_LINES: usize = 60;
 
-/// What a test wants of its grid.
+/// The shape and configuration of a test's grid.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Number of instances.
     pub instances: usize,
-    /// How many of them, from the first on, manage too; `None`: all.
+    /// The number of instances, from the first on, that have the management role. `None`: all.
     pub managers: Option<usize>,
     /// Whether those that manage hold no data.
     pub dedicated: bool,
@@ -47,7 +47,7 @@ pub struct Options {
     pub proxied: bool,
     /// Further configuration keys, as TOML, for every instance.
     pub config: String,
-    /// Another program than this build's `quorate`, for the instances that found the grid.
+    /// Another binary than this build's `quorate`, for the instances that bootstrap the grid.
     pub program: Option<PathBuf>,
     /// Failpoints to arm at the first start: instance and `name=action`.
     pub failpoints: Vec<(usize, String)>,
@@ -93,14 +93,14 @@ pub struct Grid {
     instances: Vec<Instance>,
     network: Network,
     admin: Admin,
-    /// Its certificates.
+    /// The operator's certificates.
     operator: Option<PathBuf>,
     /// Texts that make an error in a log an expected one.
     expected_errors: Vec<String>,
     folder: Option<TempDir>,
     ports: Ports,
     options: Options,
-    /// Where the others reach each instance.
+    /// The advertised peer address of each instance.
     addresses: Vec<String>,
     /// Instances that never run again.
     lost: Vec<usize>,
@@ -122,14 +122,14 @@ impl Grid {
         }
         eventually("gridCreate", SETTLE, async || {
             let created = grid.admin.run(&["gridCreate", "test", "-k", &options.k.to_string()]).await;
-            // An attempt whose answer was lost counts when the grid is there.
+            // An earlier attempt may have succeeded although its response was lost.
             if created.code != 0 && grid.admin.run(&["gridDisplay"]).await.code != 0 {
                 bail!("{}{}", created.out, created.err);
             }
             Ok(())
         })
         .await;
-        // A database lies on the instances that there are when it is made.
+        // A database is placed on the instances that exist when it is created.
         grid.await_all_joined().await;
         // Founders are numbered in the order of `management_peers`, and the others in the order in which they join.
         for place in others {
@@ -196,7 +196,8 @@ impl Grid {
         (grid, places)
     }
 
-    /// Starts one more instance with these `management_peers`, and gives its number. It has the management role if that is among them.
+    /// Starts one more instance with these `management_peers`, and returns its number. It has the management role if it
+    /// is one of them.
     pub async fn add(&mut self, managers: &[usize]) -> usize {
         self.options.program = None;
         let place = self.allocate_ports();
@@ -204,7 +205,7 @@ impl Grid {
         self.size()
     }
 
-    /// The same, and waits until management has had its first report: an instance is known well before that.
+    /// Like [`Grid::add`], and waits for the instance's first report to management, which comes well after it joins.
     pub async fn add_until_up(&mut self, managers: &[usize]) -> usize {
         let number = self.add(managers).await;
         eventually(&format!("instance{number} is up"), SETTLE, async || {
@@ -227,7 +228,7 @@ impl Grid {
         let (number, options) = (self.size() + 1, &self.options);
         let own = self.folder().join(format!("instance{number}"));
         let mut extra: toml::Table = options.config.parse().expect("the test's configuration is TOML");
-        // Tests aim their faults at leaders, which must not move by how busy a machine manages to keep them. Older programs lack the key.
+        // Tests aim their faults at leaders, so leaders must not move with the load. Older versions lack the key.
         if options.program.is_none() {
             extra.entry("leaders_follow_load").or_insert(false.into());
         }
@@ -280,7 +281,7 @@ impl Grid {
         (1..=self.size()).filter(|number| !self.lost.contains(number))
     }
 
-    /// Gives an instance that does not run other ports and this host name in its configuration.
+    /// Writes new ports and this host name into the configuration of a stopped instance.
     pub fn relocate(&mut self, number: usize, host: &str) {
         let (sql, peer) = (self.ports.take(), self.ports.take());
         let instance = self.instance(number);
@@ -294,25 +295,25 @@ impl Grid {
         self.set_operator_certificates(self.operator.clone());
     }
 
-    /// Kills an instance for good: nothing waits for it any more.
+    /// Kills an instance permanently: no later check waits for it.
     pub fn lose(&mut self, number: usize) {
         self.kill(number);
         self.lost.push(number);
     }
 
-    /// An operator who knows this instance alone.
+    /// An operator that contacts only this instance.
     pub fn admin_at(&self, number: usize) -> Admin {
         Admin::new([self.instances[number - 1].peer_port]).with_certificates(self.operator.as_deref())
     }
 
-    /// Has the operator show these certificates from now on.
+    /// Sets the certificates that the operator presents.
     pub fn set_operator_certificates(&mut self, certificates: Option<PathBuf>) {
         self.admin = Admin::new(self.instances.iter().map(|instance| instance.peer_port))
             .with_certificates(certificates.as_deref());
         self.operator = certificates;
     }
 
-    /// Where everything of it is. Its authority, once it has one, is in `authority`.
+    /// The grid's temporary directory. Its certificate authority, once created, is in `authority`.
     pub fn folder(&self) -> &Path {
         self.folder.as_ref().expect("it is taken when the grid is dropped").path()
     }
@@ -366,7 +367,7 @@ impl Grid {
         &mut self.instances[number - 1]
     }
 
-    /// What an instance has logged.
+    /// The log of an instance.
     pub fn log_text(&self, number: usize) -> String {
         self.instances[number - 1].log_text()
     }
@@ -381,7 +382,7 @@ impl Grid {
         &self.network
     }
 
-    /// An operator who knows all instances.
+    /// An operator that may contact any instance.
     pub fn admin(&self) -> &Admin {
         &self.admin
     }
@@ -445,7 +446,7 @@ impl Grid {
         .await
     }
 
-    /// Waits until everything works: the status says so, and every gateway answers SQL.
+    /// Waits until the status is healthy and every gateway serves SQL.
     pub async fn settled(&self) {
         for number in self.live_instances() {
             eventually(&format!("instance{number} answers SQL"), SETTLE, async || {
@@ -455,7 +456,8 @@ impl Grid {
             })
             .await;
         }
-        // Last, for an instance that was killed and started again at once is shown as if nothing had been until its start is recorded.
+        // Checked last: an instance that was killed and restarted at once keeps its old status until its start is
+        // recorded.
         eventually("the grid is healthy", SETTLE, async || {
             let status = self.status().await?;
             ensure!(
@@ -477,7 +479,7 @@ impl Grid {
         .await;
     }
 
-    /// Waits until no instance leads more sets than its share, and no set is about to be handed over to the leader that the grid prefers.
+    /// Waits until no instance leads more sets than its share, and no transfer to a preferred leader is pending.
     pub async fn await_leaders_spread(&self) {
         eventually("leaders are spread", SETTLE, async || {
             let status = self.status().await?;
@@ -518,13 +520,13 @@ impl Grid {
         .await;
     }
 
-    /// Lets log lines with this text pass as no error of the product in [`Grid::finish`].
+    /// Makes [`Grid::finish`] ignore logged errors that contain this text.
     pub fn expect_error(&mut self, text: &str) {
         self.expected_errors.push(text.to_owned());
     }
 
-    /// Ends a test: heals all links, starts what does not run, waits until all works, compares replicas, stops everything
-    /// cleanly, and refuses errors in the logs.
+    /// Ends a test: heals all links, starts stopped instances, waits until the grid is healthy, compares replicas,
+    /// stops all instances cleanly, and fails on errors in the logs.
     ///
     /// # Panics
     /// When anything of this fails.
@@ -586,7 +588,7 @@ impl Drop for Grid {
     }
 }
 
-/// Whether a log line means that a human must look.
+/// Whether a log line reports an error.
 fn is_error(line: &str) -> bool {
     line.contains(" ERROR ") || line.contains("panicked at")
 }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use quorate_torture::grid::disk::Disk;
 
-/// What is logged: the default, and what consensus does about logs and copies.
+/// The default log filter, plus Raft's debug messages about logs and snapshots.
 const LOG_FILTER: &str = "info,openraft=off,quorate_raft=debug";
 
-/// A program of this build, beside the tests' own binary.
+/// The path of a binary of this build, beside the tests' own.
 ///
 /// # Panics
 /// When it has not been built.
@@ -66,7 +66,7 @@ impl Instance {
         Disk::of(&self.folder)
     }
 
-    /// Whether management has recorded its newest start, by the orders that it keeps.
+    /// Whether management has recorded its latest start, according to its stored desired state.
     pub fn start_is_recorded(&self) -> anyhow::Result<bool> {
         let read = |name| -> anyhow::Result<serde_json::Value> {
             Ok(serde_json::from_slice(&std::fs::read(self.data().join(name))?)?)
@@ -77,7 +77,7 @@ impl Instance {
         Ok(recorded.is_some_and(|known| known["incarnation"] == identity["incarnation"]))
     }
 
-    /// What is run from the next start on; `None`: this build's `quorate`.
+    /// Sets the binary for the next start. `None`: this build's `quorate`.
     pub fn set_program(&mut self, other: Option<&Path>) {
         self.program = other.map_or_else(|| program("quorate"), Path::to_owned);
     }
@@ -94,12 +94,12 @@ impl Instance {
         self.start_as(command)
     }
 
-    /// What [`Instance::start`] runs, for tests that change something about it.
+    /// The command that [`Instance::start`] runs, for tests that modify it.
     pub fn command(&self) -> Command {
         self.complete(Command::new(&self.program))
     }
 
-    /// The same with a hard limit of so many open files, and a soft one of half as many.
+    /// Like [`Instance::command`], with a hard limit of `most` open files, and a soft limit of half that.
     pub fn command_with_files(&self, most: u32) -> Command {
         let mut shell = Command::new("sh");
         shell
@@ -108,7 +108,8 @@ impl Instance {
         self.complete(shell)
     }
 
-    /// The same with a copy of the data directory in a file system of so many MiB, which lives as long as the process. `None` where none can be mounted.
+    /// Like [`Instance::command`], with a copy of the data directory in a file system of `mib` MiB, which lives as long
+    /// as the process. `None` if none can be mounted.
     pub fn command_in_file_system(&self, mib: u32) -> Option<Command> {
         let shell = |then: &str| {
             let mut shell = Command::new("unshare");
@@ -156,7 +157,7 @@ impl Instance {
         self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// How it ended, when it has.
+    /// The exit status, if the process has ended.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.as_mut().and_then(|child| child.try_wait().ok().flatten())
     }
@@ -164,13 +165,13 @@ impl Instance {
     /// `kill -9`. Returns when the process is gone.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Both fail only for a process that has ended, which is what is wanted.
+            // Both calls fail only if the process has already ended.
             child.kill().ok();
             child.wait().ok();
         }
     }
 
-    /// With the process dead: cuts its files back to their last fsync, or to somewhere behind it.
+    /// Truncates its files to their last fsync, or to some later point. The process must be dead.
     ///
     /// # Panics
     /// Unless [`Instance::tracks_syncs`].
@@ -203,7 +204,7 @@ impl Instance {
         kilobytes << 10
     }
 
-    /// The processor time that the process has taken, to a hundredth of a second.
+    /// The CPU time of the process, to a hundredth of a second.
     ///
     /// # Panics
     /// When it does not run.
@@ -214,7 +215,7 @@ impl Instance {
         fields.skip(11).take(2).map(|ticks| Duration::from_millis(10) * ticks.parse().expect("a number of ticks")).sum()
     }
 
-    /// Waits until the process has ended by itself, and says how.
+    /// Waits until the process has ended by itself, and returns its exit status.
     ///
     /// # Panics
     /// When it still runs after `limit`.
@@ -229,7 +230,7 @@ impl Instance {
         }
     }
 
-    /// Everything it has said since the test began.
+    /// Its whole log since the test began.
     pub fn log_text(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log()).unwrap_or_default()).into_owned()
     }

@@ -1,6 +1,7 @@
 //! Hosts with addresses of their own: network namespaces, joined by two bridges in one more.
 //!
-//! Host n is 10.0.0.n on the first and 10.0.1.n on the second. Nothing leads out of them, and the machine's own network is not touched.
+//! Host n is 10.0.0.n on the first and 10.0.1.n on the second. Nothing leads out of them, and the machine's own network
+//! is not touched.
 
 use std::process::Stdio;
 
@@ -60,14 +61,14 @@ impl Hosts {
         ip(&format!("-n {} link set net{net} down", namespace(SWITCH)))
     }
 
-    /// Runs what it is given on a host.
+    /// A command that runs its arguments on a host.
     pub fn enter(&self, host: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &namespace(host)]).stdin(Stdio::piped()).kill_on_drop(true);
         command
     }
 
-    /// A line that begins with one of our programs, as a shell on a host would run it.
+    /// A command line that begins with one of our binaries, to be run on a host.
     pub fn command(&self, host: &str, line: &str) -> Command {
         let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
         let mut command = self.enter(host);

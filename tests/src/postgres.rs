@@ -1,4 +1,4 @@
-//! A PostgreSQL server, to ask what an answer should be.
+//! A PostgreSQL server, as the reference for expected results.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub struct Postgres {
     _ports: Ports,
 }
 
-/// Where the newest server's programs are.
+/// The directory of the newest server's binaries.
 fn bin_directory() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions.filter_map(|entry| {
@@ -111,7 +111,7 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // Its own end, so that its children and its shared memory go with it.
+        // A regular shutdown also removes its child processes and shared memory.
         let ended = Command::new("kill").arg("-QUIT").arg(self.server.id().to_string()).status();
         if !ended.is_ok_and(|status| status.success()) {
             drop(self.server.kill());

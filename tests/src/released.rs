@@ -1,22 +1,22 @@
-//! Released programs, for tests of the promises that data keeps opening and that neighbouring versions work in one grid.
+//! Released binaries, for testing that old data still opens and that adjacent versions work in one grid.
 //!
-//! The variable `QUORATE_RELEASED` names a folder that has one for each release, named after its commit, with `quorate.zst` and
-//! `quorate-admin.zst` in it. Tests that use this belong in the module `released`, which `make` skips when the
-//! variable is not set.
+//! `QUORATE_RELEASED` names a folder with a subfolder for each release, named after its commit, which holds
+//! `quorate.zst` and `quorate-admin.zst`. Tests that use them belong in the module `released`, which `make` skips when
+//! the variable is not set.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
 
-/// The programs of one release, unpacked for one test.
+/// The binaries of one release, unpacked for one test.
 #[derive(Debug)]
 pub struct Released {
     folder: TempDir,
 }
 
 impl Released {
-    /// The programs of the release of this commit.
+    /// Unpacks the release of this commit.
     ///
     /// # Panics
     /// When `QUORATE_RELEASED` is not set, or the release is not there.

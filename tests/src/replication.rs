@@ -16,7 +16,7 @@ impl ReplicationClient {
         ReplicationClient::open(&format!("postgres://quorate@127.0.0.1:{port}/{database}")).await
     }
 
-    /// Connects as the URL says.
+    /// Connects to a URL.
     pub async fn open(url: &str) -> anyhow::Result<ReplicationClient> {
         let mut target: Target = url.parse()?;
         target.is_replication = true;

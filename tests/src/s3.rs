@@ -1,4 +1,4 @@
-//! A server on this machine that speaks as much of S3 as backups need, and can be told to do it badly. It checks no signature.
+//! A local mock of the part of S3 that backups need, with injectable faults. It checks no signatures.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,23 +13,23 @@ use tokio::task::JoinSet;
 use url::Url;
 
 const BUCKET: &str = "bucket";
-/// Objects in one answer to a listing; few, so that there are several.
+/// The objects in one page of a listing. Few, so that listings have several pages.
 const LISTED_MAX: usize = 3;
-/// How long the clients of [`S3::location`] wait for an answer.
+/// The response timeout for the clients of [`S3::location`].
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behavior {
-    /// As it should be.
+    /// The request is served normally.
     Good,
     /// 503, and nothing is done.
     Failing,
     /// 403, and nothing is done.
     Denying,
-    /// It is done, and never answered.
+    /// The request takes effect, but gets no response.
     Slow,
-    /// It is done, and the connection ends in the middle of the answer.
+    /// The request takes effect, and the connection ends in the middle of the response.
     CutOff,
 }
 
@@ -114,7 +114,7 @@ impl S3 {
     }
 }
 
-/// One request a connection.
+/// Serves one request per connection.
 async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Result<()> {
     let (method, url, body, from) = request(&mut stream).await?;
     let (behavior, (mut status, mut body)) = {
@@ -129,7 +129,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Resul
         };
         (behavior, answer)
     };
-    // What was cut off is asked for again.
+    // The client requests the truncated part again.
     let range = from.filter(|from| status == 200 && *from < body.len()).map(|from| {
         let range = format!("Content-Range: bytes {from}-{}/{}\r\n", body.len() - 1, body.len());
         (status, body) = (206, body.slice(from..));
@@ -224,7 +224,7 @@ fn list(objects: &BTreeMap<String, Bytes>, prefix: &str, from: &str) -> String {
     format!("<ListBucketResult>{listed}</ListBucketResult>")
 }
 
-/// The answer to a listing with the delimiter `/`.
+/// The response to a listing with the delimiter `/`.
 fn list_folders(objects: &BTreeMap<String, Bytes>, prefix: &str) -> String {
     let folders = objects.keys().filter_map(|key| Some(key.strip_prefix(prefix)?.split_once('/')?.0));
     let mut listed = String::new();

@@ -1,7 +1,7 @@
-//! SQL as a careful client sees it: a session that finds another gateway when its own is gone, and outcomes in three kinds.
+//! A SQL client for tests: a session that fails over to another gateway, and classifies outcomes.
 //!
-//! Every attempt to do something ends as *ok*, as *refused* (it certainly had no effect), or as *unknown* (it may have had
-//! its effect, now or later). Checkers are only as good as this distinction, so it is made in one place, [`Failure::of`].
+//! Every attempt ends as *ok*, as *refused* (it certainly had no effect), or as *unknown* (it may take effect, now or
+//! later). All checkers depend on this distinction, so it is made in one place, [`Failure::of`].
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use tokio_postgres::{Client, Config, NoTls};
 /// How long a connection attempt to one gateway may take before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same without a next one.
+/// The connection timeout when there is no other gateway to try.
 const SINGLE_GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why an attempt did not end with an answer.
+/// The reason why an attempt has no result.
 #[derive(Debug)]
 pub enum Failure {
     /// It had no effect. The SQLSTATE, when the server gave one; 40001 among them.
@@ -28,8 +28,9 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Judges an error. `may_commit` says whether the statement that failed could have committed something: COMMIT, or any
-    /// writing statement outside a block. Inside a block a broken connection is harmless, since nobody can commit it any more.
+    /// Classifies an error. `may_commit` is true if the failed statement could have committed something: COMMIT, or any
+    /// writing statement outside a block. Inside a block, a broken connection means a rollback, since no session can
+    /// commit the block any more.
     pub fn of(error: &tokio_postgres::Error, may_commit: bool) -> Failure {
         let text = match error.as_db_error() {
             Some(db) => {
@@ -48,7 +49,7 @@ impl Failure {
         }
     }
 
-    /// Whether the server asked for the transaction to be tried again.
+    /// Whether the error is a serialization failure, after which the transaction should be retried.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Failure::Refused(Some(code), _) if *code == SqlState::T_R_SERIALIZATION_FAILURE)
     }
@@ -73,7 +74,7 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Where the gateways of a grid are.
+/// The addresses of a grid's gateways.
 #[derive(Clone, Debug)]
 pub struct Gateways {
     /// SQL ports on 127.0.0.1.
@@ -100,7 +101,7 @@ impl Gateways {
     }
 }
 
-/// What all roles of the tests prove themselves by.
+/// The password of all roles in the tests.
 pub const PASSWORD: &str = "Open-Sesame-7";
 
 /// A client with one connection at a time, opened when it is needed.
@@ -159,7 +160,7 @@ impl Session {
         Err(Failure::Refused(code, reasons.into_iter().map(|(_, reason)| reason).collect::<Vec<_>>().join("; ")))
     }
 
-    /// Gives the connection up, whatever its state.
+    /// Drops the connection, whatever its state.
     pub fn disconnect(&mut self) {
         self.connection = None;
     }
@@ -188,7 +189,7 @@ impl Session {
     /// The single value of a query, as text.
     ///
     /// # Panics
-    /// When the answer has not exactly one row and column, or is NULL: the test asked a wrong question.
+    /// If the result is not exactly one row and column, or is NULL.
     pub async fn value(&mut self, sql: &str) -> Result<String, Failure> {
         let mut rows = self.rows(sql).await?;
         assert!(rows.len() == 1 && rows[0].len() == 1, "{sql}: expected one value, got {rows:?}");
@@ -213,8 +214,8 @@ impl Session {
     }
 }
 
-/// Repeats an attempt as long as it is refused in a way that asks for it: 40001, or no gateway to be had. Gives the first other
-/// outcome, or the last one when `limit` has passed.
+/// Retries an attempt while it is refused with 40001 or finds no gateway. Returns the first other outcome, or the last
+/// one when `limit` has passed.
 pub async fn with_retries<T, A, F>(limit: Duration, mut attempt: A) -> Result<T, Failure>
 where
     A: FnMut() -> F,

@@ -1,7 +1,7 @@
 //! A `quorate supervise` process over one instance of a grid under test.
 //!
-//! Where a file can be mounted over another, it runs with a name service that never answers. Its instance outlives it, as it is meant to, so dropping it ends
-//! that too.
+//! Where a file can be mounted over another, it runs with a name service that never responds. Its instance outlives it
+//! by design, so dropping a [`Supervisor`] kills the instance too.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -26,13 +26,13 @@ pub struct Supervisor {
     pub instance: String,
     /// Configurations that it is given besides, from its next start on.
     pub extra_configs: Vec<PathBuf>,
-    /// That of the instance.
+    /// The instance's folder.
     folder: PathBuf,
     admin: Admin,
     child: Option<Child>,
 }
 
-/// Sends a signal by name, and says whether the process was there.
+/// Sends a signal by name, and returns whether the process existed.
 pub fn signal(pid: u32, name: &str) -> bool {
     Command::new("kill").args([format!("-{name}"), pid.to_string()]).status().expect("kill is there").success()
 }
@@ -61,7 +61,7 @@ impl Supervisor {
         supervisor
     }
 
-    /// What [`Supervisor::start`] runs.
+    /// The command that [`Supervisor::start`] runs.
     pub fn command(&self) -> Command {
         let without_dns = |then: &str| {
             let mut shell = Command::new("unshare");
@@ -91,7 +91,7 @@ impl Supervisor {
         self.child = Some(self.command().stdout(Stdio::null()).stderr(log).spawn().expect("the program can be run"));
     }
 
-    /// Of the supervisor itself.
+    /// The supervisor's own process id.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().expect("it runs").id()
     }
@@ -110,7 +110,7 @@ impl Supervisor {
         self.folder.join("supervisor.log")
     }
 
-    /// What it and its instance have logged.
+    /// The log of the supervisor and its instance.
     pub fn log_text(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log()).unwrap_or_default()).into_owned()
     }
@@ -121,7 +121,7 @@ impl Supervisor {
         self.admin.run(&line.split(' ').collect::<Vec<_>>()).await
     }
 
-    /// What it says of its instance.
+    /// The status that the supervisor reports for its instance.
     pub async fn status(&self) -> anyhow::Result<Supervised> {
         let mut all: serde_json::Value = serde_json::from_str(&self.exec("status --json").await.done()?)?;
         Ok(serde_json::from_value(all["instances"][0]["status"].take())?)
@@ -151,7 +151,7 @@ impl Supervisor {
 impl Drop for Supervisor {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Both fail only for a process that has ended, which is what is wanted.
+            // Both calls fail only if the process has already ended.
             child.kill().ok();
             child.wait().ok();
         }

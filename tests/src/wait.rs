@@ -1,6 +1,6 @@
-//! Waiting for a condition with a deadline. Nothing in the tests sleeps "until it is probably done": a probe is repeated
-//! until it succeeds, and when the deadline passes the panic says what was awaited and what the last probe found. The
-//! grid under test adds its logs to that panic when it is dropped.
+//! Waits for a condition with a deadline, so that no test sleeps for a guessed time. A probe is retried until it
+//! succeeds. After the deadline, the panic names the condition and the last probe's error, and the grid under test
+//! prints its logs when it is dropped.
 
 use std::future::Future;
 use std::io::Write as _;
@@ -32,13 +32,14 @@ where
     panic!("waited {:.1} s for: {what}; last: {last}", start.elapsed().as_secs_f64());
 }
 
-/// A thread that waits so much longer than it wanted was held up; what is shorter is the usual delay of a busy machine, which limits allow for.
+/// A longer delay of the watching thread counts as a stall. Shorter ones are usual on a busy machine, and the tests'
+/// limits allow for them.
 const STALL_MIN: Duration = Duration::from_millis(200);
 
-/// What the machine itself holds up: limits on how long the grid may take are prolonged by it, so that they can be strict.
+/// Measures the machine's own stalls. Tests add them to their time limits, which can then be strict.
 pub struct Stalls {
     seen: Arc<Mutex<StallState>>,
-    /// Its end stops the watch.
+    /// Dropping this sender stops the thread.
     _watched: mpsc::Sender<()>,
 }
 
@@ -48,7 +49,8 @@ struct StallState {
 }
 
 impl Stalls {
-    /// Begins to watch how long a thread takes that only waits a moment and writes a byte to the disk, again and again, until this is dropped.
+    /// Starts a thread that repeatedly waits a moment and writes a byte to disk, and times it until the result is
+    /// dropped.
     pub fn watch() -> Stalls {
         let (watched, ended) = mpsc::channel();
         let seen = Arc::new(Mutex::new(StallState { ended: Duration::ZERO, begun: Instant::now() }));
@@ -64,7 +66,8 @@ impl Stalls {
         Stalls { seen, _watched: watched }
     }
 
-    /// All so far together, with the one under way: what waits for several writes one after the other may meet more than one.
+    /// The sum of all stalls, including one in progress: an operation with several sequential writes may meet more than
+    /// one.
     pub fn total(&self) -> Duration {
         self.seen.lock().expect("nobody panics with it").total()
     }

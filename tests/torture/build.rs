@@ -1,4 +1,4 @@
-//! Compiles the library that stands between an instance and its disk, so that the program can carry it along.
+//! Compiles the preloaded library that injects disk faults, which the binary embeds.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,7 +10,7 @@ const SOURCE: &str = "src/grid/disk.c";
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={SOURCE}");
     let library = Path::new(&env::var("OUT_DIR")?).join("disk.so");
-    // Elsewhere the rig is a client only.
+    // On other systems, `quorate-torture` is only a client.
     if env::var("CARGO_CFG_TARGET_OS")? != "linux" {
         return Ok(fs::write(library, [])?);
     }

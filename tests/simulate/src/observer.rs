@@ -130,7 +130,7 @@ impl State {
 
 impl<S: Subscriber> Layer<S> for Observer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        // What a crashed process still does has no effect.
+        // A crashed process may still run, but its actions have no effect.
         let Some(host) = Host::current() else { return };
         let (mut fields, level, target) = (Fields::default(), event.metadata().level(), event.metadata().target());
         event.record(&mut fields);

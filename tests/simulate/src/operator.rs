@@ -69,7 +69,7 @@ impl Operator {
         Ok(output)
     }
 
-    /// Retries a command until it succeeds, or says that an earlier attempt has.
+    /// Retries a command until it succeeds, or its error shows that an earlier attempt has.
     pub(crate) async fn run_with_retries(&self, line: &str) -> anyhow::Result<()> {
         eventually(COMMAND_TIMEOUT, async || match self.run(line).await {
             Err(error) if !error.to_string().contains("already") => Err(error),

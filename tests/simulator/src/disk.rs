@@ -45,7 +45,7 @@ struct State {
     synced: HashMap<u64, (Synced, File)>,
     /// The targets of unsynced renames, relative to the disk, each with its former content if it existed.
     renamed: BTreeMap<PathBuf, Option<Vec<u8>>>,
-    /// A crash that waits for so many more syncs.
+    /// A crash that happens after this many more syncs.
     pending: Option<(Crash, u32)>,
     crashed: Option<(Crash, Arc<Disk>)>,
 }
@@ -147,7 +147,7 @@ impl Disk {
         self.crash_locked(&mut self.state.lock(), crash);
     }
 
-    /// How the process has crashed, if it has, and the disk of its successor.
+    /// How the process has crashed, if it has, and the disk for the next process.
     pub(crate) fn crashed(&self) -> Option<(Crash, Arc<Disk>)> {
         self.state.lock().crashed.clone()
     }

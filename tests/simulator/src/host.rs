@@ -20,7 +20,7 @@ pub struct Conditions {
     pub is_disk_hung: bool,
     /// The free disk space that is reported. Writes succeed regardless.
     pub free_bytes: u64,
-    /// The process waits so many milliseconds for the CPU after each step.
+    /// The process waits this many milliseconds for the CPU after each step.
     pub cpu_wait: RangeInclusive<u64>,
     /// The process is stopped, as by SIGSTOP. Its kernel still accepts connections and data.
     pub is_frozen: bool,
@@ -47,7 +47,7 @@ impl Default for Conditions {
 /// How a process has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// By a crash that the test has asked for.
+    /// By a crash that the test injected.
     Crashed,
     /// Its main task has returned.
     Returned(Result<(), String>),
@@ -125,7 +125,7 @@ impl Host {
         world::with(|world| world.complete_crash(self.0, u64::MAX));
     }
 
-    /// Lets so many more syncs complete, and crashes in the next. `None` withdraws such a crash.
+    /// Lets this many more syncs complete, and crashes in the next. `None` cancels such a crash.
     pub fn crash_in_sync(self, pending: Option<(Crash, u32)>) {
         self.disk().crash_after(pending);
     }

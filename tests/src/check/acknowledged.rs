@@ -1,4 +1,5 @@
-//! No acknowledged write is lost, and no refused write appears: clients insert rows with ids of their own and keep count.
+//! Checks that no acknowledged write is lost, and no refused write appears. Clients insert rows with unique ids, and
+//! record each outcome.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -25,7 +26,7 @@ impl Acknowledged {
     /// Compares with what the table holds.
     ///
     /// # Errors
-    /// Names the first ids that are lost, that appeared although refused, or that nobody inserted.
+    /// Names the first ids that are lost, that appeared although refused, or that no client inserted.
     pub fn check(&self, found: &BTreeSet<i64>) -> Result<(), String> {
         let ids = self.ids.lock().expect("no holder panics");
         let [acknowledged, refused, unknown] = &*ids;

@@ -1,9 +1,8 @@
-//! Money is neither made nor lost: transfers between accounts on different replica sets leave the total as it was, for every
-//! reader at every moment, and at the end the balances equal the sums of the transfers that took effect: every one that was
-//! acknowledged, and none that was refused.
+//! Checks transfers between accounts in different replica sets. Every read must see the same total. The final balances
+//! must equal the sums of the transfers that took effect: all acknowledged ones, and no refused one.
 //!
-//! The tables are those of TPC-B in small: each transfer also adds a row with its amount to a history table, so that at the end
-//! balances can be derived from it.
+//! The tables are a small TPC-B: each transfer also adds its amount to a history table, from which the final balances
+//! are derived.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,25 +19,25 @@ use crate::wait::eventually;
 
 /// Each account's balance at the beginning.
 const OPENING_BALANCE: i64 = 1000;
-/// How often a client that gives no transfer up tries one. With the pauses between, that is longer than any failover.
+/// The attempts at one transfer by a client that retries. With their pauses, they outlast any failover.
 const TRIES: u32 = 60;
 /// Pause after the first try, and by how much it grows with each further one.
 const PAUSE: Duration = Duration::from_millis(10);
-/// It grows no further.
+/// The upper bound of the pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// What the clients have done so far.
+/// The clients' counters.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Transfers acknowledged.
     pub committed: AtomicU64,
-    /// Tries refused with 40001 or for want of a gateway.
+    /// Attempts that were refused with 40001, or found no gateway.
     pub refused: AtomicU64,
-    /// Tries whose outcome the client was not told.
+    /// Attempts with an unknown outcome.
     pub unknown: AtomicU64,
     /// Readings of the total, each of which was right.
     pub totals: AtomicU64,
-    /// SQLSTATEs of all refusals, and what readers saw; `none` for a connection that failed or broke.
+    /// The SQLSTATEs of all refusals and read errors; `none` for a connection that failed or broke.
     pub states: Mutex<BTreeSet<String>>,
 }
 
@@ -54,13 +53,13 @@ impl Counts {
 pub struct Bank {
     gateways: Gateways,
     accounts: i64,
-    /// What happened so far; may be read at any time.
+    /// The clients' counters, which may be read at any time.
     pub counts: Arc<Counts>,
     stop: Arc<AtomicBool>,
     clients: JoinSet<Result<TransferOutcomes, String>>,
 }
 
-/// What a client was told of its transfers, by their ids.
+/// The outcomes that a client saw, by transfer id.
 #[derive(Debug, Default)]
 struct TransferOutcomes {
     committed: Vec<i64>,
@@ -85,14 +84,14 @@ impl Bank {
             .await
     }
 
-    /// Starts `writers` clients that transfer and `readers` that add up, spread over the gateways. `seed` decides what they do. A
-    /// transfer that is refused is given up, and the next one has new accounts.
+    /// Starts `writers` clients that transfer and `readers` that sum the balances, spread over the gateways. `seed`
+    /// decides what they do. A refused transfer is not retried, and the next one has new accounts.
     pub fn start(gateways: &Gateways, accounts: i64, writers: usize, readers: usize, seed: u64) -> Bank {
         Bank::start_with(gateways, accounts, writers, readers, seed, false)
     }
 
-    /// The same, but each client repeats its transfer until it is done. [`Bank::finish`] fails when a bounded number of tries is not
-    /// enough for one of them; none ends with an unknown outcome.
+    /// Like [`Bank::start`], but each client retries its transfer until it commits, so none ends with an unknown
+    /// outcome. [`Bank::finish`] fails if a transfer exhausts its attempts.
     pub fn start_retrying(gateways: &Gateways, accounts: i64, writers: usize, readers: usize, seed: u64) -> Bank {
         Bank::start_with(gateways, accounts, writers, readers, seed, true)
     }
@@ -137,7 +136,7 @@ impl Bank {
     /// Stops the clients and checks the tables.
     ///
     /// # Errors
-    /// What a client saw, or what the tables show, that must not be.
+    /// Describes the first invalid observation of a client, or invalid state of the tables.
     pub async fn finish(mut self) -> Result<Arc<Counts>, String> {
         self.stop.store(true, Ordering::Relaxed);
         let (mut committed, mut unknown) = (BTreeSet::new(), BTreeSet::new());
@@ -180,7 +179,7 @@ async fn pairs(session: &mut Session, sql: &str) -> Result<Vec<(i64, i64)>, Stri
     rows.iter().map(|row| Ok((number(&row[0])?, number(&row[1])?))).collect()
 }
 
-/// One client that transfers until told to stop.
+/// One client that transfers until it is stopped.
 async fn transfers(
     mut session: Session,
     counts: Arc<Counts>,
@@ -222,7 +221,8 @@ async fn transfers(
     Ok(outcomes)
 }
 
-/// One transfer, tried again as it is until it is done. After a try of unknown outcome its id tells whether that one took effect.
+/// Retries one transfer until it commits. After an attempt with an unknown outcome, its id shows whether that attempt
+/// took effect.
 async fn transfer_with_retries(
     session: &mut Session,
     counts: &Counts,
@@ -275,7 +275,7 @@ async fn transfer(session: &mut Session, id: i64, source: i64, target: i64, amou
     transaction.commit().await.map_err(|error| Failure::of(&error, true))
 }
 
-/// One client that adds all balances up until told to stop.
+/// One client that sums all balances until it is stopped.
 async fn totals(
     mut session: Session,
     counts: Arc<Counts>,

@@ -155,7 +155,7 @@ impl Mirror {
             .expect("the stream goes on");
     }
 
-    /// Catches up with tables that nobody writes any more, and compares.
+    /// Catches up with the tables, whose writers must have stopped, and compares.
     pub async fn compare(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let end = Lsn::parse(&session.value("SELECT pg_current_wal_lsn()").await?)?;
         tokio::time::timeout(2 * SETTLE, self.follow(|mirror| mirror.position >= end)).await??;

@@ -1,5 +1,5 @@
-//! Checkers: each judges what clients saw against one promise, and says in its error which observation breaks it. Each comes
-//! with histories that it must refuse, since a checker that accepts everything proves nothing.
+//! Checkers. Each tests the clients' observations against one guarantee, and its error names the observation that
+//! violates it. Each is tested with histories that it must reject.
 
 pub mod acknowledged;
 pub mod bank;

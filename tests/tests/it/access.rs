@@ -1,4 +1,5 @@
-//! Who gets in where. Ports, commands and statements are taken from the lists in the code, so that a new one has to be given its place here.
+//! Access control for every port, command and statement. They are taken from the lists in the code, so a new one fails
+//! these tests until it is classified here.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +38,7 @@ fn calls() -> Vec<&'static str> {
     lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()).collect()
 }
 
-/// How a call with an empty request ends.
+/// The outcome of a call with an empty request.
 async fn call(channel: Channel, name: &str) -> Code {
     let (mut client, path) = (tonic::client::Grpc::new(channel), format!("/quorate.admin.v1.Admin/{name}"));
     if client.ready().await.is_err() {
@@ -70,7 +71,7 @@ async fn channel(port: u16, certificates: Option<&Path>) -> Option<Channel> {
     quorate_proto::connect_by(Endpoint::from_static("http://localhost"), dial).await.ok()
 }
 
-/// Whether the hello of a peer is accepted, which comes before any of the services for peers. This is the kind of call that needs least.
+/// Whether a peer's handshake is accepted. It precedes all peer services, and needs the least access.
 async fn accepts_peer_handshake(port: u16, certificates: Option<&Path>) -> bool {
     let greet = async {
         let mut stream = dial(port, certificates, Protocol::Peer).await?;
@@ -171,7 +172,7 @@ async fn non_members_are_rejected_and_viewers_are_read_only() {
         let refused = vera.run(&line.split(' ').collect::<Vec<_>>()).await;
         assert!(refused.err.starts_with("Error 72"), "{line}: {refused:?}");
     }
-    // An instance that was away does not let through what was revoked meanwhile.
+    // An instance that was down enforces the revocations made meanwhile.
     let (fired, sleeper) = (grid.issue_certificates(Kind::Operator, "fired"), standby % 3 + 1);
     grid.kill(sleeper);
     grid.admin().must(&format!("gridRevoke {}", Credentials::open(&fired).unwrap().subject().key)).await;
@@ -227,7 +228,7 @@ fn variants(source: &'static str, name: &str) -> impl Iterator<Item = &'static s
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_without_privileges_reads_and_changes_nothing() {
-    /// They concern the session alone; or, as in PostgreSQL, are for everybody.
+    /// These statements affect only the session, or are open to all roles, as in PostgreSQL.
     const HARMLESS: &str = "SetConstraints Begin Commit Rollback Savepoint Release RollbackTo SetTransaction Reset Show \
         Prepare Deallocate Fetch CloseCursor Discard Vacuum Analyze Hint CreateEpoch Call Do Listen Unlisten Notify \
         SetSnapshot";
@@ -344,7 +345,7 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ends("ROLLBACK").await.unwrap();
     }
 
-    // At another gateway, at once, and for what was prepared before.
+    // The change applies at another gateway, immediately, and to statements that were prepared before.
     owner.batch("GRANT SELECT ON t TO nobody").await.unwrap();
     let read = unprivileged.prepare("SELECT v FROM t WHERE id = 1").await.unwrap();
     assert_eq!(unprivileged.query_one(&read, &[]).await.unwrap().get::<_, i32>(0), 1);
@@ -365,7 +366,7 @@ fn assert_lacks(path: &Path, secrets: &[&str]) {
     if path.is_dir() {
         return std::fs::read_dir(path).unwrap().for_each(|entry| assert_lacks(&entry.unwrap().path(), secrets));
     }
-    // One that is gone by now has nothing.
+    // A file that was deleted meanwhile counts as empty.
     let text = String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
     assert!(secrets.iter().all(|secret| !text.contains(secret)), "{}", path.display());
 }

@@ -1,4 +1,5 @@
-//! The operators' view: status tells the truth within a second, wrong commands are refused with a code, help is there without a grid.
+//! `quorate-admin`: the status is accurate within a second, wrong commands are refused with a code, and help needs no
+//! grid.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +7,7 @@ use quorate_tests::admin::Admin;
 use quorate_tests::grid::{DATABASE, Grid, SETTLE};
 use quorate_tests::wait::{Stalls, eventually};
 
-/// Enough to lie in all sets.
+/// Enough rows to reach every set.
 const ROWS: i64 = 30;
 
 /// The status shows one instance as down and nothing of the others but that they are open.
@@ -56,7 +57,7 @@ async fn t25_status_shows_an_instance_exit_within_a_second_and_its_restart() {
         grid.restart(number);
         grid.settled().await;
     }
-    // Where both of the others want to manage the grid at the same moment, they try again.
+    // If both other instances try to become the active manager at once, they retry.
     shown.sort();
     assert!(shown[1] < Duration::from_secs(1) && shown[2] < Duration::from_secs(3), "exits were shown after {shown:?}");
     assert_eq!(grid.session(1).number("SELECT sum(v) FROM t").await.unwrap(), 3 * ROWS);
@@ -80,7 +81,7 @@ async fn t05_t06_t07_t08_t09_the_four_sections_of_a_healthy_database_are_there_i
         "\nHost      Instance  Elem Status Date/Time of Event  Message",
         "Database demo Replica Set status as of ",
         "\nRS DS Elem Host      Instance  Status Date/Time of Event  Message",
-        // The number of a set stands once.
+        // A set's number is printed only once.
         "\n 1  1    1 localhost instance1 opened ",
         "\n    2    2 localhost instance2 opened ",
         "Database demo Data Space Group status as of ",
@@ -182,7 +183,7 @@ async fn t23_t58_an_element_whose_files_are_lost_is_replaced_without_an_operator
     let status = grid.status().await.unwrap();
     let lost =
         status.elements.iter().find(|element| element.instance == "instance2" && element.replica_set == 2).unwrap();
-    // The reason is for a human to see, although nobody has to act.
+    // The reason is shown, although it calls for no action.
     grid.expect_error("files lost or damaged");
     grid.kill(2);
     std::fs::remove_dir_all(grid.instance(2).data().join("elements").join(lost.number.to_string())).unwrap();

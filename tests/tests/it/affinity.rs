@@ -1,4 +1,5 @@
-//! Leaders go where their load comes from, at no error for its clients; they are spread again with it, and go where an operator wants them.
+//! Leaders move to the source of their load without errors for its clients. They spread again when the load does, and
+//! follow an operator's preference.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -9,8 +10,8 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::proxy::Link;
 use quorate_tests::wait::eventually;
 
-/// Has a client on each of these gateways count in the same row until `until` completes; how often they did. None of them may fail, as it would
-/// over a lock that is lost.
+/// Runs a client on each of these gateways that increments the same row until `until` completes, and returns the number
+/// of increments. None may fail, as it would after a lost lock.
 async fn count_during(grid: &Grid, gateways: &[usize], until: impl Future<Output = ()>) -> i64 {
     let (is_over, count) = (Cell::new(false), Cell::new(0));
     let client = async |gateway: &usize| {
@@ -93,7 +94,8 @@ async fn writes_in_a_read_committed_block_take_no_round_trip_beside_their_leader
     (1..=3).for_each(|instance| grid.set_all_links(instance, Link::Open(one_way)));
     let block = "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE a SET n = 1 WHERE id = 1; INSERT INTO b VALUES (1); \
         INSERT INTO c VALUES (1)";
-    // Elsewhere, each statement asks the leader once. A slow machine only adds time, so one fast attempt is proof.
+    // At another gateway, each statement sends one request to the leader. A slow machine only adds time, so one fast
+    // attempt suffices.
     for (distance, round_trips) in [(0, 0), (1, 3)] {
         eventually("the catalog check takes no round trip", SETTLE, async || {
             let gateway = (grid.leader(1).await + distance - 1) % 3 + 1;

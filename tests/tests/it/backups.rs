@@ -1,4 +1,4 @@
-//! A backup is one moment of a running database, and brings it back into another grid, whatever fails on the way.
+//! A backup is a consistent snapshot of a running database, and can be restored into another grid despite failures.
 
 mod bulk;
 mod disasters;
@@ -151,7 +151,7 @@ async fn a_backup_under_load_restores_to_its_epoch_in_a_grid_of_another_size() {
     assert_eq!(contents(&grid).await, other_tables);
     assert_eq!(session.refused("SELECT * FROM passing").await, "42P01");
     assert_eq!(session.refused("INSERT INTO parent (email) VALUES ('77@x')").await, "23505");
-    // Neither the sequence nor the hidden keys of rows begin anew.
+    // Neither the sequence nor the hidden row ids restart.
     assert!(session.number("INSERT INTO parent (email) VALUES ('new') RETURNING id").await.unwrap() > 300);
     for number in 1..=3 {
         grid.session(number).batch("INSERT INTO heap SELECT generate_series(1, 300)").await.unwrap();

@@ -1,4 +1,4 @@
-//! TLS comes to a grid, and its certificates change, while it serves.
+//! A grid enables TLS and rotates its certificates while it serves.
 
 use anyhow::ensure;
 use quorate_tests::check::bank::Bank;

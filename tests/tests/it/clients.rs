@@ -14,12 +14,12 @@ use tokio_postgres::{Client, NoTls};
 
 use super::drivers;
 
-/// Where Debian has the libraries for Go.
+/// Debian's directory of Go libraries.
 const GO_PATH: &str = "/usr/share/gocode";
 
 const ENDLESS: &str = "SELECT count(*) FROM generate_series(1, 1000000000000)";
 
-/// Language, file, and what makes a program of the lines that are shown.
+/// The language, the file, and the code that completes the page's lines to a program.
 const FRAMES: [[&str; 4]; 4] = [
     ["python", "example.py", "", ""],
     ["sh", "example.sh", "", ""],

@@ -1,4 +1,5 @@
-//! Wrong configuration ends the start with a message that names the file, the key and the reason; nothing runs half configured.
+//! An invalid configuration stops the start, with a message that names the file, the key and the reason. Nothing runs
+//! partly configured.
 
 use std::path::Path;
 use std::process::Output;
@@ -161,7 +162,8 @@ async fn a_grid_name_mismatch_is_refused_before_anything_is_created() {
         Ok(())
     })
     .await;
-    // Nothing was made of the wrong name; the others may still be about to answer, and an answer that was lost counts when the grid is there.
+    // The wrong name created nothing. The other instances may still be starting, and an attempt may succeed although
+    // its response is lost.
     eventually("the grid is made", SETTLE, async || {
         let ended = create(&grid, "test").await;
         let there = ended.code == 0 || grid.admin().run(&["gridDisplay"]).await.code == 0;

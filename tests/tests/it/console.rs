@@ -1,4 +1,5 @@
-//! The console, in Chromium. With `QUORATE_PICTURES` naming a directory, a picture of each state is left there, wide and narrow.
+//! The console, in Chromium. If `QUORATE_PICTURES` names a directory, a wide and a narrow screenshot of each state are
+//! saved there.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -42,14 +43,14 @@ async fn the_console_shows_failures_at_once_with_the_commands_to_run() {
         Grid::start_with(Options { config: "slow_statement = '10ms'".to_owned(), ..Options::default() }).await;
     let address = format!("127.0.0.1:{}", grid.port());
     grid.reconfigure(1, "http_listen", &address).await;
-    // A lock is lost when its leader hands over.
+    // A lock is lost in a leadership transfer.
     grid.await_leaders_spread().await;
     let mut browser = Browser::open(&address);
     browser.await_text("#verdict", "All is well").await;
     browser.await_text("#curves", "Requests per second").await;
     browser.send("look well").await;
 
-    // At another instance than the page's; and what users write stays text.
+    // The session is on another instance than the page's. User-supplied text must be escaped.
     let (mut holder, mut waiter) = (grid.session(2), grid.session(3));
     let table = "\"<img src=x onerror=alert(1)>\"";
     holder

@@ -1,4 +1,4 @@
-//! Sessions of different gateways with each other: advisory locks, notifications, signals, and the settings that they begin with.
+//! Coordination between sessions on different gateways: advisory locks, notifications, signals and initial settings.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ async fn an_advisory_lock_outlasts_leaders_and_ends_with_its_gateway() {
     let waiter = tokio::time::timeout(SETTLE, waiting).await.unwrap().unwrap().unwrap();
     grid.restart(1);
     grid.settled().await;
-    // Until instance 3 has reconnected, it cannot ask the restarted instance, and leaves the locks to their holder.
+    // Until instance 3 has reconnected, it cannot query the restarted instance, and leaves the locks to their holder.
     eventually("the other locks are free", SETTLE, async || {
         anyhow::ensure!(grid.session(3).number(free).await? == 11, "they are not");
         Ok(())

@@ -34,7 +34,7 @@ async fn an_instance_exits_on_a_directory_copy_older_than_its_last_start() {
     for start in 1..=2 {
         grid.restart(3);
         let status = grid.instance(3).await_exit(Duration::from_secs(10)).await;
-        // By force if its peers took their time to say what they know.
+        // It exits forcibly if its peers were slow to report their state.
         assert!(!status.success(), "start {start} of the old copy");
         assert_eq!(grid.log_text(3).matches("Start the instance on the newest copy of the directory").count(), start);
     }
@@ -48,7 +48,7 @@ async fn an_instance_exits_on_a_directory_copy_older_than_its_last_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s07_instances_move_to_other_names_and_addresses_with_data_and_role() {
-    // Of two managers neither can record anything while it does not find the other.
+    // With two managers, neither can record anything until it finds the other.
     let mut grid = Grid::start_with(Options { managers: Some(2), ..Options::default() }).await;
     grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await.unwrap();
     for number in 1..=3 {
@@ -67,7 +67,7 @@ async fn s07_instances_move_to_other_names_and_addresses_with_data_and_role() {
     let shown: Vec<_> = shown.iter().map(|known| (known.number, known.host.as_str(), known.management)).collect();
     assert_eq!(shown, [(1, "elsewhere", true), (2, "elsewhere", true), (3, "elsewhere", false)]);
     assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 3);
-    // A newcomer finds the managers where they are now, and the next start needs no flag.
+    // A new instance finds the managers at their current addresses, and the next start needs no flag.
     grid.add(&[3]).await;
     grid.kill(1);
     grid.finish().await;
@@ -97,7 +97,7 @@ async fn a_disk_rolled_back_within_one_start_does_not_vote() {
     grid.restart(3);
     assert!(!grid.instance(3).await_exit(SETTLE).await.success());
 
-    // The others remember it beyond their own end, and say it to one that started alone.
+    // The other instances remember it across their own restarts, and report it to one that started alone.
     grid.restart(2);
     eventually("they write", SETTLE, async || Ok(grid.session(2).batch("UPDATE t SET id = 1").await?)).await;
     stop(&mut grid, 1).await;

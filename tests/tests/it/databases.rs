@@ -298,7 +298,7 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     grid.finish().await;
 }
 
-/// Waits until `copy` is whole at every gateway, or gone with its files. Whether it is whole.
+/// Waits until `copy` is complete at every gateway, or gone with its files. Returns whether it is complete.
 async fn await_complete_or_gone(grid: &Grid) -> bool {
     eventually("the database is whole or gone", SETTLE, async || {
         let databases = grid.admin().display().await?.databases;

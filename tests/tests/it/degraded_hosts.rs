@@ -1,5 +1,5 @@
-//! One host that is neither sound nor down. The clients of the others are served within five seconds, and the status
-//! names that host.
+//! One host is degraded, but not down. The clients of the others are served within five seconds, and the status names
+//! that host.
 
 use std::time::{Duration, Instant};
 
@@ -184,8 +184,8 @@ mod long {
         .await;
     }
 
-    /// The sound hosts are a majority of every replica set, so no commit has to wait for that disk, also where it
-    /// leads.
+    /// The healthy hosts are a majority of every replica set, so no commit has to wait for that disk, even in the sets
+    /// that its host leads.
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
     async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {

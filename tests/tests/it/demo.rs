@@ -1,5 +1,5 @@
-//! `quorate demo` as a newcomer meets it: one command to a database that answers, a child that is killed comes back, everything ends
-//! with it, and the data is there the next time.
+//! `quorate demo`: one command starts a working database, a killed instance is restarted, all instances end with the
+//! demo, and the data is there at the next start.
 
 use std::path::Path;
 use std::process::Stdio;

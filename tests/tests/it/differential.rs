@@ -1,12 +1,13 @@
 //! The same statements on a grid and on PostgreSQL: the same rows, types and SQLSTATEs, or a reason why not.
 //!
-//! The statements are in `tests/differential/*.sql`, one a line, with ⏎ for a newline; lines that begin with `--` are comments. A line `-- differs: REASON` says that the answers of the
-//! next statement differ and why; the test fails too when they do not differ any more. A line `-- shape: REASON` says that only the names of the columns and
-//! the number of rows have to agree, since values such as OIDs are each server's own. Rows are compared in order if the statement ends with an ORDER BY
-//! of its own, else as a set. PostgreSQL gets statements without what says where rows and entries lie: DISTRIBUTE BY and GLOBAL.
+//! The statements are in `tests/differential/*.sql`, one per line, with ⏎ for a newline. Lines that begin with `--` are
+//! comments. After `-- differs: REASON`, the results of the next statement must differ. After `-- shape: REASON`, only
+//! the column names and the number of rows must agree, since values such as OIDs are each server's own. Rows are
+//! compared in order if the statement ends with its own ORDER BY, and otherwise in any order. For PostgreSQL,
+//! DISTRIBUTE BY and GLOBAL are removed.
 //!
-//! Queries over stored tables are asked a second time with each table behind a join, so that nothing is pushed down.
-//! That must give the same answers.
+//! Queries over stored tables run a second time with each table behind a join, so that nothing is pushed down. The
+//! results must be the same.
 //!
 //! Queries and row changes outside blocks also run once for each of their constants, with an untyped parameter in its
 //! place. Those runs are rolled back.
@@ -23,7 +24,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-/// What a server says to a statement.
+/// A server's response to a statement.
 #[derive(Debug, PartialEq, Eq)]
 enum StatementResult {
     /// Names and type OIDs of the columns, and the rows as text.
@@ -193,7 +194,7 @@ async fn move_a_table(session: &mut Session, statement: &str, rng: &mut StdRng) 
     Ok(true)
 }
 
-/// Runs the scripts of a directory on both. How many queries were asked behind joins too.
+/// Runs the scripts of a directory on both servers. Returns the number of queries that also ran behind joins.
 async fn compare_scripts(directory: &str, options: Options, variation: Variation) -> usize {
     let mut scripts: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
@@ -243,7 +244,7 @@ async fn compare_scripts(directory: &str, options: Options, variation: Variation
                 (run_statement(&mut ours, line).await, run_statement(&mut theirs, &without_placement(line)).await);
             compared += 1;
             let place = format!("{}:{number}", script.file_name().unwrap().to_string_lossy());
-            // A refusal ends the block that it is in, so it is not asked for again.
+            // An error aborts the transaction block, so such a statement does not run again.
             let again = matches!(here, StatementResult::Rows(..)) || !in_blocks;
             if let Some(other) = wrap_in_joins(line).filter(|_| again) {
                 let again = run_statement(&mut ours, &other).await;

@@ -1,4 +1,4 @@
-//! No client fills the disk of an instance, and what is dropped or deleted gives its room back.
+//! No client can fill the disk of an instance, and the space of dropped or deleted data is reclaimed.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -179,7 +179,7 @@ mod long {
                 must(&mut session, &insert_mib(table)).await;
             }
         }
-        // Somebody else's files take so much that the reserve is not regained by all that follows.
+        // Other files take so much space that none of the following steps restores the reserve.
         let ballast = File::create(data.join("ballast")).unwrap();
         let leave = |mib: u64| {
             let has = ballast.metadata().unwrap().len();

@@ -1,4 +1,4 @@
-//! The number of replica sets changes while the database serves, whoever is killed meanwhile.
+//! The number of replica sets changes while the database serves, even if instances are killed meanwhile.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -59,7 +59,7 @@ pub(super) const ALL_KINDS: &str = "
     INSERT INTO child SELECT i + 1000, i, 'note ' || i % 7 FROM generate_series(1, 300) AS g(i);
     INSERT INTO heap SELECT generate_series(1, 300)";
 
-/// What each gateway says of those.
+/// The contents of those tables, read through the gateways in turn.
 pub(super) async fn contents(grid: &Grid) -> Vec<Vec<Vec<Option<String>>>> {
     let mut answers = Vec::new();
     for (number, query) in (1..=3).cycle().zip([
@@ -104,7 +104,7 @@ async fn t29_t30_t33_t34_t35_t37_a_distribution_moves_all_data_and_can_be_paused
     assert!(admin.must("dbDistribute demo -resync").await.contains("Distribution map Rolled Back"));
     assert_eq!(rows_per_set(&grid, "parent").await.iter().sum::<u64>(), 300);
 
-    // Whoever waits for it is told that it was taken back.
+    // The command that waits for the change reports that it was rolled back.
     let cancels = async {
         await_map(&grid, "rows are copied", copying).await;
         admin.must("dbDistribute demo -cancel").await
@@ -185,7 +185,7 @@ async fn an_epoch_needs_the_set_that_is_being_filled_and_a_query_does_not() {
     let mut session = grid.session(1);
     let epoch = session.number("CALL epoch_create()").await.unwrap();
 
-    // It may have given the last commit its timestamp.
+    // This instance may have assigned the last commit's timestamp.
     grid.kill(3);
     assert_eq!(session.refused("CALL epoch_create()").await, "58000");
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 24_000);

@@ -1,4 +1,4 @@
-//! Instances that are stopped gently: clients finish what they began, and others lead before the process ends.
+//! Draining an instance: clients finish their transactions, and leaderships move before the process ends.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

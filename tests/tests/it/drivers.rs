@@ -1,10 +1,10 @@
-//! The drivers that applications use, as they are published: what they write they read back, and what they ask about the database is answered.
+//! Unmodified client drivers: they read back what they write, and their catalog queries work.
 //!
-//! Each has a program in `tests/drivers/`, which ends with an error at the first thing that is not as it should be. The programs pass on PostgreSQL
-//! too: `PGHOST=… PGPORT=… PGUSER=… PGDATABASE=… PROGRAM` runs one by hand. Here they run on the gateways of one grid in turn, one after another:
-//! most create tables in transaction blocks, and of two such blocks that overlap one is told to begin again.
-//! The examples of `docs/getting-started/` run too.
-//! `scripts/install-prerequisites test` installs the drivers.
+//! Each has a program in `tests/drivers/`, which fails at its first wrong result. The programs pass on PostgreSQL too:
+//! `PGHOST=… PGPORT=… PGUSER=… PGDATABASE=… PROGRAM` runs one by hand. Here they take turns on the gateways of one
+//! grid, and never overlap: most create tables in transaction blocks, and one of two such concurrent blocks would have
+//! to be retried. The examples of `docs/getting-started/` run too. `scripts/install-prerequisites test` installs the
+//! drivers.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use quorate_tests::grid::{DATABASE, Grid};
 use quorate_tests::sql::Gateways;
 use tokio::process::Command;
 
-/// How long a program may take: many times what it does take.
+/// A generous time limit for one program.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Where else than in Debian's place JDBC's driver may be.
+/// Names the JDBC driver, if that is not in Debian's location.
 const JDBC: [&str; 2] = ["/usr/share/java/postgresql.jar", "/usr/share/java/postgresql-jdbc/postgresql.jar"];
 
 /// The programs with their arguments.
@@ -38,7 +38,7 @@ const PROGRAMS: &[&[&str]] = &[
     &["node_postgres.js"],
 ];
 
-/// What `scripts/install-prerequisites` fills.
+/// The folder that `scripts/install-prerequisites` fills.
 fn installed() -> PathBuf {
     PathBuf::from(std::env::var_os("HOME").expect("there is a home")).join(".cache/quorate/drivers")
 }
@@ -66,7 +66,7 @@ pub(super) fn command(program: &[&str]) -> Command {
     command
 }
 
-/// Runs a program on a gateway. What it said, if it failed.
+/// Runs a program on a gateway. Returns its output if it failed.
 async fn run(program: &[&str], port: u16) -> Result<(), String> {
     let mut command = command(program);
     command.envs([
@@ -118,7 +118,7 @@ async fn the_examples_of_the_reference_run() {
     let reference = std::fs::read_to_string("../docs/getting-started/applications.md").unwrap();
     let folder = tempfile::tempdir().unwrap();
     let (mut report, mut ran) = (String::new(), Vec::new());
-    // What makes a program of the lines that are shown.
+    // The code that completes the page's lines to a program.
     for (language, file, before, behind) in [
         ("python", "example.py", "", ""),
         ("js", "example.js", "(async () => {\n", "if (rows[0].name !== 'Ana') throw rows;\nawait pool.end();\n})();\n"),

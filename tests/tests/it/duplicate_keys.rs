@@ -1,4 +1,5 @@
-//! A duplicate key is named as PostgreSQL names it, whoever finds it: the statement, the gateway's buffer, or a leader when rows are sent ahead or committed.
+//! A duplicate key is reported as PostgreSQL reports it, wherever it is detected: in the statement, in the gateway's
+//! buffer, or at a leader when rows are staged or committed.
 
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::postgres::Postgres;
@@ -12,7 +13,7 @@ const MANY: &str = "INSERT INTO t SELECT i, 'a', repeat('x', 1000) FROM generate
 /// Constraint, table and detail of the 23505 that statements end with.
 async fn duplicate(session: &mut Session, statements: &str) -> [Option<String>; 3] {
     let client = session.client().await.unwrap();
-    // A lost race is no answer.
+    // A serialization conflict is not a result, so the statement is retried.
     for _ in 0..20 {
         let error = client.batch_execute(statements).await.expect_err(statements);
         let error = error.as_db_error().unwrap();

@@ -1,4 +1,5 @@
-//! At durability 0 a power cut loses no more than what came after the last epoch, and never a part of a transaction; anything less loses nothing.
+//! At durability 0, a power cut loses at most the commits after the last epoch, and never part of a transaction. Lesser
+//! failures lose nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -21,7 +22,7 @@ async fn grid_at_durability_0(options: Options) -> Grid {
     grid
 }
 
-/// Moves as much between two accounts as the number is that it draws, and writes that down. `None` if it is not acknowledged.
+/// Draws a number, transfers that amount between two accounts, and records it. `None` if that is not acknowledged.
 async fn transfer(session: &mut Session, setting: &str) -> Option<i64> {
     let id = session.number("SELECT nextval('done_id_seq')").await.ok()?;
     let (from, to) = (id % 50, 50 + id * 7 % 50);
@@ -30,7 +31,7 @@ async fn transfer(session: &mut Session, setting: &str) -> Option<i64> {
     session.batch(&sql).await.ok().map(|()| id)
 }
 
-/// The transfers that are there, each of them whole.
+/// The transfers that survived, each of which must be complete.
 async fn committed_transfers(grid: &Grid) -> BTreeSet<i64> {
     let mut session = grid.session(1);
     let rows = session.rows("SELECT id FROM done").await.unwrap();
@@ -72,12 +73,12 @@ pub(super) async fn open(grid: &Grid) {
 async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_epoch() {
     let mut grid = grid_at_durability_0(Options::default()).await;
     assert_admin_refused(&grid, "dbDistribute demo -replicaSets 4 -apply", "Error 63").await;
-    // Those that have to stay, and all.
+    // The transfers that must survive, and all transfers.
     let (safe, acknowledged) = (Mutex::new(BTreeSet::new()), Mutex::new(Vec::new()));
     let settings = ["", "", "", "SET LOCAL durable_commit = on;", "SET create_epoch_at_commit = on;"];
     let clients = settings.into_iter().zip(0..).map(|(setting, number)| (setting, grid.session(number % 3 + 1)));
     let clients = Vec::from_iter(clients).into_iter().map(async |(setting, mut session)| {
-        // Epochs that are asked for would hide whether the periodic ones do.
+        // Explicit epochs would hide a failure of the periodic ones.
         while !setting.contains("create_epoch") || safe.lock().unwrap().is_empty() {
             let before = acknowledged.lock().unwrap().len();
             let Some(id) = transfer(&mut session, setting).await else { continue };
@@ -96,7 +97,7 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
         _ = join_all(clients) => unreachable!("some go on for ever"),
         () = async { enough.await; grid.cut_power(&[1, 2, 3]); } => {}
     }
-    // One after the other: until the second is back, all that is recorded of the third is that it works.
+    // One after the other: until the second instance is back, the third is still recorded as healthy.
     (1..=2).for_each(|number| grid.restart(number));
     epoch_rollback(&grid).await;
     // Going back is interrupted, too.

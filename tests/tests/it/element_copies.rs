@@ -1,4 +1,4 @@
-//! Elements for which the log does not reach back far enough: they get a copy of their leader's store, and what was written meanwhile.
+//! Elements that are too far behind for the log get a snapshot of their leader's store, and then the later entries.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -27,12 +27,13 @@ async fn grid_with_rows(rows: u32, proxied: bool) -> Grid {
     grid
 }
 
-/// Writes until the logs of those that are left were purged up to a later entry than all that were there at the call: any of them may lead.
+/// Writes until the remaining elements have purged their logs beyond every entry that existed at the call. Any of them
+/// may become the leader.
 async fn write_until_purged(grid: &Grid, away: usize) {
     let left = [away % 3 + 1, (away + 1) % 3 + 1];
     let purges = || left.map(|number| grid.log_text(number).matches("the log was purged").count());
-    // Once a second there is a flush, and a purge up to what the log held at the flush before it, or at the one before that. So the fourth purge
-    // from now on goes at least as far as the log went at the second flush, and by then something was written.
+    // Once a second there is a flush, and a purge up to the log's end at one of the two flushes before. So the fourth
+    // purge from now reaches at least the log's end at the second flush, and by then something was written.
     let target = purges().map(|count| count + 4);
     eventually("the log is purged", SETTLE, async || {
         grid.session(left[0]).batch("UPDATE t SET v = v WHERE id = 1").await?;
@@ -66,14 +67,14 @@ async fn an_element_that_was_away_longer_than_the_log_is_kept_gets_a_copy() {
     .await;
     grid.settled().await;
     grid.verify().await;
-    // What was copied counts: without one of the others it is half of the majority, and it can lead.
+    // The copied element is a full member: without one of the others, it completes the majority and can lead.
     grid.kill(leader);
     eventually("the others go on", SETTLE, async || {
         let mut session = grid.session(away);
         let copied = session.number("SELECT count(*) FROM t WHERE id <= 1000").await?;
         anyhow::ensure!(copied == 990, "{copied} rows");
         match session.batch("INSERT INTO t VALUES (2000, 'x')").await {
-            // The first try was done, and its answer lost.
+            // The first attempt succeeded, and its response was lost.
             Err(failure) if failure.code() == Some("23505") => Ok(()),
             outcome => Ok(outcome?),
         }
@@ -114,7 +115,8 @@ async fn a_copy_whose_source_dies_half_way_is_sent_again() {
     assert!(!whole, "the copy was through before its source could be killed");
     grid.kill(source);
     grid.network().set_between(lost, others, Link::Open(Duration::ZERO));
-    // Two of three voters are needed, and the empty element is none: the other one leads once the old source is back, and sends its own copy.
+    // Two of three voters are needed, and the empty element cannot vote. The other one leads once the old source is
+    // back, and sends its own copy.
     grid.restart(source);
     eventually("a copy is sent by whoever leads now", SETTLE, async || {
         anyhow::ensure!(copies_sent(&grid).len() > 1, "not yet");
@@ -172,7 +174,7 @@ async fn t23_t38_status_shows_the_recovery_progress_of_an_element() {
         "it says how far it is, while the others serve: {progress:?}"
     );
     assert_eq!(message, "caught up from a copy and the log");
-    // What happened can be read later, too.
+    // The event can also be looked up later.
     let events = grid.admin().run(&["gridEvents"]).await.done().unwrap();
     let steps = [": opened → down: ", ": down → loading", ": loading → loaded"];
     let places: Vec<_> = steps.iter().map(|step| events.rfind(&format!("on localhost.{name}{step}"))).collect();

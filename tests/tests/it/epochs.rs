@@ -1,4 +1,4 @@
-//! Epochs are moments of the whole database, which can be read for as long as the operator has said.
+//! An epoch is a snapshot of the whole database, which stays readable for the configured time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -99,7 +99,7 @@ async fn the_last_two_epochs_outlive_retention_and_an_idle_database_creates_none
         Ok(kept)
     })
     .await;
-    // Many intervals have passed; one may have been under way beside the last that was asked for.
+    // Many intervals have passed. A periodic epoch may have been in progress beside the last explicit one.
     assert!(kept[1] <= made[3] + 2, "{kept:?} after {made:?}");
     assert_eq!(session.refused(&sum(made[0])).await, "72000");
     assert_eq!(session.number(&sum(kept[1])).await.unwrap(), 80);

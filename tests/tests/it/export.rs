@@ -1,4 +1,4 @@
-//! Tables go to files for other tools and come back as they were; a file that is wrong changes nothing.
+//! Tables are exported to files and imported unchanged. An invalid file changes nothing.
 
 use quorate_tests::grid::{Grid, Options};
 

@@ -1,4 +1,4 @@
-//! Changes of leaders can be asked for, and looked up afterwards; what would keep one from happening is found beforehand.
+//! Leadership transfers can be requested and looked up afterwards, and obstacles to a failover are reported in advance.
 
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,7 @@ async fn d06_d09_d12_a_failover_is_on_record_with_its_steps_when_the_old_leader_
         Ok(grid.session(old % 3 + 1).batch("UPDATE t SET n = 2").await?)
     })
     .await;
-    // It wakes up believing that it leads.
+    // The instance resumes and still considers itself the leader.
     grid.instance(old).signal("CONT");
     assert_eq!(
         eventually("it serves", SETTLE, async || Ok(grid.session(old).number("SELECT n FROM t WHERE id = 1").await?))

@@ -1,4 +1,5 @@
-//! Statements that begin at their gateway's own copy, by a lease or without their lock, see and keep all that others have done (rule 27).
+//! Statements that start at their gateway's own replica, with a lease or without their lock, see and preserve all other
+//! transactions' changes (rule 27).
 
 use std::time::{Duration, Instant};
 
@@ -100,7 +101,7 @@ async fn changes_of_single_rows_through_all_gateways_lose_nothing_and_wait_for_l
     holder.batch("BEGIN; UPDATE t SET n = 0 WHERE id = 1").await.unwrap();
     waiter.batch("SET lock_timeout = '30s'").await.unwrap();
     for id in 100..200 {
-        // A row that has only just come is found, and one that is held is waited for.
+        // A row that was just inserted is found, and a locked one is waited for.
         grid.session(3).batch(&format!("INSERT INTO t VALUES ({id}, 0)")).await.unwrap();
         assert_eq!(waiter.rows(&format!("DELETE FROM t WHERE id = {id} RETURNING n")).await.unwrap().len(), 1);
     }

@@ -1,6 +1,7 @@
 //! Data directories and backups that released versions wrote open with all their rows, and take writes.
 //!
-//! The fixtures are checked in under `tests/formats`, with the script that made them, so these tests run in every clone.
+//! The fixtures are checked in under `tests/formats`, with the script that made them, so these tests run in every
+//! clone.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -145,7 +146,7 @@ struct Reopened {
     instance: Instance,
     admin: Admin,
     session: Session,
-    /// The peer address that the directory records. Held so that the instance reaches nobody else there.
+    /// The peer address that the directory records. Bound here so that the instance reaches no other process there.
     _recorded: TcpListener,
     _ports: Ports,
     _folder: TempDir,

@@ -1,8 +1,8 @@
-//! Statements that nobody would write, over all functions of `pg_proc`, all operators and the edges of all types: each gets an answer or a proper error,
-//! and none computes for long without looking whether it was cancelled.
+//! Generated statements over all functions of `pg_proc`, all operators and the extreme values of all types. Each must
+//! return a result or a proper error, and check for cancellation while it computes.
 //!
-//! `QUORATE_STATEMENTS=N` or `FIRST..END` says which seeds are run.
-//! Add the statements that a run finds to `sql/testscripts/queries/edges`.
+//! `QUORATE_STATEMENTS=N` or `FIRST..END` selects the seeds. Add the statements that a run finds to
+//! `sql/testscripts/queries/edges`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +20,7 @@ const STATEMENTS_LONG: u64 = 50_000;
 /// Many times the timeout: the machine may be slow.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// The most processor time between two looks.
+/// The most CPU time between two checks for cancellation.
 const CANCEL_LATENCY_MAX: Duration = Duration::from_millis(100);
 
 /// Each type with its values, between bars.
@@ -63,7 +63,8 @@ const OPERATORS: &str =
 /// They wait, or change the session.
 const LEFT_OUT: &str = "^(pg_sleep|pg_advisory|pg_terminate|pg_cancel|set_config)";
 
-/// `@` is any expression, `#` one of a type that is the same in all the statement, `?` an integer, `§` a type, `$` an aggregate, `¤` a window function.
+/// `@` is any expression, `#` one of a type that is the same throughout the statement, `?` an integer, `§` a type, `$`
+/// an aggregate, and `¤` a window function.
 const SHAPES: &[&str] = &[
     "SELECT @",
     "SELECT @",
@@ -196,7 +197,8 @@ async fn fill(session: &mut Session) {
     }
 }
 
-/// The most processor time that the instance takes for a statement after it was cancelled. It is cancelled at once and then ever later, until it ends before.
+/// The most CPU time that the instance spends on a statement after its cancellation. The statement is cancelled at
+/// once, and then later each time, until it finishes first.
 async fn cancel_latency(grid: &mut Grid, session: &mut Session, sql: &str) -> Duration {
     let (client, mut longest) = (&*session.client().await.unwrap(), Duration::ZERO);
     for cancel_delay in (0..).map(|step| Duration::from_millis(5) + CANCEL_LATENCY_MAX / 2 * step) {

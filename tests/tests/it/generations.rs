@@ -1,4 +1,5 @@
-//! Management that changes hands: a new era keeps what any instance knows, old managers change nothing, and changes of seats survive kills.
+//! Management generations: a new one keeps what any instance knows, old managers can change nothing, and membership
+//! changes survive kills.
 
 use anyhow::ensure;
 use quorate_proto::admin::MgmtStatusReply;
@@ -6,7 +7,7 @@ use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
 use quorate_tests::proxy::Link;
 use quorate_tests::wait::eventually;
 
-/// Waits until an instance sees these managers, all of them well, in this era.
+/// Waits until an instance sees these managers, all healthy, in this generation.
 async fn await_managers(grid: &Grid, at: usize, generation: &str, by: &[usize]) {
     eventually(&format!("instance{at} is managed by {by:?} in era {generation}"), SETTLE, async || {
         let shown: MgmtStatusReply =
@@ -155,7 +156,7 @@ async fn manager_changes_complete_whichever_instance_is_killed() {
         victims.iter().for_each(|victim| grid.restart(*victim));
         await_managers(&grid, 4, "0", if change == "Start" { &[1, 2, 3, 4] } else { &[1, 2, 3] }).await;
     }
-    // One that was away finds a manager that it has never known as one, also without its orders.
+    // An instance that was down finds a manager that is new to it, even without its stored desired state.
     run_with_retries(&grid, 4, &["mgmtActiveSwitch"]).await;
     grid.kill(1);
     std::fs::remove_file(grid.instance(1).data().join("orders")).unwrap();

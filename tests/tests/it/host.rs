@@ -1,5 +1,5 @@
-//! What the host does to an instance from outside costs nobody the service: its log is not read or cannot be written, files are scarce, it is
-//! stopped while it starts, other users look around.
+//! An instance keeps serving in a hostile environment: its log is not read or cannot be written, file descriptors are
+//! scarce, it is stopped while it starts, or other users inspect its files.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
-/// One instance with everything in it.
+/// A grid of one instance with all roles.
 async fn single_instance(config: &str) -> Grid {
     Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config: config.to_owned(), ..Options::default() })
         .await
@@ -37,12 +37,12 @@ async fn a_blocked_or_closed_log_reader_does_not_stop_an_instance() {
     restart(&mut grid, Stdio::piped()).await;
     grid.settled().await;
     let mut pipe = BufReader::new(grid.instance(1).take_log_pipe().unwrap());
-    // All of the pipe, the line under way and what may wait: more than 2 MiB of the log.
+    // The whole pipe, the line in progress and the queue: more than 2 MiB of the log.
     let mut session = grid.session(1);
     for id in 0..1500 {
         session.batch(&format!("INSERT INTO t VALUES ({id}) -- {}", "x".repeat(1000))).await.unwrap();
     }
-    // It goes on, and hears what it has missed.
+    // The reader resumes, and the log reports the dropped lines.
     let lost = move || {
         let mut line = String::new();
         while !line.contains("lines of the log were lost here") {
@@ -84,11 +84,11 @@ async fn an_instance_can_be_stopped_at_any_moment_of_its_start() {
     // Up to 1.3 s in growing steps, so that several fall into the start on a machine of any speed.
     for moment in std::iter::successors(Some(30), |moment| Some(moment * 5 / 4)).take(18) {
         instance.start(&[]);
-        // No wait for anything: the moment is what is tried.
+        // This sleep waits for no condition: it varies the moment of the signal.
         tokio::time::sleep(Duration::from_millis(moment)).await;
         instance.signal("TERM");
         let status = instance.await_exit(SETTLE).await;
-        // Before it watches for the signal, there is nothing that could end in another way.
+        // Before the signal handler is installed, the process has nothing to clean up.
         assert!(status.success() || status.signal() == Some(15), "stopped after {moment} ms: {status}");
     }
     grid.finish().await;
@@ -108,12 +108,12 @@ async fn clients_beyond_the_open_file_limit_are_refused_and_the_others_served() 
 
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
-    // None of them says anything. Whether each gets in is its own affair.
+    // None of these connections sends anything. Any of them may be refused.
     let idle: Vec<_> = [peer_port, sql_port]
         .into_iter()
         .flat_map(|port| (0..200).map(move |_| TcpStream::connect(("127.0.0.1", port))))
         .collect();
-    // They make room for those who speak, as long as there is any.
+    // Silent connections are closed in favor of active ones, until the descriptors run out.
     let mut others = Vec::new();
     let failure = loop {
         let mut other = grid.session(1);

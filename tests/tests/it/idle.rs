@@ -1,4 +1,4 @@
-//! A grid that nobody uses.
+//! An idle grid.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use super::probes::{get, listen, metric};
 use super::troubleshooting::start_with_faulty_disk;
 use super::witnesses::await_verdict;
 
-/// Longer than between two looks of a gateway at the catalog.
+/// Longer than the interval of a gateway's catalog checks.
 const IDLE_TIME: Duration = Duration::from_secs(8);
 
 async fn until_quiescent(addresses: &[String]) {
@@ -26,7 +26,7 @@ async fn until_quiescent(addresses: &[String]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiescent_replica_set_keeps_its_leader_until_that_hangs_or_ends() {
-    // Without a table, nobody reads the database, which would write to its log for a while.
+    // Without a table, no session reads the database. A read would write to its log for a while.
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     let addresses = listen(&mut grid).await;
     grid.await_leaders_spread().await;

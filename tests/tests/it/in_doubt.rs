@@ -1,5 +1,5 @@
-//! Transactions over several replica sets whose gateway or participants crash at each step of the commit: afterwards they are
-//! committed everywhere or nowhere, soon, as the participants' prepare records say, and never other than the client was told.
+//! Crashes of the gateway or the participants at each step of a commit over several replica sets. The transaction must
+//! soon be committed everywhere or nowhere, as the prepare records decide, and never contradict the client's outcome.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +28,8 @@ async fn with_rows(grid: Grid) -> Grid {
     grid
 }
 
-/// Lets an instance crash at a failpoint while a transaction commits through the gateway `through`, and gives how many times the
-/// rows were incremented before and after, and what the client was told.
+/// Crashes an instance at a failpoint while a transaction commits through the gateway `through`. Returns the rows'
+/// counters before and after, and the client's outcome.
 async fn crash(grid: &mut Grid, victim: usize, through: usize, failpoint: &str) -> (i64, i64, Outcome) {
     let other = victim % 3 + 1;
     let before = grid.session(other).number("SELECT sum(v) FROM spread").await.unwrap() / ROWS;
@@ -87,7 +87,7 @@ async fn t77_a_transaction_that_one_participant_never_prepared_is_rolled_back() 
     grid.await_leaders_spread().await;
     let mut session = grid.session(2);
     session.batch("BEGIN; UPDATE spread SET v = v + 1").await.unwrap();
-    // The prepare for one of them stays on its way, until its sender is gone.
+    // The prepare for one of them stays in flight until its sender is gone.
     grid.network().set(2, 3, Link::Silent);
     let client_result = session.batch("COMMIT").await;
     assert!(matches!(client_result, Err(Failure::Unknown(_))), "{client_result:?}");
@@ -98,9 +98,10 @@ async fn t77_a_transaction_that_one_participant_never_prepared_is_rolled_back() 
     })
     .await;
     let waited = start.elapsed();
-    // Behind a proxy it is silence that tells of a process's end, and a call may wait behind what the cut link holds.
+    // Behind a proxy, only a timeout reveals the end of a process, and a call may queue behind the bytes on the cut
+    // link.
     assert!(sum == 0 && waited < DECIDED_WITHIN * 2 + stalls.total(), "{sum} after {waited:?}");
-    // Nor does it come back with the instance, or with what was on its way.
+    // Neither the restarted instance nor the delayed messages bring the transaction back.
     grid.network().heal();
     grid.restart(2);
     grid.settled().await;
@@ -150,7 +151,7 @@ async fn t77_a_participant_that_dies_before_it_prepared_costs_a_block_a_retry_at
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_dies_while_others_prepare_leaves_all_or_nothing() {
     let mut grid = grid_with_rows().await;
-    // The other prepares are on their way: whether they arrive decides, and it decides for all.
+    // The other prepares are in flight. Their arrival decides the outcome for all participants.
     let (_, _, client_result) = crash(&mut grid, 2, 2, "gateway.after_first_prepare").await;
     assert_eq!(client_result, Outcome::Unknown, "the connection broke during a commit");
     grid.finish().await;
@@ -207,7 +208,7 @@ async fn t75_t78_a_participant_that_dies_during_resolution_gets_the_outcome_from
             matches!(client_result, Err(Failure::Unknown(_))),
             "the connection broke during a commit: {client_result:?}"
         );
-        // The gateway is gone, so the participants ask each other, and one dies of it.
+        // The gateway is gone, so the participants query each other, and one crashes at that point.
         for number in [2, 3] {
             assert!(!grid.instance(number).await_exit(Duration::from_secs(10)).await.success());
         }
@@ -221,7 +222,7 @@ async fn t75_t78_a_participant_that_dies_during_resolution_gets_the_outcome_from
         .await;
         grid.restart(3);
         grid.settled().await;
-        // Its own copies have taken the decision.
+        // The gateway's own replicas have recorded the decision.
         grid.kill(1);
         assert_eq!(grid.session(3).number("SELECT sum(v) FROM spread").await.unwrap(), committed, "{failpoint}");
         grid.restart(1);
@@ -263,7 +264,8 @@ async fn txid_status_tells_how_a_commit_ended_whose_gateway_died() {
         assert!(!grid.instance(2).await_exit(Duration::from_secs(10)).await.success());
         grid.restart(2);
         grid.settled().await;
-        // A commit is known everywhere; that nothing can come any more, the successor of the dead process makes certain.
+        // A commit is known everywhere. For an abort, the restarted process makes sure that no prepare can still
+        // arrive.
         let known_at: &[usize] = if expected == "committed" { &[1, 2, 3] } else { &[2] };
         for number in known_at {
             let number = *number;

@@ -1,5 +1,5 @@
-//! Keys, indexes and sequences on real instances: under races, kills, and changes of the schema. Every test ends with `dbVerify`, which compares all
-//! indexes with their tables.
+//! Keys, indexes and sequences on real instances: under races, kills, and changes of the schema. Every test ends with
+//! `dbVerify`, which compares all indexes with their tables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Load {
         .await;
     }
 
-    /// The values that were answered, none of which may have come twice, and the failures.
+    /// The returned values, which must all differ, and the failures.
     async fn finish(self) -> (HashSet<String>, Vec<Failure>) {
         self.stop.store(true, Ordering::Relaxed);
         let (mut seen, mut all) = (HashSet::new(), Vec::new());
@@ -315,7 +315,7 @@ async fn a_large_delete_in_a_block_waits_for_locks_and_holds_its_rows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_statement_assigns_sequence_values_to_very_many_child_rows() {
-    // In one set the counter lies among all that the statement reads.
+    // With one set, the counter is in the same set as everything that the statement reads.
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);
     let tables =

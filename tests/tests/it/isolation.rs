@@ -1,8 +1,9 @@
 //! Sessions that take turns, by the scripts in `tests/isolation`, at each level, on a grid and on PostgreSQL.
 //!
-//! `# title` begins a scenario with the table `t` holding (1, 10) and (2, 20). `1: SQL` is a step of session 1, which has a gateway of its own and
-//! the level in turn as its default. Behind `⇒` stands what came of it at READ COMMITTED, REPEATABLE READ and SERIALIZABLE, or at all three; below,
-//! what PostgreSQL says if that differs. `UPDATE_GOLDENFILES=1` writes both.
+//! `# title` begins a scenario with the table `t` holding (1, 10) and (2, 20). `1: SQL` is a step of session 1, which
+//! has its own gateway and runs at each level in turn. After `⇒` come the results at READ COMMITTED, REPEATABLE READ
+//! and SERIALIZABLE, or one for all three. PostgreSQL's results follow below if they differ. `UPDATE_GOLDENFILES=1`
+//! writes both.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +18,8 @@ use tokio_postgres::SimpleQueryMessage;
 const LEVELS: [&str; 3] = ["read committed", "repeatable read", "serializable"];
 const SESSIONS: usize = 3;
 const STEP_MAX: Duration = Duration::from_secs(30);
-/// Within one tick of their clocks, two replica sets may order two steps either way. Both are serializable, but a script says one.
+/// Within one tick of their clocks, two replica sets may order two steps either way. Both orders are serializable, but
+/// a script records only one.
 const CLOCK_TICK: Duration = Duration::from_millis(1);
 const ARROW: &str = " ⇒ ";
 const POSTGRES_MARKER: &str = "   PostgreSQL";
@@ -55,8 +57,8 @@ async fn outcome(session: Arc<Mutex<Session>>, sql: String) -> String {
     if rows.concat().is_empty() { if rows.is_empty() { shown } else { "ok".to_owned() } } else { rows.join(" ") }
 }
 
-/// A NOWAIT request shows its blockers for the moment in which it asks the other gateways. One that really waits fails
-/// the test after `STEP_MAX`.
+/// A NOWAIT request shows its blockers while it queries the other gateways. One that really waits fails the test after
+/// `STEP_MAX`.
 fn may_wait(sql: &str) -> bool {
     !sql.ends_with("NOWAIT")
 }
@@ -107,7 +109,7 @@ async fn run_steps(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) ->
     outcomes
 }
 
-/// For each step what came of it at each level.
+/// The result of each step at each level.
 async fn at_levels(gateways: &Gateways, levels: &[&str], steps: &[(usize, &str)]) -> Vec<String> {
     let mut all = Vec::new();
     for level in levels {

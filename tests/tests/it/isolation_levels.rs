@@ -36,7 +36,7 @@ async fn run_block(session: &mut Session, statements: &[String]) -> Result<(), F
     session.batch("COMMIT").await
 }
 
-/// Until the session with this process id waits for a lock.
+/// Waits until the session with this process id waits for a lock.
 pub(super) async fn await_lock_wait(grid: &Grid, process_id: i64) {
     eventually("the session waits", SETTLE, async || {
         let blockers = grid.gateways().session(0).value(&format!("SELECT pg_blocking_pids({process_id})")).await?;
@@ -195,7 +195,7 @@ impl Transfers {
                 session.batch(&format!("BEGIN; UPDATE item SET n = n - 1 WHERE id = {a}")).await?;
                 session.batch(&format!("UPDATE item SET n = n + 1 WHERE id = {b}; COMMIT")).await?;
             }
-            // Only this level lets a client work out the new values itself.
+            // Only at this level may a client compute the new values itself.
             1 => {
                 session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
                 let mut seen = Vec::new();
@@ -249,7 +249,7 @@ impl Transfers {
         .await;
     }
 
-    /// What went wrong.
+    /// Returns the clients' failures.
     async fn finish(&self, clients: Vec<tokio::task::JoinHandle<()>>, grid: &Grid) -> Option<&'static str> {
         self.stop.store(true, Ordering::Relaxed);
         join_all(clients).await.into_iter().for_each(Result::unwrap);

@@ -1,5 +1,5 @@
-//! `kill -9` under load: no acknowledged transaction is lost, none is half there, sessions on the other instances hardly notice, and
-//! the grid repairs itself.
+//! `kill -9` under load: no acknowledged transaction is lost, none is partly applied, sessions on the other instances
+//! pause only briefly, and the grid repairs itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ async fn t40_each_instance_killed_once_under_transfers() {
     let mut grid = Grid::start().await;
     let gateways = grid.gateways();
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
-    // Each transfer is repeated until it is done, a bounded number of times.
+    // Each transfer is retried until it commits, a bounded number of times.
     let bank = Bank::start_retrying(&gateways, ACCOUNTS, 6, 2, 11);
     bank.progress(200).await;
     for number in 1..=3 {
@@ -63,7 +63,7 @@ async fn t71_t104_all_instances_killed_at_once_lose_nothing_acknowledged() {
     grid.finish().await;
 }
 
-/// Inserts rows with ids of its own, as fast as it can, and notes what was inserted and the longest time between two successes.
+/// Inserts rows with unique ids as fast as possible. Records them, and the longest time between two successes.
 async fn run_inserts(
     mut session: Session,
     first: i64,
@@ -79,7 +79,7 @@ async fn run_inserts(
                 last = Instant::now();
                 Outcome::Ok
             }
-            // It insists on the row, so that a set that refuses is not passed over.
+            // The client retries the same row, so that it cannot skip a set that refuses.
             Err(Failure::Refused(..)) => {
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 continue;
@@ -110,7 +110,7 @@ async fn run_reads(
                 done.fetch_add(1, Ordering::Relaxed);
                 key = key % keys + 1;
             }
-            // It insists on the row, so that a set that does not answer is not passed over.
+            // The client retries the same row, so that it cannot skip a set that does not respond.
             Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
         }
     }

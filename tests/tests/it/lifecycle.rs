@@ -1,4 +1,4 @@
-//! A database's way up and down as operators drive it: each step in its order, failures that are named and repeated, sessions that are
+//! The lifecycle commands of a database: their order, failures that are reported and retried, sessions that are
 //! disconnected first, several databases side by side, and a management instance that dies in between.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use quorate_tests::proxy::Link;
 use quorate_tests::wait::eventually;
 use tokio::sync::Mutex;
 
-/// Longer than an instance waits for a connection, an answer, votes or a report.
+/// Longer than an instance waits for a connection, a response, votes or a report.
 const CUT_OFF: Duration = Duration::from_secs(8);
 
 /// Waits until the status satisfies a condition.
@@ -137,7 +137,7 @@ async fn t01_t02_t03_t04_t53_a_second_database_goes_up_and_down_step_by_step() {
 async fn t11_t44_a_failed_creation_shows_when_and_why_and_is_retried_on_request() {
     let mut grid = Grid::start().await;
     let last = grid.status().await.unwrap().elements.iter().map(|element| element.number).max().unwrap();
-    // Where instance 2 wants to make the directory of its element there is a file.
+    // A file occupies the path at which instance 2 creates its element's directory.
     let taken: Vec<_> =
         (last + 1..=last + 3).map(|number| grid.instance(2).data().join("elements").join(number.to_string())).collect();
     for path in &taken {
@@ -277,13 +277,13 @@ async fn t60_open_transactions_are_found_and_ended() {
         let mut waiter = grid.session(3);
         waiter.batch("SET application_name = 'waiter'").await.unwrap();
         let waiting = tokio::spawn(async move { waiter.batch("UPDATE t SET v = v + 10 WHERE id = 1").await });
-        // It waits for the row that the other one holds; transactions without a block are listed too.
+        // This statement waits for the row that the other session holds. Autocommit transactions are listed too.
         let waits = eventually("the waiter is seen at work", SETTLE, async || {
             if waiting.is_finished() {
                 return Ok(false);
             }
             let list = grid.admin().run(&["xactList", DATABASE]).await.done()?;
-            // Who waits comes after who is waited for, and each names the other.
+            // The waiter is listed after the holder, and each names the other.
             let line = |name: &str| list.lines().find(|line| line.contains(name)).unwrap_or_default();
             let waiter = line("waiter").split(' ').next().unwrap_or_default();
             anyhow::ensure!(
@@ -298,7 +298,8 @@ async fn t60_open_transactions_are_found_and_ended() {
         if waits {
             break (id, waiting);
         }
-        // A gateway that stands still for half a second loses the locks of its transactions, which is no fault on a busy machine.
+        // A gateway that stalls for half a second loses the locks of its transactions, which can happen on a busy
+        // machine.
         assert!(start.elapsed() < SETTLE, "nobody waits for the holder");
         waiting.await.unwrap().unwrap();
         holder.batch("ROLLBACK; BEGIN; UPDATE t SET v = v + 1 WHERE id = 1").await.unwrap();
@@ -375,7 +376,7 @@ async fn a_lifecycle_step_completes_although_the_active_manager_dies() {
         let active = display.instances.iter().find(|instance| instance.active).unwrap().number as usize;
         grid.admin().run(&[step, "other"]).await.done().unwrap();
         grid.kill(active);
-        // Whoever is active next goes on with it; what the killed instance has to do is done when it is back.
+        // The next active manager continues the operation. The killed instance does its part after its restart.
         if round % 2 == 0 {
             grid.restart(active);
         }
@@ -427,9 +428,9 @@ async fn creation_and_destruction_complete_after_instances_die_midway() {
             grid.restart_with(*number, &["element.while_creating=exit".to_owned()]);
         }
         grid.settled().await;
-        // The answer may be lost with its instance.
+        // The response may be lost with its instance.
         let answer = grid.admin().run(&["dbCreate", name, "--replica-sets", "3"]).await;
-        // The last of three hears of the database only if the others live for long enough: it is killed.
+        // The last of three learns of the database only if the others live long enough: it is killed.
         let by_itself = dying.len().min(2);
         eventually("instances die of what they make", SETTLE, || {
             let died = |number: &&usize| grid.instance(**number).exit_status().is_some_and(|status| !status.success());

@@ -23,7 +23,7 @@ async fn a_leader_move_and_a_drain_keep_all_locks_and_fail_no_transaction() {
     let (gateway, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let (mut holder, mut waiter, mut loader) = (grid.session(gateway), grid.session(gateway), grid.session(gateway));
     let waiter_id = waiter.number("SELECT pg_backend_pid()").await.unwrap();
-    // The last two rely on their locks, because no validation could stand in for those.
+    // The last two rely on their locks, which no validation could replace.
     let locks = "BEGIN; UPDATE p SET n = n + 1 WHERE id = 1; DELETE FROM p WHERE id = 2; \
         SELECT FROM p WHERE id = 3 FOR KEY SHARE";
     holder.batch(locks).await.unwrap();

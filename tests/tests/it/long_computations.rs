@@ -1,4 +1,5 @@
-//! Statements that compute for long, or make rows without end, in one call of one function: they end when they are told to, and hold up nobody.
+//! Statements in which one function call computes for long or generates endless rows. They can be cancelled, and block
+//! no other session.
 
 use std::time::Duration;
 

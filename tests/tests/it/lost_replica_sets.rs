@@ -1,4 +1,5 @@
-//! Replica sets are lost for good: the others serve, and what is left is whole afterwards. What operators see of it is in `screens`.
+//! Replica sets are lost permanently: the others keep serving, and the remaining data is consistent. `screens` tests
+//! the operator's view.
 
 use std::collections::BTreeSet;
 
@@ -219,7 +220,7 @@ async fn a_loss_is_counted_by_the_stored_map_and_makes_no_commit_look_aborted() 
     grid.settled().await;
     grid.admin().must("dbDistribute demo -add localhost.instance2 -apply -nowait").await;
     await_map(&grid, "the slots have moved", |reply| reply.state == "finishing").await;
-    // Of some of these only the new set knows.
+    // Some of these are stored only in the new set.
     let mut session = grid.session(1);
     for id in 0..100 {
         session.batch(&format!("INSERT INTO pay VALUES ({id}, txid_current())")).await.unwrap();
@@ -269,7 +270,7 @@ async fn t105_a_set_that_lost_all_files_is_recreated_by_the_advised_command() {
         Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
             .await;
     grid.session(1).batch(ALL_KINDS).await.unwrap();
-    // So many that some are counted in the set that is lost.
+    // Enough sequences that some have their counters in the lost set.
     for n in 0..24 {
         let invoices =
             format!("CREATE SEQUENCE s{n}; CREATE TABLE invoice{n} (code text DEFAULT 'I' || nextval('s{n}'))");
@@ -313,7 +314,7 @@ async fn a_retried_removal_does_not_hit_a_renumbered_replica_set() {
     assert_admin_refused(&grid, &evict, "Error 56").await;
     assert_eq!(sets().await, 3);
 
-    // Whoever waits for a removal that an eviction takes back is told so.
+    // A command that waits for a removal reports it if an eviction rolls that removal back.
     crate::topology::fill(&grid, "t", 24_000).await;
     grid.admin().must("dbDistribute demo -reset -bandwidth 1").await;
     let evicts = async {

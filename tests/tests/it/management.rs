@@ -1,4 +1,4 @@
-//! The management group: what it recorded survives each of its members, and databases go on without it.
+//! The management group: its state survives the loss of any member, and databases keep serving without it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,7 +11,8 @@ use quorate_tests::proxy::Link;
 use quorate_tests::sql::Session;
 use quorate_tests::wait::{Stalls, eventually};
 
-/// Waits until all elements of a database but those on the stopped instance have this status, and the advice is to start that one.
+/// Waits until all elements of a database but those on the stopped instance have this status, and the advice is to
+/// start that one.
 async fn await_other_elements(grid: &Grid, database: &str, stopped: usize, wanted: &str) {
     let name = format!("instance{stopped}");
     eventually(&format!("the other elements of {database} are {wanted}"), SETTLE, async || {
@@ -70,7 +71,7 @@ async fn t115_t117_a_new_active_manager_has_all_recorded_changes() {
         })
         .await;
     }
-    // A database is made although a standby is stopped: all of it but what is to be there.
+    // A database is created while a standby is stopped, except for the elements on that instance.
     let shown = grid.admin().display().await.unwrap();
     let standby = shown.instances.iter().find(|instance| instance.management && !instance.active).unwrap();
     let standby = standby.number as usize;
@@ -134,7 +135,7 @@ async fn changes_are_refused_without_a_management_majority() {
     grid.finish().await;
 }
 
-/// The time within which everybody is to have what was recorded, and what the machine held up meanwhile.
+/// The time limit for all instances to learn a recorded change, plus the machine's own stalls.
 async fn sleep_one_second() {
     let (stalls, start) = (Stalls::watch(), Instant::now());
     while let Some(left) = (Duration::from_secs(1) + stalls.total()).checked_sub(start.elapsed()) {
@@ -172,7 +173,7 @@ async fn t115_a_standby_has_recorded_changes_within_a_second() {
     grid.admin().run(&["dbClose", DATABASE]).await.done().unwrap();
     let recorded = grid.admin().display().await.unwrap().sequence;
     sleep_one_second().await;
-    // Cut off from the others it can tell only what it has itself.
+    // Cut off from the others, the instance can report only its local state.
     grid.set_all_links(standby, Link::Silent);
     let alone = Admin::new([grid.instance(standby).peer_port]).run(&["--json", "gridDisplay"]).await;
     assert_eq!(alone.code, 3, "{alone:?}");
@@ -189,7 +190,7 @@ async fn commands_do_not_wait_for_a_hung_manager() {
     let shown = grid.admin().display().await.unwrap();
     let active = shown.instances.iter().find(|instance| instance.active).unwrap().number as usize;
     grid.instance(active).signal("STOP");
-    // A standby would pass the question on to it; it itself takes connections and answers nothing.
+    // A standby would forward the request to this instance, which accepts connections but never responds.
     for first in [active % 3 + 1, active] {
         let ports = [first, first % 3 + 1].map(|number| grid.instance(number).peer_port);
         let (stalls, start) = (Stalls::watch(), Instant::now());
@@ -273,7 +274,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn t118_t119_databases_work_without_any_management_instance() {
         const ROUNDS: i64 = 30;
-        // Of the two sets one lies on the management instances, and the other one on the others.
+        // One of the two sets is on the management instances, and the other on the rest.
         let mut grid = grid_with_managers(MANAGERS, 6, 2).await;
         let shown = grid.admin().display().await.unwrap();
         assert_eq!(shown.instances.iter().filter(|instance| instance.management).count(), MANAGERS);
@@ -287,7 +288,7 @@ mod long {
             assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), ROWS);
         }
         (1..=MANAGERS).for_each(|number| grid.kill(number));
-        // With them went one of the sets. What cannot be read lies there.
+        // One of the sets went down with them. Only its rows are unreadable.
         let attempts = (1..=ROWS).map(|id| {
             let mut session = grid.session(4);
             async move { (id, session.number(&format!("SELECT v FROM t WHERE id = {id}")).await) }
@@ -319,8 +320,8 @@ mod long {
         assert!(status.err.contains("management instances"), "it says what is missing: {status:?}");
         let change = admin.run(&["dbClose", DATABASE]).await;
         assert_eq!(change.code, 3, "{change:?}");
-        // A data instance that is restarted meanwhile goes on with the orders that it had: it lets clients in, and its
-        // copy counts.
+        // A data instance that is restarted meanwhile uses its stored desired state: it accepts clients, and its
+        // replica counts.
         grid.kill(6);
         grid.restart(6);
         eventually("the restarted instance takes sessions", SETTLE, async || {

@@ -1,4 +1,4 @@
-//! Queries over many rows stay inside the memory that an instance may take, and answer right.
+//! Queries over many rows stay within an instance's memory limit, and return correct results.
 
 use quorate_tests::grid::{Grid, Options};
 
@@ -42,9 +42,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
     async fn queries_over_a_stored_table_stay_inside_memory_limit() {
-        // One copy of each row, a third of them on each instance: what is measured is reading, and rows that come from
-        // elsewhere. To store ten million would take minutes; two million are joined with a series, which makes ten
-        // million of them.
+        // One copy of each row, a third of them on each instance, so the test measures local and remote reads. Storing
+        // ten million rows would take minutes, so two million are joined with a series instead.
         const ROWS: u32 = 2_000_000;
         const STEP: u32 = 400_000;
         let mut grid = Grid::start_with(Options { k: 1, ..Options::default() }).await;
@@ -59,7 +58,7 @@ mod long {
         println!("load: {:?}, {} MiB", start.elapsed(), grid.instance(1).peak_memory() >> 20);
         let answers = [
             ("SELECT sum(id) FROM t", "2000001000000"),
-            // Sorted beyond what is sorted in memory, by another column than the key's.
+            // A sort by a non-key column that does not fit in memory.
             ("SELECT id FROM t ORDER BY n DESC, id OFFSET 1999999", "2000000"),
             ("SELECT count(*) FROM (SELECT id % 1000000, count(*) FROM t GROUP BY 1 HAVING count(*) = 2) x", "1000000"),
             // Four rows of the table meet five of the series for each number, and are grouped again.

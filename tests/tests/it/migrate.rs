@@ -1,4 +1,5 @@
-//! `quorate migrate` names all that a move costs, keeps the answers of its source, and survives an outage or a kill.
+//! `quorate migrate` reports all incompatibilities, preserves the source's query results, and survives an outage or a
+//! kill.
 
 use anyhow::ensure;
 use quorate_tests::grid::{Grid, Options, SETTLE};

@@ -1,4 +1,4 @@
-//! Links that are cut, slow, or cut in one direction only: the side with a majority goes on, the other says that it cannot, and
+//! Links that are cut, slow, or cut in one direction only. The majority keeps serving, the minority returns errors, and
 //! both agree after healing.
 
 use std::time::{Duration, Instant};
@@ -32,13 +32,13 @@ async fn t21_an_isolated_instance_neither_serves_nor_holds_the_others_up() {
         grid.set_all_links(isolated, link);
         let start = Instant::now();
         eventually("the majority writes", Duration::from_secs(10), async || {
-            // May be repeated after an outcome that is not known.
+            // May be retried after an unknown outcome.
             Ok(grid.session(other).batch(&format!("UPDATE t SET v = {round} WHERE id = 1")).await?)
         })
         .await;
         let waited = start.elapsed();
         assert!(waited < Duration::from_secs(5) + stalls.total(), "the majority stood still for {waited:?}");
-        // Cut off, it must neither answer from what it had, since the value has changed meanwhile, nor say that it has changed anything.
+        // The isolated instance must neither return its stale value nor acknowledge a write.
         let both = async {
             tokio::join!(
                 reader.number("SELECT v FROM t WHERE id = 1"),
@@ -52,7 +52,7 @@ async fn t21_an_isolated_instance_neither_serves_nor_holds_the_others_up() {
         let failure = read.unwrap_err();
         assert_eq!(failure.code(), Some("58000"), "{failure}");
         let failure = written.unwrap_err();
-        // An outcome that is not known has no code here; what becomes of it is seen below.
+        // An unknown outcome has no code here. Its effect is checked below.
         assert!(failure.code().is_none_or(|code| code == "58000"), "{failure}");
         grid.network().heal();
         eventually("the instance serves again", SETTLE, async || {
@@ -79,7 +79,7 @@ async fn t19_all_connections_broken_at_once_are_made_again_without_a_restart() {
     grid.network().heal();
     for (session, id) in sessions.iter_mut().zip(1..) {
         let insert = format!("INSERT INTO t VALUES ({id})");
-        // The next operation works, repeated at most as the gateway asks for.
+        // The next operation succeeds, with only the retries that the gateway's errors call for.
         if let Err(failure) = session.batch(&insert).await {
             assert!(failure.is_retryable(), "{failure}");
             session.batch(&insert).await.expect("once is enough");

@@ -1,7 +1,7 @@
 //! Three hosts are installed from the package and secured by the commands of the manual, and used from a fourth.
 //!
-//! Each has a network, a name and copies of `/etc`, `/usr` and `/var` of its own. Stand-ins do what `ssh` and
-//! `systemctl` would; the latter by the unit.
+//! Each has its own network, host name, and copies of `/etc`, `/usr` and `/var`. Mocks replace `ssh` and `systemctl`;
+//! the latter follows the unit file.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 
 const NAMES: [&str; 4] = ["alpha", "beta", "gamma", "laptop"];
 
-/// Makes a machine in its folder, says so, and holds it until its input ends.
+/// Creates a virtual host in its folder, reports that, and keeps it until its input ends.
 const BOOT: &str = r#"set -e
     mount -t tmpfs tmpfs .; cd "$PWD"; hostname "$0"
     for tree in etc usr var; do
@@ -40,7 +40,7 @@ const STAND_INS: &str = r#"set -e
 struct Machines {
     folder: PathBuf,
     holders: BTreeMap<&'static str, Child>,
-    /// What the manual has exported so far.
+    /// The variables that the manual's commands have exported so far.
     exports: String,
 }
 

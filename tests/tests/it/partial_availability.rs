@@ -1,4 +1,4 @@
-//! More instances than copies: a replica set that has lost its majority takes its own rows with it and nothing else.
+//! With more instances than copies, a replica set that loses its majority makes only its own rows unavailable.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use tokio_postgres::SimpleQueryMessage;
 const ROWS: i64 = 16;
 /// The set that is lost.
 const LOST: u32 = 2;
-/// When nobody listens any more at a set's members, that is said soon.
+/// If none of a set's members is listening, the error comes within this time.
 const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 /// The first query over all sets also finds out that there is no common snapshot of them to be had.
 const FIRST_REFUSED_WITHIN: Duration = Duration::from_millis(1500);
@@ -24,8 +24,8 @@ async fn instances_of(grid: &Grid, set: u32) -> Vec<usize> {
     of_set.map(|element| element.instance.trim_start_matches("instance").parse().unwrap()).collect()
 }
 
-/// What a statement gives: the first value of the first row, empty without one. `None` if it was refused for want of the lost set; the refusal
-/// names the set by its number, says what to do, and comes within `limit`.
+/// Returns the first value of a statement's first row, or an empty string without one. `None` if it was refused because
+/// the set is lost. That error must name the set's number, give a remedy, and come within `limit`.
 async fn try_query(session: &mut Session, sql: &str, limit: Duration) -> Option<String> {
     let client = session.client().await.unwrap();
     let (stalls, start) = (Stalls::watch(), Instant::now());
@@ -74,12 +74,12 @@ async fn t65_t66_t68_t69_t70_a_lost_replica_set_makes_only_its_own_rows_unavaila
     let mut session = grid.session(here[0]);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
     session.batch(&format!("INSERT INTO t SELECT i, i * 10 FROM generate_series(1, {ROWS}) AS g(i)")).await.unwrap();
-    // Of the gateways that stay, some ask the one set about tables first and some the other. All get to know this one.
+    // The surviving gateways differ in the set from which they read the catalog first. All of them cache this table.
     let staying = [here[0], here[1], here[2], there[2]];
     for number in staying {
         grid.session(number).batch("SELECT * FROM t LIMIT 0").await.unwrap();
     }
-    // All management instances are numbered from 1; a majority of the six has to stay, so the set dies of two of its three.
+    // Management instances are numbered from 1. A majority of the six must survive, so the set loses two of its three.
     grid.kill(there[0]);
     grid.kill(there[1]);
     eventually("the status says that the set is down", SETTLE, async || {
@@ -92,12 +92,12 @@ async fn t65_t66_t68_t69_t70_a_lost_replica_set_makes_only_its_own_rows_unavaila
     let found = readable(&grid, here[0]).await;
     assert!(!found.is_empty() && found.len() < ROWS as usize, "rows of one set of two: {found:?}");
     assert_eq!(readable(&grid, there[2]).await, found, "the survivor of the lost set is as good a gateway");
-    // What comes to no row needs no set in particular.
+    // A statement that touches no row needs no particular set.
     for number in staying {
         grid.session(number).batch("EXPLAIN SELECT * FROM t").await.unwrap();
         assert_eq!(grid.session(number).refused("INSERT INTO t VALUES (NULL)").await, "23502");
     }
-    // Writing works where reading does; what touches both sets is refused as a whole.
+    // Writes succeed wherever reads do. A statement that touches both sets is refused as a whole.
     for id in 1..=ROWS {
         let outcome = try_query(&mut session, &format!("UPDATE t SET v = v WHERE id = {id}"), REFUSED_WITHIN).await;
         assert_eq!(outcome.is_some(), found.contains(&id), "{id}");
@@ -108,7 +108,7 @@ async fn t65_t66_t68_t69_t70_a_lost_replica_set_makes_only_its_own_rows_unavaila
     }
     // A table lives in all sets: none can be made now.
     assert_eq!(try_query(&mut session, "CREATE TABLE u (id bigint PRIMARY KEY)", REFUSED_WITHIN).await, None);
-    // What only reads and writes rows of the other set goes on, whatever the statement.
+    // Any statement that only reads and writes rows of the other set still works.
     let (one, two) = (found.first().unwrap(), found.last().unwrap());
     session
         .batch(&format!("UPDATE t SET v = v + (SELECT 0 * v FROM t WHERE id = {one}) WHERE id = {two}"))

@@ -1,5 +1,5 @@
-//! pgbench, which nobody here wrote: it loads in one transaction, runs its three scripts, and its books balance afterwards, with
-//! instances killed in mid-run too.
+//! Unmodified pgbench: it loads in one transaction, runs its three scripts, and its balances agree afterwards, even if
+//! instances are killed during the run.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Tables that lie whole in one replica set, and changes of a table's distribution. `sql/testscripts/schema/placement`
-//! has the statements, and `sql/tests/integrity/races.rs` the moves that are killed.
+//! Tables at home in one replica set, and changes of a table's distribution. `sql/testscripts/schema/placement` tests
+//! the statements, and `sql/tests/integrity/races.rs` the moves that are killed.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A statement that scans conflicts with changes of the rows that it wants, and with no others; so a large one ends among busy writers.
+//! A scan conflicts only with changes to rows that match its predicate, so a large one can commit beside busy writers.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ async fn only_rows_that_match_or_matched_the_predicate_conflict() {
         ("DELETE FROM t WHERE made < 0", "INSERT INTO t VALUES (3, 3)", None),
         ("DELETE FROM t WHERE made < 0", "INSERT INTO t VALUES (3, -3)", Some("40001")),
     ] {
-        // One by one, for a block may lose against what another gateway has only just committed.
+        // One statement at a time, because a block may conflict with a commit that another gateway has just made.
         for setup in ["DELETE FROM t", "DELETE FROM archive", "INSERT INTO t VALUES (1, 1), (2, 20)"] {
             reader.batch(setup).await.unwrap();
         }
@@ -77,7 +77,7 @@ async fn a_time_predicate_is_evaluated_in_the_time_zone_of_its_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_changes_complete_while_others_write_between_their_rows() {
     const ROWS: i64 = 60_000;
-    // A machine that stands still at the wrong moment may cost one.
+    // A stall of the machine at the wrong moment may cause one retry.
     const ATTEMPTS: usize = 3;
     let options = Options { config: "transaction_memory = '8MiB'".to_owned(), replica_sets: 2, ..Options::default() };
     let grid = Grid::start_with(options).await;
@@ -193,7 +193,7 @@ async fn a_client_does_not_conflict_with_the_predicate_reads_of_its_previous_tra
             session.batch(&format!("BEGIN; {}; COMMIT", change.replace('?', &id.to_string()))).await.unwrap();
         }
     }
-    // Nor against what it has prepared or staged in vain.
+    // Nor does it conflict with rows that its own aborted attempts have prepared or staged.
     for rows in [10, 10, 10, 300_000] {
         assert_eq!(
             session.refused(&format!("INSERT INTO t SELECT -g, 3 FROM generate_series(-{rows}, 0) g")).await,

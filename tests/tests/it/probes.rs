@@ -1,4 +1,4 @@
-//! What supervisors and Prometheus are told.
+//! The health endpoints and metrics for supervisors and Prometheus.
 
 mod alerts;
 

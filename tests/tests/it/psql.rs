@@ -1,4 +1,4 @@
-//! What psql shows of a database by its backslash commands, asked by psql itself: it is what psql shows of PostgreSQL.
+//! psql's backslash commands print the same for a grid as for PostgreSQL.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use quorate_tests::postgres::Postgres;
 use quorate_tests::sql::Gateways;
 use tokio::process::Command;
 
-/// How long one command may take: many times what it does take.
+/// A generous time limit for one command.
 const LIMIT: Duration = Duration::from_secs(60);
 
 const TABLES: &str = "CREATE TABLE t (id bigint PRIMARY KEY, label varchar(40) NOT NULL DEFAULT 'none', price numeric(12,2) NOT NULL DEFAULT 0, \
@@ -19,7 +19,7 @@ CREATE TABLE v (id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, t big
 up int DEFAULT -1 REFERENCES v, name varchar(9) UNIQUE CHECK (name IN ('a', 'b') OR n > 1.5), twice int GENERATED ALWAYS AS (up * 2) STORED); \
 CREATE UNIQUE INDEX v_odd ON v (lower(name) DESC, t) INCLUDE (n) WHERE up % 2 = 1; CREATE INDEX ON v (name varchar_pattern_ops)";
 
-/// Those that both servers answer with the same text.
+/// Commands that print the same text on both servers.
 const SAME_OUTPUT: &[&str] = &[
     r"\d",
     r"\dt",
@@ -50,7 +50,7 @@ const DIFFERENT_OUTPUT: &[(&str, &str)] = &[
     (r"\conninfo", "You are connected to database \"demo\" as user \"quorate\""),
 ];
 
-/// What psql says to a command, its errors last and without the columns' alignment. An error if psql ends with another code than 0.
+/// Returns psql's output for a command, unaligned and with its errors last. Fails if psql's exit code is not 0.
 async fn psql(gateways: &Gateways, command: &str) -> Result<String, String> {
     let port = gateways.ports[0].to_string();
     let mut psql = Command::new("psql");

@@ -1,4 +1,5 @@
-//! What scans do where the rows are: answers, errors, own writes, and the end of a statement that finds nothing.
+//! Scans that are pushed down to the replicas: results, errors, own writes, and the cancellation of a scan that finds
+//! nothing.
 
 use std::time::{Duration, Instant};
 
@@ -81,7 +82,7 @@ async fn an_error_about_a_row_is_reported_unless_an_own_write_hides_the_row() {
         session.number(query).await.expect("the row is gone");
         session.batch("ROLLBACK").await.unwrap();
     }
-    // In key order, and nobody comes to the row.
+    // The scan is in key order, and stops before that row.
     let first = "SELECT id FROM t WHERE 100000 / (n - 5000) <> 0 ORDER BY id LIMIT 1";
     assert_eq!(session.number(first).await.unwrap(), 1);
     // Neither with own writes nearby, whose page is gone through at the gateway, be it of many sets or of one.

@@ -1,4 +1,5 @@
-//! Queries over several relations on a real grid: they see one snapshot and their transaction's own writes, can be cancelled, and stay inside their memory.
+//! Queries over several relations on a real grid: they see one snapshot and their transaction's own writes, can be
+//! cancelled, and stay within their memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,12 +11,12 @@ use quorate_tests::sql::Failure;
 use quorate_tests::wait::Stalls;
 
 const ACCOUNTS: i64 = 40;
-/// What each account has at first.
+/// The initial balance of each account.
 const OPENING_BALANCE: i64 = 1000;
-/// Changes that must have been committed while it was asked.
+/// The least number of changes that must commit while the queries run.
 const LOAD: u64 = 50;
 
-/// Whether to ask once more: until there are `least` answers, and enough was changed meanwhile, however fast the machine is.
+/// Whether to query again: until there are `least` results and enough concurrent changes, however fast the machine is.
 ///
 /// # Panics
 /// When that takes longer than a minute.
@@ -27,7 +28,7 @@ fn should_continue(since: Instant, answers: usize, least: usize, changed: u64) -
 
 const MOVED: &str = "SELECT coalesce(sum(amount), 0) FROM transfer";
 
-/// Counts a reader that is asked to try again.
+/// Counts a reader's serialization failure.
 fn count_retryable_failure(failure: &Failure, lost: &mut usize) {
     assert!(failure.is_retryable(), "{failure}");
     *lost += 1;
@@ -39,7 +40,7 @@ async fn a_join_sees_one_snapshot_while_money_moves() {
     let gateways = grid.gateways();
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
     let bank = Bank::start(&gateways, ACCOUNTS, 6, 0, 21);
-    // Balances, and what the history says that they should be, from one statement.
+    // The balances, and their values according to the history, from one statement.
     let query = "SELECT a.id, a.balance, coalesce(i.amount, 0) - coalesce(o.amount, 0) FROM account a \
          LEFT JOIN (SELECT target, sum(amount) AS amount FROM transfer GROUP BY target) i ON i.target = a.id \
          LEFT JOIN (SELECT source, sum(amount) AS amount FROM transfer GROUP BY source) o ON o.source = a.id";
@@ -86,7 +87,8 @@ async fn a_read_only_block_sees_one_snapshot_while_money_moves() {
                 assert_eq!((total, sum, again), (ACCOUNTS * OPENING_BALANCE, total, moved));
                 assert!(later >= moved, "{later} after {moved}");
             }
-            // When a disk is held up there is no common snapshot to be had, and what was read is validated like any other transaction.
+            // While a disk stalls, no global snapshot is available, and the reads are validated like any other
+            // transaction's.
             Err(failure) => count_retryable_failure(&failure, &mut lost),
         }
         round += 1;
@@ -157,7 +159,7 @@ async fn a_query_sees_its_transactions_own_writes_and_is_refused_when_it_is_outd
     session.batch("BEGIN; INSERT INTO b SELECT i, i FROM generate_series(11, 15) AS g(i)").await.unwrap();
     assert_eq!(session.number(count).await.unwrap(), 15);
     assert_eq!(grid.session(2).number(count).await.unwrap(), 10);
-    // What the query has read is validated with the rest of its transaction.
+    // The query's reads are validated with the rest of its transaction.
     grid.session(3).batch("DELETE FROM a WHERE id = 1").await.unwrap();
     assert_eq!(session.refused("COMMIT").await, "40001");
     assert_eq!(grid.session(2).number(count).await.unwrap(), 9);
@@ -169,7 +171,8 @@ async fn a_query_sees_its_transactions_own_writes_and_is_refused_when_it_is_outd
 async fn endless_joins_end_in_time_and_block_no_other_session() {
     let grid = Grid::start().await;
     let mut other = grid.session(1);
-    // All pairs, or those that a condition picks: with equal keys to find them by, and without. In the last case the first few thousand rows have no partner.
+    // A cross join, and joins with and without an equality. In the last case, the first few thousand rows have no
+    // match.
     for pairs in ["true", "a.i < b.i", "a.i + b.i < 0", "a.i / a.i = b.i / 4097 AND a.i + b.i < 0"] {
         let endless = format!(
             "SELECT count(*) FROM generate_series(1, 1000000) AS a(i) JOIN generate_series(1, 1000000) AS b(i) ON {pairs}"

@@ -1,5 +1,5 @@
-//! Recovery by itself: files that vanish, instances that come back behind the others, failures in several replica sets, links that break and heal.
-//! Nobody types a command; sessions notice a 40001 at most.
+//! Automatic recovery from lost files, lagging instances, failures in several replica sets, and broken links. No
+//! operator acts, and sessions see at most a 40001.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ const PACE_MIN: f64 = 0.5;
 /// The line of a configuration that lets the log go soonest.
 const RETENTION: &str = "log_retention_time = \"1s\"";
 
-/// What clients were refused with so far.
+/// The errors that clients have received so far.
 fn states(bank: &Bank) -> BTreeSet<String> {
     bank.counts.states.lock().unwrap().clone()
 }
@@ -37,8 +37,8 @@ fn instances_of(status: &DatabaseStatus, set: u32) -> Vec<usize> {
     of_set.map(|element| number_of(&element.instance)).collect()
 }
 
-/// Waits until the status shows two elements as down, and the database as loaded all the same. The active management instance may be among those
-/// that were killed, and its successor has to hear from everybody first.
+/// Waits until the status shows two elements as down, and the database as still loaded. The active management instance
+/// may have been killed, and the next one first needs a report from every instance.
 async fn await_two_down(grid: &Grid) {
     eventually("two elements are down, and no more", SETTLE, async || {
         let status = grid.status().await?;
@@ -49,8 +49,8 @@ async fn await_two_down(grid: &Grid) {
     .await;
 }
 
-/// Waits for a moment at which nothing is flushed to these files for a while, which happens every 30 s: an instance ends itself when its files
-/// vanish in the middle of that.
+/// Waits for a gap between the flushes to these files, which happen every 30 s: an instance exits if its files vanish
+/// during a flush.
 async fn between_flushes(element: &Path) {
     eventually("its last flush is neither new nor old", SETTLE, async || {
         let newest =
@@ -79,7 +79,7 @@ async fn delete(place: &Path) {
     .await;
 }
 
-/// How many copies were begun in the whole grid.
+/// The number of element copies that the whole grid has started.
 fn copies_sent(grid: &Grid) -> usize {
     (1..=grid.size()).map(|number| grid.log_text(number).matches("sending a copy").count()).sum()
 }
@@ -94,7 +94,8 @@ fn purged_sets(grid: &Grid, number: usize) -> BTreeSet<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_vanish_during_a_flush_fail_their_element_and_not_the_instance() {
-    // Nobody can take over, so the element goes on until it needs a new file: to flush by the clock, or because its buffers are full.
+    // No other element can take over, so this one continues until it needs a new file: for a periodic flush, or because
+    // its buffers are full.
     for (config, rows) in [(RETENTION, 10), ("", 2000)] {
         let options = Options { instances: 1, k: 1, replica_sets: 2, config: config.to_owned(), ..Options::default() };
         let mut grid = Grid::start_with(options).await;
@@ -116,7 +117,7 @@ async fn files_that_vanish_during_a_flush_fail_their_element_and_not_the_instanc
     }
 }
 
-/// Changes a byte in the middle of the largest file of rows of an element, and says which file.
+/// Changes a byte in the middle of an element's largest data file, and returns that file.
 fn damage(element: &Path) -> String {
     let rows = data_files(element).unwrap().into_iter();
     let largest = rows.max_by_key(|file| file.metadata().unwrap().len()).expect("rows were flushed");
@@ -132,7 +133,8 @@ async fn corruption_found_by_a_read_is_repaired_after_one_restart() {
     let mut grid = Grid::start().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v text) DISTRIBUTE BY HASH (id)").await.unwrap();
-    // In small transactions: one that is still prepared when the instance stops is read at the next start, and must not be what is damaged.
+    // In small transactions: one that is still prepared when the instance stops is read at the next start, and must not
+    // be what is damaged.
     for last in (500..=20_000).step_by(500) {
         let rows =
             format!("SELECT i, md5(i::text) || md5((-i)::text) FROM generate_series({last} - 499, {last}) AS g(i)");
@@ -147,7 +149,7 @@ async fn corruption_found_by_a_read_is_repaired_after_one_restart() {
     grid.expect_error("shutting down to protect the data");
     grid.expect_error("files lost or damaged");
     grid.restart(3);
-    // Whoever reads first finds it: the element's own regular work, or who compares the copies.
+    // The first reader detects the damage: the element's background work, or the comparison of replicas.
     let deadline = Instant::now() + SETTLE;
     while grid.instance(3).is_running() && Instant::now() < deadline {
         grid.admin().run(&["dbVerify", DATABASE]).await;
@@ -216,11 +218,11 @@ async fn t39_t41_t55_t56_t57_d07_an_element_that_was_away_catches_up_from_the_lo
     }
     assert_eq!(copies_sent(&grid), 0, "nobody copied anything");
     grid.await_leaders_spread().await;
-    // It has come back as a follower: it leads its share again since its successor gave that up, and not before.
+    // The instance returns as a follower, and leads its share again only after the interim leader has transferred it.
     assert!(handed_over(&grid) > handed_before, "nobody handed over leadership");
     grid.settled().await;
     grid.verify().await;
-    // It counts again: without another one it is needed for every majority.
+    // The element is a full member again: with another one down, every majority needs it.
     grid.kill(here);
     let mut session = grid.session(away);
     assert_eq!(session.number("SELECT count(*) FROM meanwhile").await.unwrap(), 4000);
@@ -245,7 +247,7 @@ async fn t73_t79_lagging_elements_recover_from_the_newest_one() {
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 50);
     grid.kill(older);
     grid.kill(newest);
-    // The one that knows nothing of the rows cannot go on alone, and says so.
+    // The element that lacks the rows cannot continue alone, and reports that.
     grid.restart(oldest);
     eventually("its SQL port says that it is not there yet", SETTLE, async || {
         match grid.session(oldest).number("SELECT count(*) FROM t").await {
@@ -287,7 +289,7 @@ async fn t42_d08_failures_in_several_replica_sets_at_once_and_again() {
         let read = bank.counts.totals.load(Ordering::Relaxed);
         bank.progress(150).await;
         eventually("all rows are read", SETTLE, async || {
-            // The first one may have been on its way before.
+            // The first read may have started earlier.
             anyhow::ensure!(bank.counts.totals.load(Ordering::Relaxed) >= read + 2, "{:?}", bank.counts);
             Ok(())
         })
@@ -376,7 +378,7 @@ async fn t18_a_disconnected_transaction_that_others_overtook_is_refused_and_its_
     session.batch("INSERT INTO t SELECT i, 0 FROM generate_series(1, 12) AS g(i)").await.unwrap();
     session.batch("BEGIN; UPDATE t SET v = v + 1; SELECT * FROM t FOR UPDATE").await.unwrap();
     grid.set_all_links(1, Link::Silent);
-    // The others have a majority of each set. Locks of a gateway that is silent hold nobody up for long.
+    // The others have a majority of each set. The locks of an unreachable gateway expire soon.
     with_retries(SETTLE, || async { grid.session(2).batch("UPDATE t SET v = v + 10").await }).await.unwrap();
     grid.network().heal();
     grid.settled().await;
@@ -439,7 +441,7 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     let mut session = grid.session(1);
     session.batch("CREATE TABLE quiet (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
     session.batch("INSERT INTO quiet SELECT i, 0 FROM generate_series(1, 20) AS g(i)").await.unwrap();
-    // A panic in the middle of an element's work: what it leaves nobody may trust, so the process ends.
+    // After a panic in an element's work, its state cannot be trusted, so the process exits.
     let broken = grid.leader(2).await;
     grid.kill(broken);
     grid.expect_error("shutting down to protect the data");
@@ -453,12 +455,12 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
         ..gateways.clone()
     };
     let mut single = grid.session(survivors[0]);
-    // Each transfer is repeated until it is done, a bounded number of times.
+    // Each transfer is retried until it commits, a bounded number of times.
     let bank = Bank::start_retrying(&others, ACCOUNTS, 4, 1, 61);
     assert!(!grid.instance(broken).await_exit(SETTLE).await.success());
     let (stalls, ended) = (Stalls::watch(), Instant::now());
     let before = bank.committed();
-    // Single statements are repeated by the gateway itself.
+    // The gateway itself retries single statements.
     if let Err(failure) = single.batch("UPDATE quiet SET v = v + 1").await {
         assert!(failure.is_retryable(), "{failure}");
         single.batch("UPDATE quiet SET v = v + 1").await.expect("once is enough");
@@ -472,7 +474,7 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     grid.settled().await;
     grid.await_leaders_spread().await;
     bank.progress(100).await;
-    // The same voter once more, without a word: its groups go on with the two others.
+    // The same voter fails again, silently. Its groups continue with the two others.
     grid.kill(broken);
     bank.progress(100).await;
     grid.restart(broken);
@@ -520,7 +522,7 @@ mod long {
             )
             .await
             .unwrap();
-        // Whoever leads when files are lost: its log no longer begins with the first entry.
+        // Whichever element leads when the files are lost, its log no longer begins with the first entry.
         eventually("the log of every element is purged", SETTLE, async || {
             for number in 1..=3 {
                 let purged = purged_sets(&grid, number);
@@ -529,8 +531,8 @@ mod long {
             Ok(())
         })
         .await;
-        // Then with the usual retention: with the short one stores are flushed every second, perhaps between the loss
-        // of files and its discovery, and a leader whose flush fails hands over to nobody.
+        // Now with the default retention. With the short one, stores are flushed every second, perhaps between the loss
+        // of files and its detection, and a leader whose flush fails does not transfer its leadership.
         for number in 1..=3 {
             grid.instance(number).signal("TERM");
         }
@@ -550,10 +552,10 @@ mod long {
         grid.expect_error("files lost or damaged");
         let bank = Bank::start(&gateways, ACCOUNTS, 6, 2, 31);
         bank.progress(100).await;
-        // The pace of transfers during each rebuild, by that before it. Machines have moments of their own: what the
-        // loss of a follower costs, or that of a leader, shows both times.
+        // The transfer rate during each rebuild, relative to the rate before it. The machine has random slow moments,
+        // but a real cost of losing a follower or a leader shows in both attempts.
         let mut paces = [(false, 0.0_f64), (true, 0.0)];
-        // A follower's files, then a leader's. Each is repeated once if its pace was too low.
+        // A follower's files, then a leader's. Each is retried once if it was too slow.
         for leads in [false, true, false, true] {
             if paces[usize::from(leads)].1 > PACE_MIN {
                 continue;

@@ -52,7 +52,7 @@ const NEEDS_LEVEL_3: [(&str, &str); 16] = [
     ("ALTER TABLE plain ENABLE ROW LEVEL SECURITY", "0A000"),
 ];
 
-/// Ends an instance as an operator would, and starts it with another program.
+/// Stops an instance as an operator would, and starts it with another binary.
 async fn restart_with_binary(grid: &mut Grid, number: usize, program: Option<&Path>) {
     let up_since = async |grid: &Grid| {
         let (known, name) = (grid.admin().display().await?.instances, format!("instance{number}"));
@@ -64,7 +64,7 @@ async fn restart_with_binary(grid: &mut Grid, number: usize, program: Option<&Pa
     assert!(instance.await_exit(SETTLE).await.success(), "instance{number} stops cleanly");
     instance.set_program(program);
     grid.restart(number);
-    // A sole manager has nobody to record its stop: until its first report it shows its elements as they were.
+    // No other manager can record a sole manager's stop, so its elements keep their old status until its first report.
     eventually("the new start is recorded", SETTLE, async || {
         anyhow::ensure!(up_since(grid).await?.is_some_and(|since| Some(since) != before));
         Ok(())
@@ -74,8 +74,8 @@ async fn restart_with_binary(grid: &mut Grid, number: usize, program: Option<&Pa
     grid.await_leaders_spread().await;
 }
 
-/// Everything that clients can bring into the log of a replica set, so that programs of both kinds apply it: schema changes, large transactions in batches,
-/// transactions that are taken back, rows that are deleted.
+/// Writes every kind of log entry that clients can cause, for both versions to apply: schema changes, large
+/// transactions in batches, rollbacks and deletions.
 async fn write_all_kinds(grid: &Grid, gateway: usize, table: &str) {
     let mut session = grid.session(gateway);
     session.batch(&format!("CREATE TABLE {table} (id bigint PRIMARY KEY, v text)")).await.unwrap();
@@ -285,7 +285,7 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
 async fn a_grid_is_upgraded_under_load_and_back() {
     let released = Released::unpack(RELEASE_LEVEL_1);
     let old = released.server();
-    // So little that the larger transactions are sent ahead in batches.
+    // Small enough that the larger transactions are staged in batches.
     let config = "transaction_memory = \"1MiB\"".to_owned();
     let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
     let gateways = grid.gateways();
@@ -293,11 +293,11 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     let bank = Bank::start_retrying(&gateways, ACCOUNTS, 4, 1, 15);
     bank.progress(100).await;
 
-    // Restarts may gather the clients at one gateway. An instance gets the key when it has run the old program for the last time.
+    // Restarts may gather the clients at one gateway. An instance gets the key after its last run of the old version.
     let keep_spread = |grid: &mut Grid, number| grid.configure(number, "leaders_follow_load", "off");
     keep_spread(&mut grid, 1);
 
-    // One log, applied by both programs: every comparison of replicas checks that they do the same.
+    // Both versions apply the same log, so every comparison of replicas checks that they agree.
     for number in 1..=3 {
         restart_with_binary(&mut grid, number, None).await;
         write_all_kinds(&grid, number % 3 + 1, &format!("kinds{number}")).await;
@@ -311,7 +311,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
         assert!(refusal.to_string().contains("needs feature level 2"), "{new}: {refusal}");
     }
 
-    // The way back, which leads over the same data.
+    // The downgrade, on the same data.
     for number in [2, 3] {
         restart_with_binary(&mut grid, number, Some(&old)).await;
         bank.progress(100).await;
@@ -333,7 +333,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     grid.settled().await;
     grid.await_leaders_spread().await;
     write_all_kinds(&grid, 3, "after").await;
-    // The released program wrote this table.
+    // The released version wrote this table.
     let mut session = grid.session(3);
     session.batch("CREATE UNIQUE INDEX ON kinds1 (right(v, 5), w)").await.unwrap();
     session.batch("ALTER TABLE back ADD FOREIGN KEY (id) REFERENCES kinds1").await.unwrap();

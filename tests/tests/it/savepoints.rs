@@ -1,4 +1,5 @@
-//! Savepoints over several replica sets: what was taken back is nowhere, all else is everywhere, also where rows go to the replica sets before the commit.
+//! Savepoints over several replica sets: rolled-back changes appear nowhere and all others everywhere, also if rows are
+//! staged at the replica sets before the commit.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -60,14 +61,15 @@ async fn savepoint_rollback_is_bounded_by_transaction_memory() {
             "INSERT INTO big SELECT i, 'long enough that all of them are more than a gateway keeps' FROM generate_series({from}, {to}) AS g(i)"
         )
     };
-    // Rows from before the savepoint go ahead; it takes back what came after it, a change of one that is staged included.
+    // Rows from before the savepoint are staged. The rollback undoes later changes, including one to a staged row.
     session.batch(&format!("BEGIN; {}; SAVEPOINT s; {}", insert(1, 20_000), insert(20_001, 20_500))).await.unwrap();
     session.batch("UPDATE big SET v = 'changed' WHERE id = 1; DELETE FROM big WHERE id = 2").await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM big").await.unwrap(), 20_499);
     assert_eq!(session.refused("INSERT INTO big VALUES (3, 'there')").await, "23505");
     session.batch("ROLLBACK TO s").await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM big WHERE v <> 'changed'").await.unwrap(), 20_000);
-    // Too much behind it: it may be kept, but not taken back. A later savepoint is none the worse.
+    // Too much was written after this savepoint: it can be released, but not rolled back to. A later savepoint still
+    // works.
     session.batch(&insert(30_001, 50_000)).await.unwrap();
     session.batch("SAVEPOINT later; DELETE FROM big WHERE id = 30001").await.unwrap();
     assert_eq!(session.refused("ROLLBACK TO s").await, "54000");

@@ -1,5 +1,5 @@
-//! Tables that are emptied and replaced by one gateway while others, with plans made before, go on writing: each row lies in the table that its
-//! transaction saw, and none is lost in between.
+//! One gateway truncates and replaces tables while others keep writing with older plans. Each row must land in the
+//! table that its transaction saw, and none may be lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -10,14 +10,14 @@ use quorate_tests::sql::{Failure, Session, with_retries};
 use quorate_tests::wait::eventually;
 use tokio::task::JoinSet;
 
-/// How often the table is replaced, and as often emptied.
+/// The number of times that the table is replaced, and also truncated.
 const ROUNDS: i64 = 12;
 
-/// Of a writer after each statement, and once more for each time that the change of the table has lost.
+/// A writer's pause after each statement. It grows by this much with each conflict of the schema change.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The table's form in this round: columns come in another order, and one more is there every other time. A row knows from its default in which
-/// form it was written.
+/// The table's definition in this round: the column order changes, and every other round adds a column. A default
+/// records in each row under which definition it was written.
 fn create(round: i64) -> String {
     let columns = match round % 4 {
         0 => format!("id bigint PRIMARY KEY, made bigint DEFAULT {round}"),
@@ -28,7 +28,7 @@ fn create(round: i64) -> String {
     format!("CREATE TABLE t ({columns}) DISTRIBUTE BY HASH (id)")
 }
 
-/// Inserts rows by a statement that is prepared once, until told to stop; gives the number of rows acknowledged.
+/// Inserts rows with one prepared statement until it is stopped. Returns the number of acknowledged rows.
 async fn writer(
     mut session: Session,
     first: i64,
@@ -52,7 +52,8 @@ async fn writer(
                 assert!(failure.is_retryable(), "a writer must not notice more than a conflict: {failure}");
             }
         }
-        // Who reads the whole table and then changes it loses to every row written meanwhile: without pauses it would never win.
+        // A transaction that reads the whole table and then alters it conflicts with every concurrent write, so without
+        // pauses it would never commit.
         tokio::time::sleep(PAUSE * (1 + losses.load(Ordering::Relaxed) as u32)).await;
     }
     rows
@@ -103,7 +104,7 @@ async fn statements_that_touch_no_row_see_ddl_from_another_gateway() {
         ("DROP TABLE t", "INSERT INTO t SELECT 1, 1 WHERE false", Some("42P01")),
         ("DROP TABLE t", "EXPLAIN SELECT * FROM t", Some("42P01")),
     ] {
-        // The gateway that makes a table knows it so.
+        // The gateway that creates a table has its current definition.
         asks.batch("DROP TABLE IF EXISTS t").await.unwrap();
         asks.batch("CREATE TABLE t (id integer PRIMARY KEY, v integer NOT NULL)").await.unwrap();
         changes.batch(change).await.unwrap();
@@ -162,8 +163,8 @@ mod long {
             })
             .await;
             for ddl in ["TRUNCATE t".to_owned(), format!("DROP TABLE t; {}", create(round + 1))] {
-                // Writers are in the way of the count again and again, what a transaction with reads must expect; they
-                // slow down until it wins.
+                // The count conflicts with the writers repeatedly, as any transaction with reads may. They slow down
+                // until it commits.
                 let start = std::time::Instant::now();
                 found += loop {
                     match change(&mut session, round, &ddl).await {

@@ -1,18 +1,21 @@
-//! What operators type when instances are lost, and what they see: the scripts in `tests/screens`. While only managers fail, a client writes and must
-//! notice nothing.
+//! Runs the scripts in `tests/screens`: an operator's commands after the loss of instances, and their output. While
+//! only managers fail, a client keeps writing and must see no error.
 //!
 //! | Line | Meaning |
 //! |---|---|
 //! | `// …` | a comment |
-//! | `N$ COMMAND` | `quorate-admin` at instance N. What follows is its screen, and `[exit C]` unless that is 0. `mgmtExamine` and `dbStatus` are repeated until they show that |
+//! | `N$ COMMAND` | `quorate-admin` at instance N. Its output follows, and `[exit C]` unless that is 0 |
 //! | `N$ sql STATEMENTS` | the same for `quorate sql` |
 //! | `! paste` | gives the commands that were recommended last to a shell |
-//! | `! kill N…`, `! lose N…`, `! start N…` | ends processes, ends them for good, starts them again |
+//! | `! kill N…`, `! lose N…`, `! start N…` | ends processes, ends them permanently, starts them again |
 //! | `! hear` | waits until all instances act on what management has decided |
 //! | `! cut N…` | takes their power |
 //! | `! add N…` | starts one more instance, with these `management_peers`, and waits until it is up |
 //!
-//! Screens are compared word by word, without the rules of tables; `*` stands for a word, `…` for the rest of a line, `@N` for the address of instance N.
+//! `mgmtExamine` and `dbStatus` are retried until their output matches.
+//!
+//! Screens are compared word by word, without the rules of tables; `*` stands for a word, `…` for the rest of a line,
+//! `@N` for the address of instance N.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -101,7 +104,7 @@ async fn run_script(grid: &mut Grid, script: &str) {
                 Some(statements) => sql(port, statements).await,
                 None => admin.run(&command.split(' ').collect::<Vec<_>>()).await,
             };
-            // How far a command has come is said only if it takes its time.
+            // A command prints its progress only if it is slow.
             let notes = ended.err.lines().filter(|line| {
                 ended.code != 0
                     || !(command.ends_with("-yes") || command.ends_with("-wait"))
@@ -129,9 +132,10 @@ async fn run_script(grid: &mut Grid, script: &str) {
     }
 }
 
-/// Runs a script on so many instances that only manage, of which the first is active, and three that hold the data.
+/// Runs a script on management-only instances, of which the first is active, and three data instances.
 async fn run(managers: usize, script: &str) {
-    // Screens name the active manager, so a busy machine must not depose it; a failover still has to fit into the 3 s that commands wait for one.
+    // Screens name the active manager, so a busy machine must not depose it. A failover must still fit into the 3 s
+    // that commands wait for one.
     let config = "election_min = '700ms'\nelection_max = '1100ms'".to_owned();
     let options =
         Options { instances: managers + 3, managers: Some(managers), dedicated: true, config, ..Options::default() };
@@ -177,7 +181,7 @@ async fn t123_t136_the_recommended_commands_repair_the_loss_of_most_or_all_manag
     run(3, include_str!("../../screens/lost_managers")).await;
 }
 
-/// Runs a script on so many instances that all manage, and hold two replica sets.
+/// Runs a script on instances that all have the management role, and hold two replica sets.
 async fn run_on_data(instances: usize, script: &str) {
     let mut grid = Grid::start_with(Options { instances, replica_sets: 2, ..Options::default() }).await;
     run_script(&mut grid, script).await;
@@ -220,7 +224,7 @@ async fn t10_two_of_three_copies_are_lost_and_their_set_is_evicted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t12_t81_t83_t85_t87_t88_a_set_failure_at_durability_0_rolls_all_sets_back_to_an_epoch() {
-    // Epochs are made when the script says so.
+    // Only the script creates epochs.
     let config = "epoch_interval = '8760h'\nreplica_set_timeout = '3s'".to_owned();
     let options = Options { instances: 6, replica_sets: 2, config, power_cuts: true, ..Options::default() };
     let mut grid = Grid::start_with(Options { managers: Some(3), ..options }).await;

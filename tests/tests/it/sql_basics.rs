@@ -85,7 +85,7 @@ async fn copy_goes_into_a_table_that_was_changed_through_another_instance() {
     let changes = ["TRUNCATE item".to_owned(), format!("DROP TABLE item; {create}")];
     for change in changes {
         grid.session(1).batch(&change).await.unwrap();
-        // Its data cannot be sent twice by the server, so that the client would have to begin again.
+        // The server cannot replay the COPY data, so the client would have to retry.
         let client = session.client().await.unwrap();
         let mut sink = Box::pin(client.copy_in("COPY item FROM STDIN").await.unwrap());
         sink.send(std::io::Cursor::new(b"1\tnew\n2\tnew\n".to_vec())).await.unwrap();
@@ -142,7 +142,7 @@ async fn a_prepared_write_whose_result_type_changed_fails_without_effect() {
     grid.session(2).batch("ALTER TABLE t ADD COLUMN v bigint").await.unwrap();
     let error = client.query(&insert, &[&2_i64]).await.unwrap_err();
     let error = error.as_db_error().unwrap();
-    // By the routine drivers see that they only have to prepare it again.
+    // Drivers recognize by the error's routine field that they only have to prepare the statement again.
     assert_eq!((error.code().code(), error.routine()), ("0A000", Some("RevalidateCachedQuery")));
     assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 1);
     grid.finish().await;

@@ -1,5 +1,5 @@
-//! Transactions above the gateway's memory, whose rows go to the replica sets before the commit: whoever dies in between, all of their rows are
-//! there afterwards or none, as the client was told.
+//! Transactions that exceed the gateway's buffer, and stage their rows at the replica sets before the commit. Whichever
+//! instance crashes, all of their rows or none are there afterwards, in line with the client's outcome.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ async fn grid() -> Grid {
     grid
 }
 
-/// Lets an instance crash at a failpoint while a large INSERT runs through the gateway `through`: how many of its rows are there afterwards,
-/// and what the client was told.
+/// Crashes an instance at a failpoint while a large INSERT runs through the gateway `through`. Returns the number of
+/// its rows that are there afterwards, and the client's outcome.
 async fn crash(grid: &mut Grid, round: i64, victim: usize, through: usize, failpoint: &str) -> (i64, Outcome) {
     grid.kill(victim);
     grid.restart_with(victim, &[format!("{failpoint}=exit")]);
@@ -59,10 +59,10 @@ async fn a_gateway_that_dies_while_it_stages_leaves_nothing() {
     let mut grid = grid().await;
     let (count, client_result) = crash(&mut grid, 1, 2, 2, "gateway.after_stage").await;
     assert_eq!((count, client_result), (0, Outcome::Unknown));
-    // What it had staged is dropped, and does not stand in the way of the same rows.
+    // The staged rows are dropped, and do not block an insert of the same rows.
     let again = "INSERT INTO big SELECT i, 1, 'x' FROM generate_series(1, 30000) AS g(i)";
     eventually("the dead gateway's rows are dropped", SETTLE, async || match grid.session(1).batch(again).await {
-        // An earlier try was done, and its answer lost.
+        // An earlier attempt succeeded, and its response was lost.
         Err(failure) if failure.code() == Some("23505") => Ok(()),
         outcome => Ok(outcome?),
     })

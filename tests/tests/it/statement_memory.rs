@@ -1,4 +1,4 @@
-//! No statement takes an instance's memory, and what sessions take can be seen in SQL.
+//! No statement can exhaust an instance's memory, and each session's usage is visible in SQL.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -22,12 +22,12 @@ fn greedy_statements() -> Vec<(&'static str, String)> {
     lines.map(|line| (&line[..5], line[6..].split(['⟨', '⟩']).map(expand).collect())).collect()
 }
 
-/// What has no room in memory may go to disk, and find none there either.
+/// A statement that exceeds its memory may spill, and then run out of disk space.
 fn sqlstate_matches(given: &str, code: &str) -> bool {
     given == code || (given, code) == ("53100", "53200")
 }
 
-/// A statement that begins with the name of a way in brackets is sent in that way.
+/// A prefix in brackets selects how the statement is sent.
 async fn send(client: &Client, statement: &str) -> Result<(), tokio_postgres::Error> {
     let megabyte = "x".repeat(1 << 20);
     let (way, statement) =
@@ -223,7 +223,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
     async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
-        // `make soak` lets queries spill until the disk has no room for it.
+        // `make soak` lets queries spill until the disk is full.
         let config = format!(
             "memory_limit = '256MiB'\n{}",
             std::env::var("QUORATE_SPILL").unwrap_or("spill_limit = '64MiB'".to_owned())
@@ -278,7 +278,7 @@ mod long {
             JOIN generate_series(1, 2000) h ON g = h WHERE length(v) <> h";
         modest.batch("CREATE SEQUENCE s").await.unwrap();
         assert_eq!(modest.number(drawing).await.unwrap(), 2000);
-        // All is given back.
+        // All memory is released.
         assert_eq!(modest.number("SELECT length(repeat('x', 15000000))").await.unwrap(), 15_000_000);
         grid.finish().await;
     }

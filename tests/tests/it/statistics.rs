@@ -18,7 +18,7 @@ async fn load(session: &mut Session, ids: std::ops::Range<i64>) {
     session.batch(&insert).await.unwrap();
 }
 
-/// Waits until the session's gateway estimates about so many rows for a table.
+/// Waits until the session's gateway estimates about this many rows for a table.
 async fn await_estimate(grid: &Grid, gateway: usize, table: &str, rows: i64) {
     eventually(&format!("gateway {gateway} estimates {rows} rows in {table}"), SAMPLE_TIMEOUT, async || {
         let query = format!("SELECT reltuples::bigint FROM pg_class WHERE relname = '{table}'");

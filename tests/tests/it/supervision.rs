@@ -1,4 +1,5 @@
-//! `quorate supervise` and `instanceExec`: what has failed is started again, what was stopped on purpose is not, and nothing is restarted in vain.
+//! `quorate supervise` and `instanceExec`: a failed instance is restarted, one that was stopped on purpose is not, and
+//! neither is one that cannot start.
 
 use std::path::Path;
 use std::process::Command;

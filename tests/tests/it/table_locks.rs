@@ -141,7 +141,7 @@ async fn exclusive_ddl_and_readers_wait_for_each_other() {
     let read = "BEGIN; SELECT FROM p; SELECT FROM c; SELECT FROM log";
     for change in ["ALTER TABLE p ADD CHECK (n >= 0)", "TRUNCATE p CASCADE", "TRUNCATE log1", "BEGIN; LOCK c; COMMIT"] {
         must(&mut reader, read).await;
-        // A reader that goes on to write passes the DDL that waits for it.
+        // A reader that then writes bypasses the DDL that waits for it.
         let commit = must(&mut reader, "UPDATE p SET n = 1; DELETE FROM c; COMMIT");
         after_wait(&grid, &mut admin, change, commit).await.unwrap_or_else(|failure| panic!("{change}: {failure}"));
     }

@@ -1,4 +1,5 @@
-//! Instances come and go while clients work: elements move, nothing acknowledged is lost, and whoever was deleted stays out.
+//! Instances are added and removed under load: elements move, no acknowledged write is lost, and a deleted instance
+//! cannot rejoin.
 
 use anyhow::ensure;
 use quorate_proto::admin::{InstanceLoad, TopologyReply};
@@ -15,7 +16,7 @@ pub(super) async fn await_topology(grid: &Grid, what: &str, holds: impl Fn(&Topo
     .await
 }
 
-/// That of the instance which the test calls by this number: the grid numbers them as they join.
+/// The load of the instance with this number in the test. The grid's own numbers follow the order of joining.
 pub(super) fn load_of(reply: &TopologyReply, number: usize) -> &InstanceLoad {
     let name = format!(".instance{number}");
     reply.instances.iter().find(|load| load.name.ends_with(&name)).expect("the grid has it")
@@ -42,7 +43,7 @@ pub(super) async fn fill(grid: &Grid, table: &str, rows: u32) {
     grid.session(1).batch(&sql).await.unwrap();
 }
 
-/// The manual's cure for an instance that cannot start on its directory any more.
+/// The manual's remedy for an instance that cannot start on its directory any more.
 pub(super) async fn replace_in_place(grid: &mut Grid, number: usize) {
     let name = format!("localhost.instance{number}");
     eventually("it is missed and replaced", SETTLE, async || {

@@ -1,4 +1,5 @@
-//! `quorate-torture` finds nothing in Quorate, finds each rule that is left out, and finds in PostgreSQL what its levels are known for.
+//! `quorate-torture` finds no anomaly in Quorate, detects each disabled rule, and finds the known anomalies of
+//! PostgreSQL's isolation levels.
 //!
 //! Rules that show only after several changes of leader are left to `make torture`.
 
@@ -8,10 +9,10 @@ use quorate_tests::instance::program;
 use quorate_tests::postgres::Postgres;
 use serde_json::json;
 
-/// An anomaly needs a race, so runs are repeated until one shows it: at most so many.
+/// An anomaly needs a race, so a run is repeated until one appears, at most this many times.
 const RUNS_MAX: u32 = 15;
 
-/// The exit code, and all that it said, the verdict first.
+/// The exit code, and all output with the verdict first.
 fn torture(arguments: &[&str]) -> (i32, String) {
     let output = Command::new(program("quorate-torture")).args(arguments).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
@@ -28,7 +29,7 @@ fn run(line: &str, more: &[&str], expected: &[i32]) -> String {
     report
 }
 
-/// Runs until each of `wanted` was said, and gives all verdicts.
+/// Runs until each of `wanted` was reported, and returns all verdicts.
 fn run_until_found(line: &str, wanted: &[&str]) -> String {
     let mut report = String::new();
     for _ in 0..RUNS_MAX {

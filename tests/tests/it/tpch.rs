@@ -1,6 +1,6 @@
 //! TPC-H at scale 0.1, 866,602 rows: each of its 22 queries gives the rows that PostgreSQL gives, in PostgreSQL's text.
 //!
-//! The tables and queries are in `tests/tpch`. Answers are compared in the order of their rows, as far as ORDER BY settles it.
+//! The tables and queries are in `tests/tpch`. Results are compared in row order, as far as ORDER BY determines it.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,9 +13,9 @@ use quorate_tests::postgres::Postgres;
 use quorate_tests::sql::{Failure, Session};
 use quorate_tests::tpch::{TABLES, generate};
 
-/// The queries that order by sums or prices and dates, which several rows may share, with the places of these keys in the answer: the rows
-/// are compared in any order, their keys in order. All others have one row, or order by what no two rows of the answer share: all that
-/// they group by, the key of a table, or the name of a supplier, which is made of its key.
+/// The queries whose sort keys (sums, prices or dates) can tie, with the ordinals of those keys. Their rows are
+/// compared in any order, and their keys in order. All other queries have one row, or sort by something unique: all
+/// grouping keys, a primary key, or a supplier's name, which is derived from its key.
 const TIES: &[(u32, &[usize])] = &[(3, &[1, 2]), (5, &[1]), (10, &[2]), (11, &[1]), (18, &[4, 3])];
 
 /// Values as text; NULL is `None`.
@@ -27,7 +27,7 @@ fn file(name: &str) -> String {
 
 async fn load(session: &mut Session, table: &str, data: &[Bytes]) {
     let client = session.client().await.unwrap();
-    // The gateway cannot repeat what it does not have any more.
+    // The gateway cannot retry, because it no longer has the data.
     for last in [false, true] {
         let copy = client.copy_in(&format!("COPY {table} FROM STDIN WITH (DELIMITER '|')")).await.unwrap();
         let mut copy = std::pin::pin!(copy);
@@ -41,14 +41,14 @@ async fn load(session: &mut Session, table: &str, data: &[Bytes]) {
     }
 }
 
-/// The answer with its time.
+/// The result and its latency.
 async fn timed_query(session: &mut Session, query: &str) -> (Result<Vec<Row>, Failure>, Duration) {
     let start = Instant::now();
     let answer = session.rows(query).await;
     (answer, start.elapsed())
 }
 
-/// An answer as it is compared: the keys of the rows as they came, where no more than these is settled, and the rows.
+/// A result in comparable form: the sort keys in their order, if only these are determined, and the rows.
 fn normalize(query: u32, mut rows: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
     let Some((_, keys)) = TIES.iter().find(|(tied, _)| *tied == query) else { return (Vec::new(), rows) };
     let order = rows.iter().map(|row| keys.iter().map(|key| row[*key].clone()).collect()).collect();

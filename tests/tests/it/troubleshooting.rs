@@ -1,5 +1,5 @@
-//! The remedies in `docs/operating/troubleshooting.md` work. [`TESTS_BY_FAILURE`] names the test of each failure; tests that
-//! belong nowhere else are here.
+//! The remedies in `docs/operating/troubleshooting.md` work. [`TESTS_BY_FAILURE`] names the test of each failure; tests
+//! that belong nowhere else are here.
 
 use std::fs;
 use std::process::Command;
@@ -74,7 +74,8 @@ fn every_failure_of_the_manual_has_its_test() {
     }
 }
 
-/// One set with rows, whose third instance is down. All are founders, so that elements have the numbers of their instances.
+/// One set with rows, whose third instance is down. All three bootstrap the grid, so elements have the numbers of their
+/// instances.
 async fn grid_with_third_down() -> Grid {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     fill(&grid, "t", 10).await;
@@ -116,7 +117,7 @@ async fn an_instance_with_a_damaged_log_or_identity_is_replaced() {
 async fn t24_t63_an_unreadable_element_loads_once_it_is_readable() {
     let mut grid = grid_with_third_down().await;
     grid.expect_error("load failed");
-    // Root may read everything; a link to itself nobody can follow.
+    // Root may read any file, but cannot follow a link to itself.
     let [identity, store] = ["identity", "elements/3/CURRENT"].map(|name| {
         let file = grid.instance(3).data().join(name);
         fs::rename(&file, file.with_extension("aside")).unwrap();
@@ -225,7 +226,7 @@ async fn the_only_copy_resumes_from_an_old_snapshot_on_request() {
     fs::remove_dir_all(&data).unwrap();
     fs::rename(old, data).unwrap();
 
-    // By force if its peers take their time to say what they know.
+    // It exits forcibly if its peers are slow to report their state.
     grid.expect_error("keep this one");
     grid.restart(3);
     assert!(!grid.instance(3).await_exit(SETTLE).await.success() && grid.log_text(3).contains("keep this one"));

@@ -81,7 +81,7 @@ async fn changes_of_k_that_bring_and_drop_a_witness_survive_kills() {
         Grid::start_with(Options { instances: 4, managers: Some(1), k: 1, replica_sets: 1, ..Options::default() })
             .await;
     fill(&grid, "t", 6000).await;
-    // The witness that comes; then the one that goes, with the leader and manager.
+    // First the new witness fails, and then the departing one, with the leader and manager.
     for (k, others) in [(2, None), (3, Some(1))] {
         let mut elements = grid.status().await.unwrap().elements;
         grid.admin().must("gridBalance -bandwidth 1").await;
@@ -116,7 +116,7 @@ mod long {
         Bank::create(&grid.gateways(), 500).await.unwrap();
         let bank = Bank::start(&grid.gateways(), 500, 4, 1, 2);
         grid.kill(1);
-        // Every ordered pair: who has missed commits comes back while one that has them is gone.
+        // For every ordered pair: the instance that missed commits returns while one that has them is down.
         for (back, killed) in [(1, 2), (2, 1), (1, 3), (3, 2), (2, 3), (3, 1)] {
             bank.progress(100).await;
             grid.kill(killed);

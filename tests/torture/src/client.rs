@@ -1,4 +1,4 @@
-//! One connection, used so that the outcome of every operation can be told. Nothing is ever sent twice.
+//! One connection, which classifies the outcome of every operation. No statement is ever sent twice.
 
 mod extended;
 mod parameters;
@@ -13,15 +13,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::history::Outcome;
 
-/// For an answer. Longer than a gateway waits for a replica set, so that its own verdict is heard and checked.
+/// The response timeout. Longer than a gateway waits for a replica set, so that the gateway's own error is received and
+/// checked.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
-/// The longest pause of a client that dawdles: enough for a change of leader.
+/// The longest pause of a slow client: enough for a change of leader.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How a statement ended that got no result. `may_commit` says whether it could have committed something: COMMIT, or a writing statement outside a
-/// block. Checkers are only as good as this distinction.
+/// The outcome of a failed statement. `may_commit` is true if it could have committed something: COMMIT, or a writing
+/// statement outside a block. All checkers depend on this distinction.
 pub fn outcome(state: Option<&SqlState>, may_commit: bool) -> Outcome {
-    // The end of a session can fall between commit and answer.
+    // A session can end between the commit and its response.
     let is_cut_off = state.is_none_or(|state| state.code().starts_with("57P") || state.code().starts_with("08"));
     if state == Some(&SqlState::T_R_STATEMENT_COMPLETION_UNKNOWN) || (may_commit && is_cut_off) {
         Outcome::Unknown
@@ -37,7 +38,7 @@ pub struct Failure {
     pub outcome: Outcome,
     /// If the server gave one.
     pub state: Option<SqlState>,
-    /// For people.
+    /// A human-readable message.
     pub text: String,
 }
 
@@ -47,7 +48,7 @@ impl Failure {
         Failure { outcome: Outcome::Refused, state: Some(SqlState::NO_DATA), text: why.to_owned() }
     }
 
-    /// An answer that no state of the tables explains. It is an anomaly by itself.
+    /// A result that no state of the tables explains. It is an anomaly by itself.
     pub fn impossible_result(text: String) -> Failure {
         Failure { outcome: Outcome::Unknown, state: Some(SqlState::DATA_CORRUPTED), text }
     }
@@ -166,14 +167,14 @@ pub struct Client {
     is_slow: bool,
     /// How it sends its statements.
     pub protocol: Protocol,
-    /// How long it has dawdled so far.
+    /// The total length of its deliberate pauses.
     pub paused: Duration,
-    /// For all its choices.
+    /// The source of all its random choices.
     pub rng: StdRng,
 }
 
 impl Client {
-    /// Connects, and asks for a level of isolation. One that `is_slow` pauses between and in its operations.
+    /// Connects, and sets the isolation level. A client that `is_slow` pauses between and within its operations.
     pub async fn connect(
         gateway: &Config,
         isolation: &str,
@@ -187,7 +188,8 @@ impl Client {
         Ok(Client { session, in_block: false, unsent: None, statements, is_slow, protocol, paused, rng })
     }
 
-    /// Runs a statement whose columns are integers, or texts of integers and blanks. A row is all its integers; NULL adds none.
+    /// Runs a statement whose columns are integers, or texts of integers and blanks. A row is all its integers; NULL
+    /// adds none.
     pub async fn rows(&mut self, sql: impl Into<String>) -> Result<Rows, Failure> {
         Ok(self.batch(vec![sql.into()]).await?.concat())
     }
@@ -245,8 +247,8 @@ impl Client {
         self.rows(sql).await.map(drop)
     }
 
-    /// Opens a block, which ends with the operation. Of those that will only read, half say so, and so read at a cut.
-    /// Returns whether the block is READ ONLY.
+    /// Opens a block, which ends with the operation. Half of the blocks that only read are declared READ ONLY, and so
+    /// use a global snapshot. Returns whether this one is.
     pub async fn begin(&mut self, only_reads: bool) -> Result<bool, Failure> {
         self.in_block = true;
         let says_so = only_reads && self.rng.random();
@@ -258,8 +260,8 @@ impl Client {
         Ok(says_so)
     }
 
-    /// A place at which a client that dawdles may pause. Busy clients all get stuck in the first moment of a fault; it takes one that comes late
-    /// to ask a deposed leader, or to read under one leader and commit under the next.
+    /// A point at which a slow client may pause. Busy clients all block in the first moment of a fault. Only a late one
+    /// sends a request to a deposed leader, or reads under one leader and commits under the next.
     pub async fn maybe_pause(&mut self) {
         if self.is_slow {
             let pause = PAUSE_MAX.mul_f64(self.rng.random::<f64>().powi(2));
@@ -268,7 +270,8 @@ impl Client {
         }
     }
 
-    /// Ends an operation that has come to `result`: commits its block, if all is well. Gives the final result, and what was sent.
+    /// Ends an operation with `result`, and commits its block if that is a success. Returns the final result, and the
+    /// statements that were sent.
     pub async fn finish_operation(&mut self, mut result: Result<(), Failure>) -> (Result<(), Failure>, Vec<String>) {
         if result.is_ok() && std::mem::take(&mut self.in_block) {
             result = self.execute("COMMIT").await;
@@ -276,7 +279,7 @@ impl Client {
         (result, std::mem::take(&mut self.statements))
     }
 
-    /// Rolls back what has failed. Whether the session can be used further.
+    /// Rolls back after a failure. Returns whether the session is still usable.
     pub async fn recover(&mut self, failure: &Failure) -> bool {
         let is_alive = outcome(failure.state.as_ref(), true) == Outcome::Refused;
         self.unsent = None;

@@ -1,4 +1,5 @@
-//! A history in the form that Jepsen's checkers, Elle and Knossos, read: an invocation and a completion for each operation, in the order of time.
+//! Writes a history in the format of Jepsen's checkers, Elle and Knossos: an invocation and a completion for each
+//! operation, ordered by time.
 
 use std::collections::HashMap;
 use std::io::{self, Write};
@@ -11,7 +12,7 @@ use crate::history::{Outcome, Record};
 #[derive(Default)]
 pub struct Edn {
     events: Vec<(u64, String)>,
-    /// By client. A process ends with an unknown outcome, since that operation never does.
+    /// Each client's current process. An unknown outcome ends a process, since that operation never completes.
     processes: HashMap<usize, usize>,
     begun: usize,
 }
@@ -24,7 +25,7 @@ impl Edn {
             self.begun - 1
         });
         let (kind, shown) = match record.operation.outcome {
-            // One that became another, as a compare-and-set that missed, has failed in Jepsen's terms.
+            // An operation that changed its kind, such as a compare-and-set that missed, has failed in Jepsen's terms.
             Outcome::Ok if record.operation.what["f"] == record.request["f"] => ("ok", &record.operation.what),
             Outcome::Ok | Outcome::Refused => ("fail", &record.request),
             Outcome::Unknown => {
@@ -40,7 +41,7 @@ impl Edn {
         }
     }
 
-    /// One map a line.
+    /// Writes one map per line.
     pub fn write(mut self, mut to: impl Write) -> io::Result<()> {
         self.events.sort_by_key(|(time, _)| *time);
         for (index, (time, event)) in self.events.iter().enumerate() {

@@ -1,7 +1,8 @@
-//! What happened in a run, as it is stored: for each workload a line of JSON for each operation, and one [`RunMetadata`] of all the rest.
+//! The stored history of a run: for each workload, one line of JSON per operation, and one [`RunMetadata`] for
+//! everything else.
 //!
-//! All times are nanoseconds on the one [`Clock`] of the rig. An operation's times enclose all of its messages, so a rig that is held up can only
-//! miss an anomaly, never invent one.
+//! All times are nanoseconds on one [`Clock`]. An operation's times enclose all of its messages, so a stall of this
+//! process can hide an anomaly, but never invent one.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -51,18 +52,18 @@ pub enum Outcome {
 /// One operation of one client, as checkers see it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Operation<T> {
-    /// What was done, and what was seen.
+    /// The operation, with its result.
     pub what: T,
     /// When it was sent.
     pub begin: u64,
-    /// When its answer was there, or its client gave up.
+    /// When its response arrived, or its client gave up.
     pub end: u64,
     /// How it ended.
     pub outcome: Outcome,
 }
 
 impl<T> Operation<T> {
-    /// The same, told otherwise.
+    /// A copy with another representation of the operation.
     pub fn with<U>(&self, what: U) -> Operation<U> {
         Operation { what, begin: self.begin, end: self.end, outcome: self.outcome }
     }
@@ -76,19 +77,19 @@ pub fn acknowledged<T>(history: &[Operation<T>]) -> impl Iterator<Item = (usize,
 /// A line of a history. Lines are in the order of their ends.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Record<T> {
-    /// What checkers see.
+    /// An operation as the checkers see it.
     #[serde(flatten)]
     pub operation: Operation<T>,
-    /// `what` before anything was seen.
+    /// The operation as it was requested, without its result.
     pub request: T,
     /// From 0, in each workload.
     pub client: usize,
     /// From 1.
     pub gateway: usize,
-    /// How much of its time the client dawdled.
+    /// The part of its time that the client spent in deliberate pauses.
     #[serde(default)]
     pub paused: u64,
-    /// What was sent.
+    /// The statements that were sent.
     pub statements: Vec<String>,
     /// The SQLSTATE, if the server gave one.
     pub state: Option<String>,
@@ -105,7 +106,7 @@ pub fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<impl Iterator<It
     }))
 }
 
-/// What happened beside the operations.
+/// The facts about a run other than its operations.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RunMetadata {
     /// The command that repeats the run.
@@ -115,7 +116,7 @@ pub struct RunMetadata {
     pub model: Model,
     /// Their names, and the bytes of their histories.
     pub workloads: Vec<(String, u64)>,
-    /// The names of those that were asked for.
+    /// The names of the requested faults.
     pub faults: Vec<String>,
     /// How many there were from the beginning to the end.
     pub gateways: usize,
@@ -125,27 +126,27 @@ pub struct RunMetadata {
     pub episodes: Vec<Episode>,
     /// Whenever they were seen to have changed: the time, and for each replica set the instance that leads it.
     pub leaders: Vec<(u64, Vec<Option<usize>>)>,
-    /// What went wrong that no history shows: a crash, a grid that did not recover, copies that differ.
+    /// Failures that no history shows: a crash, a grid that did not recover, or replicas that differ.
     #[serde(rename = "troubles")]
     pub problems: Vec<String>,
 }
 
 impl RunMetadata {
-    /// Its name in the directory of a run.
+    /// The file's name in the directory of a run.
     pub const FILE: &str = "run.json";
 }
 
-/// Faults that struck together.
+/// Faults that were injected together.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Episode {
     /// As in `--faults`.
     pub name: String,
-    /// What was done to whom.
+    /// A description of the fault and its target.
     pub detail: String,
-    /// When it struck.
+    /// When they were injected.
     pub begin: u64,
     /// When the healing began.
     pub end: u64,
-    /// When the grid was whole again, if ever.
+    /// When the grid was healthy again, if ever.
     pub recovered: Option<u64>,
 }

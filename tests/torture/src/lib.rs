@@ -1,10 +1,11 @@
-//! The torture rig: clients work while faults strike, and checkers judge what the clients saw.
-//! `docs/internals/testing.md` is its manual.
+//! `quorate-torture`: clients run while faults are injected, and checkers then verify what the clients saw.
 //!
-//! A [`run`] lets [`workload`]s use a database through [`client`]s while the [`nemesis`] breaks a [`grid`]. All that it leaves is a directory with
-//! the [`history`]. From that alone the [`verdict`] is made, with the help of [`check`], and shown as a [`report`].
+//! In a [`run`], [`workload`]s use a database through [`client`]s while the [`nemesis`] injects faults into a [`grid`].
+//! Its only output is a directory with the [`history`]. The [`verdict`] is computed from that alone, with [`check`],
+//! and shown as a [`report`].
 //!
-//! The rig looks from outside: it knows the programs, their configuration and the wire, and shares no logic with what it judges.
+//! The tool is a black-box test: it knows the binaries, their configuration and the wire protocol, and shares no logic
+//! with the server.
 
 pub mod check;
 pub mod client;

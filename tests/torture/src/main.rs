@@ -46,7 +46,7 @@ fn run_command(command: Command) -> anyhow::Result<ExitCode> {
         Command::Run(options) => options,
         Command::Check { directory, model } => return check_run(&directory, model),
     };
-    // One thread: the processors are for the database.
+    // One thread, to leave the CPUs to the database.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let directory = runtime.block_on(run::run(&options))?;
     let checked = runtime.block_on(run::unless_signalled(runtime.spawn_blocking(move || check_run(&directory, None))));
@@ -57,7 +57,7 @@ fn run_command(command: Command) -> anyhow::Result<ExitCode> {
 fn check_run(directory: &Path, model: Option<Model>) -> anyhow::Result<ExitCode> {
     let (verdict, page) = (Verdict::of(directory, model)?, directory.join("report.html"));
     std::fs::write(&page, Report(&verdict).to_string()).with_context(|| format!("write {}", page.display()))?;
-    // Who stops reading has still the exit code.
+    // If the reader has closed the pipe, the exit code still carries the verdict.
     drop(writeln!(std::io::stdout(), "{verdict}\nReport: {}", page.display()));
     Ok(if verdict.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -13,7 +13,7 @@ use crate::grid::DATABASE;
 use crate::run::print_progress;
 use crate::workload::RunContext;
 
-/// Between two changes.
+/// The pause between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
 const CLAUSES: [&str; 3] = ["DISTRIBUTE BY HASH", "DISTRIBUTE BY DEFAULT", "DUPLICATE"];
 

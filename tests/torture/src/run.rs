@@ -1,4 +1,4 @@
-//! One run, from its options to a directory with all that happened.
+//! One run, from its options to the directory with its history.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -25,10 +25,10 @@ use crate::nemesis::{Fault, Faults, Nemesis};
 use crate::placement::Placement;
 use crate::workload::{self, Kind, RunContext};
 
-/// Between two looks at who leads.
+/// The interval at which leaders are polled.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
-/// What is to be run.
+/// The options of a run.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Workloads to run concurrently [default: all]
@@ -84,13 +84,13 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
     Ok(time)
 }
 
-/// Says how a run goes. It goes on, and heals, when nobody listens.
+/// Prints progress. If the output is closed, the run still continues and heals.
 pub(crate) fn print_progress(line: std::fmt::Arguments<'_>) {
     drop(writeln!(std::io::stderr(), "{line}"));
 }
 
 impl Options {
-    /// A grid that an older program founds stays at that program's feature level.
+    /// A grid that an older version bootstraps stays at that version's feature level.
     fn is_old(&self) -> bool {
         self.grid.old_quorate.is_some()
     }
@@ -134,7 +134,7 @@ impl Options {
     }
 }
 
-/// The line for a shell that repeats a run. Reports are passed on, so addresses, which may hold passwords, are left out.
+/// The shell command that repeats a run. Reports get shared, so addresses, which may hold passwords, are left out.
 fn command(mut arguments: impl Iterator<Item = String>, seed: u64) -> String {
     let mut words = vec!["quorate-torture".to_owned()];
     while let Some(word) = arguments.next() {
@@ -153,7 +153,7 @@ fn command(mut arguments: impl Iterator<Item = String>, seed: u64) -> String {
     format!("{} --seed {seed}", words.join(" "))
 }
 
-/// Does a run, and gives its directory. Fails only if it cannot begin, or cannot be written down.
+/// Performs a run, and returns its directory. Fails only if it cannot start, or cannot be recorded.
 pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     let (kinds, faults) = (options.workloads()?, options.faults()?);
     let seed = options.seed.unwrap_or_else(|| rand::random::<u32>().into());

@@ -1,4 +1,4 @@
-//! What a run comes to, from its directory alone.
+//! The verdict on a run, computed from its directory alone.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -17,31 +17,31 @@ use crate::workload::{self, Kind, history_file};
 /// Classes of SQLSTATE that a race or a fault explains. Any other is an anomaly.
 const EXPECTED_CLASSES: [&str; 9] = ["02", "08", "23", "40", "53", "55", "57", "58", "72"];
 
-/// The judgement of a run.
+/// The result of checking a run.
 pub struct Verdict {
-    /// What happened beside the operations.
+    /// The facts about the run other than its operations.
     pub metadata: RunMetadata,
     /// In the order of their names in the chronicle.
     pub workloads: Vec<WorkloadResult>,
-    /// All operations before the last reads, each with its gateway and shortened by its pauses, in the order of their ends.
+    /// All operations before the final reads, each with its gateway and without its pauses, ordered by their end.
     pub operations: Vec<Operation<usize>>,
-    /// By SQLSTATE: how often, and the first text.
+    /// For each SQLSTATE: its count, and the first message.
     pub errors: BTreeMap<Option<String>, (u64, String)>,
 }
 
-/// The judgement of one workload.
+/// The result of checking one workload.
 pub struct WorkloadResult {
     /// Its name.
     pub name: &'static str,
     /// Operations before the last reads, by [`Outcome`].
     pub counts: [u64; 3],
-    /// What is wrong.
+    /// The anomalies that were found.
     pub anomalies: Anomalies,
     /// The operations that those name.
     pub shown: HashMap<usize, Record<Value>>,
 }
 
-/// How long an episode was felt, from its begin until the next one's, in nanoseconds.
+/// How long an episode affected clients, between its start and the next one's, in nanoseconds.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FaultImpact {
     /// The longest time in which no gateway acknowledged anything.
@@ -143,7 +143,7 @@ impl Verdict {
         }
     }
 
-    /// What it rests on, in one line.
+    /// A one-line summary of the evidence.
     pub fn run_size(&self) -> String {
         let (operations, faults) = (self.operations.len(), self.metadata.episodes.len());
         format!(
@@ -194,7 +194,7 @@ fn fault_impact(operations: &[Operation<usize>], gateways: usize, from: u64, unt
     }
 }
 
-/// What an operation did and saw, cut to a length that people read.
+/// An operation and its result, truncated to a readable length.
 pub fn summary(record: &Record<Value>) -> String {
     let what = &record.operation.what;
     let text = format!("{} {}", edn::text(&what["f"]), edn::text(&what["value"]));
@@ -203,7 +203,7 @@ pub fn summary(record: &Record<Value>) -> String {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Servers have had a say in these.
+        // These contain text from the servers.
         let plain = |text: &str| text.replace(|c: char| c.is_control() && c != '\n', " ");
         writeln!(f, "{} ({})", self.headline(), self.run_size())?;
         writeln!(f, "Model: {}\n", self.metadata.model)?;

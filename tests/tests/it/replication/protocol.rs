@@ -1,4 +1,4 @@
-//! The commands of a replication connection, and the handover of a slot between sessions.
+//! The commands of a replication connection, and the transfer of a slot between sessions.
 
 use anyhow::ensure;
 use quorate_replication::Lsn;
@@ -104,7 +104,7 @@ async fn one_session_at_a_time_streams_from_its_requested_position() {
     second.start("s", sent[1][3], "").await.unwrap();
     assert_eq!(transaction(&mut second).await, sent[2]);
 
-    // What was not sent cannot be acknowledged.
+    // A position that was not sent cannot be acknowledged.
     second.acknowledge(Lsn(u64::MAX)).await.unwrap();
     second.stop().await.unwrap();
     session.batch(INSERT).await.unwrap();

@@ -1,10 +1,10 @@
 //! Cycles among the dependencies of transactions, named as by Adya and by Elle (Kingsbury and Alvaro, 2020).
 //!
-//! Whether there is a cycle is decided exactly, in linear time. The search for the shortest of each kind is bounded, so in a history that is full of
-//! them a kind may go unnamed.
+//! Cycle detection is exact, and takes linear time. The search for the shortest cycle of each kind is bounded, so a
+//! history with many cycles may have a kind that is not reported.
 //!
-//! Real time is a chain of extra nodes, one for each acknowledgement: a transaction points to its own, and the last one before its begin points to
-//! it. So there are few edges, and still "ended before the other began" counts as one step.
+//! Real time is a chain of extra nodes, one for each acknowledgement. A transaction points to its own, and the last one
+//! before its start points to it. This needs few edges, and "ended before the other began" still counts as one step.
 //!
 //! The [`Model`] decides how many nodes a transaction has. It is a chain of events that ends with its commit: nothing
 //! else under serializability, its snapshot under snapshot isolation, and each of its statements under read committed.
@@ -30,7 +30,7 @@ pub enum Dependency {
     ProgramOrder,
     /// The other wrote a later version.
     WriteWrite,
-    /// The other read what it wrote.
+    /// The later transaction read the earlier one's write.
     WriteRead,
     /// The other wrote a later version than it read.
     ReadWrite,
@@ -71,8 +71,8 @@ pub struct Dependencies {
 pub struct StatementId(pub usize, pub usize);
 
 impl Dependencies {
-    /// With those of real time. `sent` gives, for each statement of a transaction, how long after the transaction's
-    /// begin it was sent.
+    /// A graph with the real-time edges. `sent` has, for each statement of a transaction, the time from the
+    /// transaction's start to its sending.
     pub fn of<T>(history: &[Operation<T>], model: Model, sent: impl Fn(usize) -> Vec<u64>) -> Dependencies {
         let (mut graph, mut first_nodes, mut begins) = (DiGraph::new(), vec![0], Vec::new());
         for (at, operation) in history.iter().enumerate() {
@@ -137,8 +137,8 @@ impl Dependencies {
         }
     }
 
-    /// Cycles of one edge of the kind `first`, and others that are `allowed`. Not around transactions that a graver kind has `explained`: every
-    /// cycle there has longer ones beside it, which tell nothing new.
+    /// Finds cycles with one edge of the kind `first`, and others that are `allowed`. Skips transactions that a more
+    /// serious kind has `explained`: every cycle there has longer variants, which add no information.
     fn search(
         &self,
         first: Dependency,
@@ -174,7 +174,7 @@ impl Dependencies {
         }
     }
 
-    /// The way through the fewest transactions, both ends included.
+    /// The path through the fewest transactions, both ends included.
     fn path(
         &self,
         from: NodeIndex,

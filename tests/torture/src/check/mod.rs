@@ -1,5 +1,5 @@
-//! Checkers that several workloads share. Each judges what clients saw against one promise, and comes with histories that it must refuse, since a
-//! checker that accepts everything proves nothing.
+//! Checkers that several workloads share. Each tests the clients' observations against one guarantee, and is itself
+//! tested with histories that it must reject.
 
 pub mod cycles;
 mod model;
@@ -11,11 +11,11 @@ pub use model::Model;
 /// Something that the [`Model`] forbids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anomaly {
-    /// As in the literature where it has one: `G1a`, `G-single-realtime`.
+    /// The anomaly's name, from the literature if it has one: `G1a`, `G-single-realtime`.
     pub name: String,
-    /// What is wrong, in a sentence.
+    /// A one-sentence description.
     pub text: String,
-    /// Those that show it, by their places in the history.
+    /// The operations that show it, by their indexes in the history.
     pub operations: Vec<usize>,
     /// For a cycle: why each of the operations comes before the next, and the last before the first.
     pub reasons: Vec<String>,
@@ -26,7 +26,7 @@ pub struct Anomaly {
 pub struct Anomalies(pub Vec<Anomaly>);
 
 impl Anomalies {
-    /// One that is no cycle.
+    /// Records an anomaly that is not a cycle.
     pub fn record(&mut self, name: &str, text: impl Into<String>, operations: impl IntoIterator<Item = usize>) {
         self.add(Anomaly {
             name: name.to_owned(),

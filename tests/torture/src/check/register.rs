@@ -1,9 +1,10 @@
-//! Strict serializability of single rows: each key is a register that is read, written, and compared-and-set. A history is
-//! good if all operations can be put in one order that respects real time and in which every read sees the last write.
+//! Strict serializability of single rows: each key is a register that is read, written, and compared-and-set. A history
+//! is valid if its operations have a total order that respects real time, and in which every read sees the last write.
 //!
-//! The search is that of Wing and Gong with Lowe's memory of configurations already tried, as in Porcupine: take any operation
-//! that was begun before the first end among those still open, apply it to the state, go on; go back when stuck. Keys are
-//! independent, so each is judged alone. Operations of unknown outcome never end and may be left out.
+//! The search is that of Wing and Gong, with Lowe's cache of tried configurations, as in Porcupine: take any operation
+//! that began before the earliest end among the remaining ones, apply it to the state, and continue; backtrack when
+//! stuck. Keys are independent, so each is checked alone. Operations with an unknown outcome never end, and may be left
+//! out.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -18,7 +19,7 @@ const SHOWN: usize = 8;
 /// An operation on one key. A key that was never written reads as `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Register {
-    /// Read, and what was seen.
+    /// A read, with the value that it saw.
     Read(Option<i64>),
     /// Written.
     Write(i64),
@@ -45,7 +46,7 @@ impl Register {
 pub fn check(history: &[Operation<(i64, Register)>], found: &mut Anomalies) {
     let mut keys: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
     for (at, operation) in history.iter().enumerate() {
-        // A read without an answer tells nothing.
+        // A read without a result constrains nothing.
         if !matches!(
             (operation.outcome, operation.what.1),
             (Outcome::Refused, _) | (Outcome::Unknown, Register::Read(_))
@@ -94,7 +95,7 @@ fn search(operations: &[Operation<Register>]) -> Search {
     let mut placed: LinearizedSet = vec![0; operations.len().div_ceil(64)];
     let mut state: Option<i64> = None;
     let mut tried: HashSet<(LinearizedSet, Option<i64>)> = HashSet::new();
-    // For going back: the operation placed, the state before it, and where the search goes on.
+    // For backtracking: the operation placed, the state before it, and where the search resumes.
     let mut stack: Vec<(usize, Option<i64>)> = Vec::new();
     let mut from = 0;
     let mut first = 0;
@@ -112,7 +113,7 @@ fn search(operations: &[Operation<Register>]) -> Search {
         let horizon = open().map(|index| operations[index].end).min().expect("an operation is open");
         furthest = horizon.max(furthest);
         let due = || open().take_while(|&index| operations[index].begin <= horizon);
-        // What fits and changes nothing can do no better later, so nothing else is tried in its place.
+        // An operation that fits and changes nothing gains nothing from a later position, so no alternative is tried.
         let harmless = due().find(|&index| {
             let Operation { what, outcome, .. } = operations[index];
             matches!(what, Register::Read(_) | Register::CompareAndSet(.., false))

@@ -1,8 +1,9 @@
-//! Transactions over lists and registers: what their reads say about the order of their writes.
+//! Infers the order of writes from the reads of transactions over lists and registers.
 //!
-//! No value is written twice to a key, so each names its writer. A list tells the whole order of its versions. Of a register only this is known:
-//! empty comes first, and what a transaction wrote follows what it read there. Only acknowledged transactions are believed about what they read;
-//! one of unknown outcome counts as committed once a write of it was seen.
+//! No value is written twice to a key, so each identifies its writer. A list reveals the whole order of its versions.
+//! For a register, only this is known: empty comes first, and a transaction's write follows the version that it read.
+//! Only the reads of acknowledged transactions are trusted. One with an unknown outcome counts as committed once one of
+//! its writes was seen.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -13,10 +14,10 @@ use super::cycles::{Dependencies, StatementId};
 use super::{Anomalies, Model};
 use crate::history::{Operation, Outcome, acknowledged};
 
-/// What a step does. A history has appends or writes, not both.
+/// The kind of a step. A history has appends or writes, not both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verb {
-    /// Of a list or a register.
+    /// A read of a list or a register.
     #[serde(rename = "r")]
     Read,
     /// To a register.
@@ -27,15 +28,15 @@ pub enum Verb {
     Append,
 }
 
-/// What a step wrote or saw.
+/// The value that a step wrote or read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Datum {
     /// No row, or not read yet.
     Nothing,
-    /// What is written, or in a register.
+    /// A written value, or the content of a register.
     One(i64),
-    /// What is in a list.
+    /// The content of a list.
     List(Vec<i64>),
 }
 
@@ -80,14 +81,14 @@ impl Transaction<'_> {
     }
 }
 
-/// All that was done to one key.
+/// All operations on one key.
 #[derive(Default)]
 struct Key<'a> {
-    /// By value.
+    /// The writer of each value.
     writers: BTreeMap<i64, StatementId>,
-    /// By transaction: the value that it left.
+    /// The last value that each transaction wrote.
     final_values: HashMap<usize, i64>,
-    /// Who saw what.
+    /// Each read, with the values that it saw.
     reads: Vec<(StatementId, &'a [i64])>,
     is_list: bool,
 }
@@ -127,9 +128,9 @@ pub fn check(history: &[Operation<Transaction<'_>>], model: Model, found: &mut A
     checker.dependencies.find_cycles(checker.found);
 }
 
-/// A transaction sees what it has read and written so far, and not what it is still to write.
+/// A transaction sees its own earlier reads and writes, and not its later writes.
 fn check_within(at: usize, steps: &[Step], model: Model, found: &mut Anomalies) {
-    // By key: how its value ends, and whether that is all of it.
+    // For each key: the known end of its value, and whether that is the whole value.
     let mut known: HashMap<i64, (Vec<i64>, bool)> = HashMap::new();
     for (place, Step(verb, key, datum)) in steps.iter().enumerate() {
         let ((end, whole), values) = (known.entry(*key).or_default(), datum.values());
@@ -164,7 +165,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Whether all that was read of a key was committed; adds who read from whom.
+    /// Checks that every value read from a key was committed, and adds the write-read edges.
     fn reads_are_committed(&mut self, name: i64, key: &Key<'_>) -> bool {
         for &(reader, seen) in &key.reads {
             for (place, value) in seen.iter().enumerate() {
@@ -271,8 +272,9 @@ mod tests {
         found
     }
 
-    /// `ax1` appends 1 to x, `wx1` writes it, `rx12` reads 1 and 2. `|` stands between transactions that overlap, `;` before those that begin later.
-    /// One with `!` was refused, one with `?` is unknown. `+` joins the reads of one statement.
+    /// `ax1` appends 1 to x, `wx1` writes it, and `rx12` reads 1 and 2. `|` separates overlapping transactions, and `;`
+    /// precedes those that begin later. `!` marks a refused one, and `?` an unknown outcome. `+` joins the reads of one
+    /// statement.
     fn check_notation(text: &str, model: Model) -> Anomalies {
         find_anomalies(&parse(text), model)
     }

@@ -1,7 +1,8 @@
 //! The disk of an instance, in our hands, without privileges and without the instance's help.
 //!
-//! A preloaded library (`disk.c`) reads its [`Condition`] from a byte that both map, and notes how much of a file is written at each fsync. Instances only ever
-//! append to files, or to what is written before the zeros at the end of the log, so a power cut is a matter of shortening them. Names that were made or changed are taken to survive it.
+//! A preloaded library (`disk.c`) reads its [`Condition`] from a memory-mapped byte, and records the written length of
+//! a file at each fsync. Instances only append to files, or overwrite the zeros at the end of the log, so a power cut
+//! is simulated by truncating them. Changes to directories are assumed to survive it.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
@@ -19,15 +20,15 @@ pub(super) const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/disk
 /// Tells the library the folder of its instance.
 pub(super) const VARIABLE: &str = "QUORATE_TORTURE_DISK";
 
-/// What reaches a disk or does not.
+/// The unit of atomic writes.
 const SECTOR: u64 = 512;
-/// Of RocksDB's write-ahead log.
+/// The block size of RocksDB's write-ahead log.
 const BLOCK: usize = 32 << 10;
 
 /// How a disk behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// As the real one.
+    /// No fault is injected.
     Healthy,
     /// Writes get ENOSPC.
     Full,
@@ -43,17 +44,17 @@ pub enum Condition {
     Hangs,
 }
 
-/// By the folder of its instance.
+/// The disk of the instance in a folder.
 pub struct Disk<'a>(pub(super) &'a Path);
 
 impl<'a> Disk<'a> {
-    /// That of an instance which the rig does not start; its data directory is `data` in `folder`.
+    /// The disk of an instance that the caller starts. Its data directory is `data` in `folder`.
     #[must_use]
     pub fn of(folder: &'a Path) -> Self {
         Disk(folder)
     }
 
-    /// Has a command run on it.
+    /// Preloads the library into a command, and resets the condition.
     pub fn attach(&self, command: &mut std::process::Command) -> io::Result<()> {
         let library = self.0.join("disk.so");
         fs::write(&library, LIBRARY)?;
@@ -71,7 +72,7 @@ impl<'a> Disk<'a> {
             .write_all_at(&[condition as u8], 0)
     }
 
-    /// With the instance dead: takes from each file all that no fsync covered, or a part of it. How many bytes that were.
+    /// Removes some or all of the unsynced bytes from each file, and returns their number. The instance must be dead.
     pub fn lose_unsynced(&self, rng: &mut StdRng) -> io::Result<u64> {
         if !self.0.join("data").exists() {
             return Ok(0);
@@ -99,7 +100,7 @@ impl<'a> Disk<'a> {
                 lost += written - left;
             }
         }
-        // The machine is booted anew, which is to say that the log's note of what is unsynced names another boot.
+        // Simulates a reboot: the log's marker of unsynced data then names another boot.
         if let Ok(note) = File::options().write(true).open(self.0.join("data/log/UNSYNCED")) {
             note.write_all_at(b"earlier", 0)?;
         }
@@ -116,7 +117,7 @@ impl<'a> Disk<'a> {
         })
     }
 
-    /// With the instance dead: flips a bit in one of the files that hold rows or log entries. Says where.
+    /// Flips a bit in one of the files that hold rows or log entries, and describes where. The instance must be dead.
     pub fn damage(&self, rng: &mut StdRng) -> io::Result<String> {
         let mut files = files(&self.0.join("data"))?;
         files.retain(|(path, file)| {
@@ -135,12 +136,13 @@ impl<'a> Disk<'a> {
     }
 }
 
-/// The length of a file, without the room that the log keeps at its end.
+/// The length of a file, without the log's preallocated end.
 fn written(path: &Path, file: &Metadata) -> io::Result<u64> {
     if path.extension().is_none_or(|extension| extension != "log") || !path.with_file_name("CURRENT").exists() {
         return Ok(file.len());
     }
-    // Of each fragment of RocksDB's: a checksum, its length in two bytes, its kind. None begins in the last six bytes of a block.
+    // Each RocksDB fragment starts with a checksum, its length in two bytes, and its kind. None begins in the last six
+    // bytes of a block.
     let (bytes, mut end) = (fs::read(path)?, 0);
     loop {
         let start = if BLOCK - end % BLOCK < 7 { end.next_multiple_of(BLOCK) } else { end };
@@ -151,13 +153,13 @@ fn written(path: &Path, file: &Metadata) -> io::Result<u64> {
     }
 }
 
-/// In nanoseconds; it tells files apart that got the same inode. 0 where the file system does not know.
+/// In nanoseconds, to distinguish files that reuse an inode. 0 if the file system does not record it.
 fn creation_time(file: &fs::Metadata) -> u64 {
     let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     born.and_then(|born| born.as_nanos().try_into().ok()).unwrap_or(0)
 }
 
-/// All below a folder, by name.
+/// All files below a folder, sorted by name.
 fn files(folder: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {

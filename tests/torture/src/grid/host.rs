@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 
 use super::disk::{self, Condition, Disk};
 
-/// What all hosts of a grid have in common.
+/// The settings that all hosts of a grid share.
 #[derive(Clone, Debug)]
 pub(super) struct LaunchOptions {
     pub(super) program: PathBuf,
@@ -32,7 +32,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// For how long libfaketime keeps what it has read, at most.
+    /// The longest time for which libfaketime caches the clock offset.
     pub const CLOCK_LAG: Duration = Duration::from_secs(2);
 
     pub(super) fn new(folder: PathBuf, launch_options: LaunchOptions, config: &toml::Table) -> anyhow::Result<Host> {
@@ -44,7 +44,7 @@ impl Host {
         Ok(host)
     }
 
-    /// Gives the id of the process.
+    /// Starts the instance, and returns its process id.
     pub(super) fn start(&mut self) -> anyhow::Result<u32> {
         let log = File::options().create(true).append(true).open(self.log())?;
         let mut command = Command::new(&self.launch_options.program);
@@ -61,7 +61,7 @@ impl Host {
             ("FAKETIME_CACHE_DURATION", "1"),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
         ]);
-        // Ctrl-C is for the rig, which still has to read.
+        // Ctrl-C must reach only this process, which still needs the instances for its final reads.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
         let process = command.spawn().with_context(|| format!("start {}", self.launch_options.program.display()))?;
         self.process.insert(process).id().context("the instance ended at once")
@@ -72,7 +72,7 @@ impl Host {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
-    /// Whether it has ended without being killed and without a reason.
+    /// Whether the instance has exited unexpectedly.
     pub(super) fn has_crashed(&mut self) -> bool {
         self.process.is_some() && !self.is_running() && !self.may_end
     }
@@ -100,7 +100,7 @@ impl Host {
         Disk(&self.folder)
     }
 
-    /// Lets its wall clock be so many seconds ahead, within [`Host::CLOCK_LAG`].
+    /// Sets its wall clock this many seconds ahead, which takes effect within [`Host::CLOCK_LAG`].
     pub fn set_clock(&self, ahead: i64) -> std::io::Result<()> {
         fs::write(self.folder.join("clock.new"), format!("{ahead:+}\n"))?;
         fs::rename(self.folder.join("clock.new"), self.folder.join("clock"))
@@ -120,7 +120,7 @@ impl Host {
         self.folder.join("instance.log")
     }
 
-    /// All that its instances have said.
+    /// The log of all its instances.
     pub(super) fn log_text(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
     }

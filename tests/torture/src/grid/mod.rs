@@ -1,6 +1,8 @@
-//! A grid of real instances on this machine, whose processes, network, disks and clocks are in the rig's hands. It needs Linux, and no privileges.
+//! A grid of real instances on this machine, with control over their processes, network, disks and clocks. It needs
+//! Linux, but no privileges.
 //!
-//! Hosts are numbered from 1. After those that found the grid comes a spare one, which belongs to it only from [`Grid::grow`] to [`Grid::shrink`].
+//! Hosts are numbered from 1. Those that bootstrap the grid are followed by a spare one, which is a member only from
+//! [`Grid::grow`] to [`Grid::shrink`].
 
 pub mod disk;
 mod host;
@@ -29,10 +31,10 @@ use proxy::Network;
 
 /// The one database.
 pub const DATABASE: &str = "torture";
-/// The first so many hosts manage the grid.
+/// The first this many hosts have the management role.
 pub const MANAGERS: usize = 3;
 
-/// What grid is wanted.
+/// The options of the grid.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "A temporary local grid")]
 #[group(id = "local")]
@@ -63,13 +65,13 @@ pub struct Grid {
     hosts: Vec<Host>,
     /// The gateway of each host.
     addresses: Vec<Config>,
-    /// Those of the hosts that belong to the grid now.
+    /// The gateways of the hosts that are currently in the grid.
     gateways: watch::Sender<Vec<Config>>,
     /// The number of replica sets that the database was created with.
     replica_sets: usize,
     /// The new and the old `quorate`.
     programs: [PathBuf; 2],
-    /// Between the instances. Clients and the operator are not on it.
+    /// The network between the instances. Clients and the operator bypass it.
     pub network: Network,
     /// Its operator.
     pub operator: Operator,
@@ -148,7 +150,7 @@ impl Grid {
         self.hosts.len() - 1
     }
 
-    /// By its number.
+    /// The host with this number.
     pub fn host(&mut self, number: usize) -> &mut Host {
         &mut self.hosts[number - 1]
     }
@@ -158,7 +160,7 @@ impl Grid {
         self.gateways.subscribe()
     }
 
-    /// Puts what was written so far beyond the reach of a power cut.
+    /// Counts everything written so far as synced, so that a power cut keeps it.
     pub async fn write_back(&self) -> anyhow::Result<()> {
         eventually(async || Ok(self.hosts[..self.size()].iter().try_for_each(|host| host.disk().write_back())?)).await
     }
@@ -169,14 +171,14 @@ impl Grid {
         futures::future::try_join_all(victims.map(|(host, _)| host.kill())).await.map(drop)
     }
 
-    /// From its next start on a host runs the other of the two programs. Whether that is the new one.
+    /// Switches a host to the other of the two binaries for its next start. Returns whether that is the new one.
     pub fn change_program(&mut self, number: usize) -> bool {
         let was_new = self.hosts[number - 1].launch_options.program == self.programs[0];
         self.host(number).launch_options.program = self.programs[usize::from(was_new)].clone();
         !was_new
     }
 
-    /// Starts what does not run. Fails if an instance has crashed.
+    /// Starts the stopped instances. Fails if an instance has crashed.
     pub fn supervise(&mut self) -> anyhow::Result<()> {
         for (host, number) in self.hosts.iter_mut().zip(1..=self.gateways.borrow().len()) {
             if !host.is_running() {
@@ -202,7 +204,7 @@ impl Grid {
         }
     }
 
-    /// Puts network, disks and clocks right, and thaws who is frozen.
+    /// Heals the network, disks and clocks, and resumes paused instances.
     pub async fn heal(&mut self) -> anyhow::Result<()> {
         self.network.heal();
         for host in &mut self.hosts {
@@ -213,7 +215,7 @@ impl Grid {
         Ok(())
     }
 
-    /// Waits until every gateway answers and the grid calls itself healthy. From then on nobody has a reason to end.
+    /// Waits until every gateway responds and the status is healthy. From then on, no instance is expected to exit.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
         let (operator, gateways) = (self.operator.clone(), self.gateways.borrow().clone());
         self.supervising(eventually(async || {
@@ -260,13 +262,13 @@ impl Grid {
         Ok(())
     }
 
-    /// Has the spare host join.
+    /// Adds the spare host to the grid.
     pub async fn grow(&mut self) -> anyhow::Result<()> {
         self.gateways.send_replace(self.addresses.clone());
         self.supervising(await_joined(&self.operator.clone(), self.hosts.len())).await
     }
 
-    /// Has it leave again.
+    /// Removes the spare host from the grid.
     pub async fn shrink(&mut self) -> anyhow::Result<()> {
         let spare = self.hosts.len();
         self.gateways.send_modify(|gateways| gateways.truncate(spare - 1));

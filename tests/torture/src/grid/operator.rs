@@ -1,4 +1,4 @@
-//! The rig as an operator: `quorate-admin`, and patience.
+//! Runs `quorate-admin` commands, with retries.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ impl Operator {
         Ok(out.into_owned())
     }
 
-    /// Gives a command until it succeeds, or says that an earlier attempt has.
+    /// Retries a command until it succeeds, or its error shows that an earlier attempt has.
     pub async fn run_with_retries(&self, line: &str) -> anyhow::Result<()> {
         eventually(async || match self.run(line).await {
             Err(error) if !error.to_string().contains("already") => Err(error),
@@ -54,7 +54,7 @@ impl Operator {
         .await
     }
 
-    /// Of the database.
+    /// The status of the database.
     pub async fn status(&self) -> anyhow::Result<DatabaseStatus> {
         let mut reply: DbStatusReply =
             serde_json::from_str(&self.run(&format!("--json dbStatus {DATABASE} -all")).await?)?;

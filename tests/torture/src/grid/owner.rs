@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 
 use socket2::{Socket, Type};
 
-/// The instance whose process has a socket from the first port to the second. One alone does not tell: the kernel gives the same local port to
-/// connections that lead to different places.
+/// The instance whose process has a socket from the first port to the second. One port is not enough: the kernel reuses
+/// a local port for connections to different destinations.
 pub(super) fn owner(ports: (u16, u16), pids: &HashMap<usize, u32>) -> Option<usize> {
     let listed = |table| inode_of(&std::fs::read_to_string(table).ok()?, ports);
     let inode = sock_diag_inode(ports).or_else(|| ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(listed))?;
@@ -21,8 +21,8 @@ pub(super) fn owner(ports: (u16, u16), pids: &HashMap<usize, u32>) -> Option<usi
     })
 }
 
-/// The inode of one socket by sock_diag(7), where the kernel has that. Listing all takes longer with each connection of the last minute, until
-/// instances give up waiting and dial ever more.
+/// The inode of one socket, by sock_diag(7) if the kernel has it. Listing all sockets gets slower with each connection
+/// of the last minute, until instances time out and open ever more connections.
 fn sock_diag_inode((own, other): (u16, u16)) -> Option<String> {
     const AF_NETLINK: i32 = 16;
     const NETLINK_SOCK_DIAG: i32 = 4;

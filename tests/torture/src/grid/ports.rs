@@ -1,9 +1,9 @@
 //! Ports for the instances of one test.
 //!
-//! A port asked of the operating system (port 0) is free only until it is given back, and an instance that is killed and
-//! restarted must find its port again, while dozens of clients are being given source ports from the very same range. So
-//! blocks are taken below that range (Linux hands out 32768 and up), each reserved among the test processes of this
-//! machine by a lock on a file, which ends with its process.
+//! A port that the kernel assigns (port 0) can be reused once it is closed. But a restarted instance needs its old
+//! port, while dozens of clients get source ports from the same range. So blocks of ports are taken below that range,
+//! which starts at 32768 on Linux. A file lock reserves each block among this machine's test processes, and ends with
+//! its process.
 
 use std::fs::File;
 use std::net::TcpListener;

@@ -1,9 +1,9 @@
 //! The network between the instances, in our hands.
 //!
-//! Each instance is known to the others by the address of a small TCP proxy in front of it, so that every byte between two
-//! instances passes here. A *link* is directed: `from → to` carries the bytes that `from` sends to `to`, whichever of the two
-//! opened the connection. A link can be cut so that bytes vanish from sight and arrive after healing (as after a
-//! retransmission), refused (connections broken and refused), or slowed.
+//! Each instance advertises the address of a small TCP proxy, so every byte between two instances passes through here.
+//! A *link* is directed: `from → to` carries the bytes that `from` sends to `to`, whichever of them opened the
+//! connection. A link can hold bytes back until it heals (as with retransmissions), break and refuse connections, or
+//! add a delay.
 //!
 //! All instances dial from 127.0.0.1, so the proxy asks the kernel which instance owns the other end of a connection
 //! (see `owner`). The instances know nothing of all this.
@@ -99,8 +99,8 @@ impl Network {
         }
     }
 
-    /// Refuses both directions between the instances of each pair, and returns when no connection is left between any of them: how many
-    /// there were. A link that is opened again before that may keep its connections.
+    /// Refuses both directions between the instances of each pair, waits until their connections are closed, and
+    /// returns how many there were. A link that is reopened before that may keep its connections.
     pub async fn break_all(&self, pairs: &[(usize, usize)]) -> Vec<usize> {
         let senders: Vec<_> = pairs.iter().map(|(one, other)| count_sender(&self.counts, *one, *other)).collect();
         let there = senders.iter().map(|sender| *sender.borrow()).collect();
@@ -175,7 +175,7 @@ async fn connection(
     // A dialler that is none of our instances (a client of the harness) passes unhindered: it gets a link to itself.
     let from = tokio::task::spawn_blocking(move || owner((peer.port(), dialled.port()), &candidates));
     let from = from.await.ok().flatten().unwrap_or(to);
-    // Counted before the links are looked at, so that nobody who finds none can have missed one that is let through.
+    // Counted before the links are checked, so that a count of zero cannot miss a connection that is let through.
     let _counted = ConnectionGuard::new(count_sender(counts, from, to));
     let there = link_sender(links, from, to).subscribe();
     let back = link_sender(links, to, from).subscribe();
@@ -191,7 +191,7 @@ async fn connection(
     }
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
-    // The first direction that ends takes the other with it: half-open connections are not what is tested here.
+    // When one direction ends, so does the other: half-open connections are not tested here.
     tokio::select! {
         () = pump(near_read, far_write, there) => {}
         () = pump(far_read, near_write, back) => {}
@@ -217,7 +217,7 @@ where
     };
     let write = async {
         while let Some((sent, bytes)) = queued.recv().await {
-            // The delay in force when the bytes are due counts, so that a change acts on bytes under way too.
+            // The delay is read when the bytes are due, so that a change also affects bytes in flight.
             loop {
                 let now = *link.borrow_and_update();
                 match now {

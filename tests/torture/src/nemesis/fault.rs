@@ -1,4 +1,4 @@
-//! What can be done to a grid that the rig has made.
+//! The faults that can be injected into a local grid.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::grid::operator::eventually;
 use crate::grid::proxy::Link;
 use crate::grid::{DATABASE, Grid, Host, MANAGERS};
 
-/// A kind of fault. Those of one episode strike in this order: first what needs a grid that works.
+/// A kind of fault. An episode injects its faults in this order, starting with those that need a healthy grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Fault {
     /// One more instance joins, gets elements, and is deleted again
@@ -77,12 +77,12 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Faults that strike together, at the same instance: `clock+partition`.
+/// Faults that are injected together, at the same instance: `clock+partition`.
 #[derive(Clone, Debug)]
 pub struct Faults(BTreeSet<Fault>);
 
 impl Faults {
-    /// In the order in which they strike.
+    /// The faults in the order of their injection.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Fault> {
         self.0.iter().copied()
     }
@@ -121,7 +121,7 @@ impl fmt::Display for Faults {
     }
 }
 
-/// All hosts but this one, the spare one too.
+/// All hosts but this one, including the spare one.
 fn others(grid: &Grid, victim: usize) -> impl Iterator<Item = usize> + use<> {
     (1..=grid.size() + 1).filter(move |other| *other != victim)
 }
@@ -140,7 +140,7 @@ impl Fault {
         )
     }
 
-    /// Tells what it did.
+    /// Injects the fault, and returns a description.
     pub(super) async fn inject(self, grid: &mut Grid, victim: usize, rng: &mut StdRng) -> anyhow::Result<String> {
         let all: Vec<usize> = (1..=grid.size() + 1).collect();
         let (cut, cut_is) =
@@ -252,7 +252,7 @@ impl Fault {
         Ok(format!("instance{victim} {what}"))
     }
 
-    /// What is left to do after [`Grid::heal`].
+    /// The recovery steps that remain after [`Grid::heal`].
     pub(super) async fn repair(self, grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
         match self {
             Fault::Add => {
@@ -261,7 +261,7 @@ impl Fault {
             }
             Fault::Replace => grid.balance().await,
             Fault::Redistribute => grid.finish_redistribution().await,
-            // Damage that nobody has read yet would add up to the loss of a majority.
+            // Undetected damage on several instances would add up to the loss of a majority.
             Fault::Damage => {
                 grid.supervise()?;
                 grid.replace(victim).await?;
@@ -309,7 +309,7 @@ async fn drain(grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
     .await
 }
 
-/// For ever, at about the pace of elections.
+/// Flaps the links forever, at about the pace of elections.
 pub(super) async fn flap(grid: &Grid, victim: usize, rng: &mut StdRng) {
     loop {
         for other in others(grid, victim) {

@@ -1,7 +1,6 @@
-//! Who breaks things: a rest, an episode of faults, healing until all is whole, and again.
+//! The fault schedule. Each cycle has a pause, an episode of faults, and healing until the grid is healthy.
 //!
-//! Which episode comes when, how long it lasts and whom it hits follows from the seed alone, whatever the grid does. An episode that has begun is always
-//! healed.
+//! The order, length and targets of the episodes depend only on the seed. An episode that has begun is always healed.
 
 mod fault;
 
@@ -18,14 +17,14 @@ pub use fault::{Fault, Faults};
 use crate::grid::Grid;
 use crate::history::{Clock, Episode};
 
-/// How long a command of the user's may take.
+/// The time limit for a user's fault command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A kind of episode, for a target of type `T`.
 pub(crate) trait FaultInjector<T> {
     fn name(&self) -> String;
 
-    /// Breaks something, and returns after `hold`, having told what. `victim` is any number, by which to choose one.
+    /// Injects a fault, reports it, and returns after `hold`. `victim` is an arbitrary number that selects the target.
     async fn inject(
         &self,
         target: &mut T,
@@ -34,7 +33,7 @@ pub(crate) trait FaultInjector<T> {
         rng: &mut StdRng,
     ) -> anyhow::Result<String>;
 
-    /// Returns when all is whole again.
+    /// Heals the fault, and returns when the target has recovered.
     async fn heal(&self, target: &mut T, victim: u16) -> anyhow::Result<()>;
 }
 
@@ -44,14 +43,15 @@ pub(crate) struct Nemesis {
     /// The mean length of an episode; a rest is half as long.
     pub(crate) length: Duration,
     pub(crate) clock: Clock,
-    /// Once it is cancelled none begins.
+    /// After a cancellation, no new episode begins.
     pub(crate) stop: CancellationToken,
-    /// Once it is cancelled the one under way is healed.
+    /// After a cancellation, the episode in progress is still healed.
     pub(crate) interrupted: CancellationToken,
 }
 
 impl Nemesis {
-    /// Strikes with all `injectors` in turn, in ever new orders. Fails, and stops, at the first that cannot be struck or healed.
+    /// Runs all `injectors` in turn, reshuffled for each round. Fails at the first fault that cannot be injected or
+    /// healed.
     pub(crate) async fn run<T>(
         &self,
         target: &mut T,
@@ -121,7 +121,7 @@ impl FaultInjector<Grid> for Faults {
     }
 }
 
-/// A fault of the user's own: its name, and the lines for `sh` that strike and heal.
+/// A user-defined fault: its name, and the `sh` commands that inject and heal it.
 impl FaultInjector<()> for [String; 3] {
     fn name(&self) -> String {
         self[0].clone()

@@ -1,4 +1,5 @@
-//! The pictures of a report, in SVG: lanes one below the other over one axis of time. Their size does not grow with the number of operations.
+//! The SVG charts of a report: stacked lanes over one time axis. Their size does not grow with the number of
+//! operations.
 
 use std::fmt::{self, Formatter, Write as _};
 use std::ops::Range;
@@ -13,13 +14,13 @@ const WIDTH: f64 = 900.0;
 /// Heights of a lane and of a plot.
 const LANE: f64 = 18.0;
 const PLOT: f64 = 110.0;
-/// Operations are counted in so many stretches of time.
+/// Operations are counted in this many time buckets.
 const BUCKETS: u64 = 225;
 
 /// A picture that grows downwards.
 struct Chart {
     time: Range<u64>,
-    /// Where the newest lane is.
+    /// The position of the last lane.
     lane: Range<f64>,
     drawn: String,
 }
@@ -97,7 +98,7 @@ impl Chart {
         writeln!(self.drawn, "</g>")
     }
 
-    /// With a gap wherever there is no value.
+    /// Draws a curve, with a gap wherever there is no value.
     fn curve(&mut self, class: &str, points: impl Iterator<Item = (u64, Option<f64>)>) -> fmt::Result {
         let (mut path, mut pen) = (String::new(), 'M');
         for (time, share) in points {
@@ -109,7 +110,7 @@ impl Chart {
         writeln!(self.drawn, "<path class={class} d='{path}' />")
     }
 
-    /// `shaded` times lie behind all lanes.
+    /// The `shaded` times are drawn behind all lanes.
     fn show(mut self, f: &mut Formatter<'_>, name: &str, shaded: impl Iterator<Item = Range<u64>>) -> fmt::Result {
         self.lane.start = 4.0;
         write!(

@@ -1,4 +1,5 @@
-//! A verdict as one HTML page, without scripts and without anything to fetch. Whatever is no number or constant goes through [`Text`].
+//! Renders a verdict as one self-contained HTML page without scripts. Everything but numbers and constants goes through
+//! [`Text`].
 
 mod chart;
 
@@ -68,7 +69,7 @@ impl Display for Report<'_> {
     }
 }
 
-/// Nothing without rows. A head that begins with `#` stands over numbers.
+/// Writes a table, or nothing if it has no rows. A heading that begins with `#` marks a numeric column.
 fn table<const N: usize>(
     f: &mut Formatter<'_>,
     title: &str,

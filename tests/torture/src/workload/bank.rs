@@ -1,4 +1,5 @@
-//! Transfers between accounts, computed by the client from what it read: the total never changes, and no balance is negative.
+//! Transfers between accounts, computed by the client from what it read: the total never changes, and no balance is
+//! negative.
 //!
 //! Under read committed, a transfer locks the rows that it reads or lets the server compute. A read is one statement.
 
@@ -88,7 +89,7 @@ impl Workload for Bank {
                 if payer < amount {
                     return Err(Failure::declined("the account has too little"));
                 }
-                // Not with locks, for which all others would wait.
+                // The client does not pause while it holds locks, for which all others would wait.
                 if !is_read_committed {
                     client.maybe_pause().await;
                 }

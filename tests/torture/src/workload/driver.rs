@@ -1,4 +1,4 @@
-//! The clients of one workload: each stays with its gateway, whatever happens to that, and every attempt is written down.
+//! Runs the clients of one workload. Each stays with its gateway whatever happens to it, and every attempt is recorded.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -22,14 +22,14 @@ use crate::history::{Clock, Operation, Outcome, Record};
 
 /// Before a client tries again where it was not served.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long each of the last operations is tried.
+/// How long each of the final operations is retried.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What all workloads of a run share.
+/// The state that all workloads of a run share.
 pub struct RunContext {
-    /// Those that there are now; never none.
+    /// The current gateways; never empty.
     pub gateways: watch::Receiver<Vec<Config>>,
-    /// As SQL calls it.
+    /// The isolation level, as SQL spells it.
     pub isolation: String,
     /// The model that histories will be checked against.
     pub model: Model,
@@ -37,13 +37,13 @@ pub struct RunContext {
     pub protocols: Vec<Protocol>,
     /// Whether the database has indexes, constraints, sequences and joins.
     pub has_indexes: bool,
-    /// Busy clients of each workload. As many others dawdle.
+    /// The number of busy clients of each workload. There are as many slow ones.
     pub clients: usize,
-    /// Of their choices.
+    /// The seed of the clients' random choices.
     pub seed: u64,
     /// Where the histories go.
     pub directory: PathBuf,
-    /// Cancelled when all is healed for good.
+    /// Cancelled after the final healing.
     pub stop: CancellationToken,
 }
 

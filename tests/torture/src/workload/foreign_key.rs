@@ -1,6 +1,7 @@
 //! Children are added while their parent is deleted or gets another key. None is ever without one.
 //!
-//! Parents and children are rows of one table. The key of a parent is never used again, so an orphan stays one until the end.
+//! Parents and children are rows of one table. The key of a parent is never used again, so an orphan stays one until
+//! the end.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -100,7 +101,8 @@ impl Workload for ForeignKey {
     }
 
     fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
-        // By parent: who may have taken it away. By row: its family, and who added it.
+        // For each parent: the operations that may have deleted it. For each row: its family, and the operation that
+        // added it.
         let (mut removers, mut added) = (HashMap::new(), BTreeMap::new());
         for (at, done) in history.iter().enumerate() {
             match (&done.what, done.outcome) {

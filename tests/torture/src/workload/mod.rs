@@ -1,4 +1,4 @@
-//! What clients do. A workload has tables of its own, thinks of operations, turns them into SQL, and judges their history.
+//! The workloads. Each has its own tables, generates operations, turns them into SQL, and checks their history.
 
 mod audit;
 mod bank;
@@ -31,16 +31,16 @@ use crate::client::{Client, Failure};
 use crate::history::{self, Operation};
 use table::Table;
 
-/// A workload. Its value is the state from which it thinks of operations.
+/// A workload. Its value is the state from which it generates operations.
 trait Workload: Default + 'static {
     /// As in `--workloads`.
     const NAME: &str;
-    /// Whether it cannot do without indexes, constraints or sequences.
+    /// Whether it needs indexes, constraints or sequences.
     const NEEDS_INDEXES: bool = false;
     /// Whether it needs SQL that a grid below the newest feature level may refuse, such as triggers.
     const IS_OPTIONAL: bool = false;
 
-    /// An operation, with room for what it sees. It is stored as `{"f": …, "value": …}`.
+    /// An operation, with fields for its result. It is stored as `{"f": …, "value": …}`.
     type Action: Clone + Serialize + DeserializeOwned;
 
     /// The statement that drops the tables of an earlier run.
@@ -57,10 +57,10 @@ trait Workload: Default + 'static {
     /// Whether it has changed a row, if it was acknowledged.
     fn has_written(action: &Self::Action) -> bool;
 
-    /// What is read when all is healed and the clients have stopped.
+    /// The final reads, after all faults are healed and the clients have stopped.
     fn final_reads(&self) -> Vec<Self::Action>;
 
-    /// Does it, in one statement or one block, and fills in what it saw. The caller ends the block.
+    /// Performs an action in one statement or one block, and fills in its result. The caller ends the block.
     async fn perform(action: &mut Self::Action, table: &Table, client: &mut Client) -> Result<(), Failure>;
 
     /// Judges a history.
@@ -76,7 +76,7 @@ pub struct Kind {
     pub needs_indexes: bool,
     /// Whether a run of all workloads skips it if the server refuses its SQL.
     pub is_optional: bool,
-    /// Makes its tables, and gives its clients.
+    /// Creates the workload's tables, and returns its clients.
     pub prepare: for<'a> fn(&'a RunContext) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
     /// Judges the history in a file.
     pub check: fn(&Path, Model) -> anyhow::Result<Anomalies>,
@@ -117,7 +117,7 @@ const fn kind<W: Workload>() -> Kind {
     }
 }
 
-/// Where the history of a workload is in the directory of a run.
+/// The path of a workload's history in the directory of a run.
 pub fn history_file(directory: &Path, workload: &str) -> PathBuf {
     directory.join(format!("{workload}.jsonl"))
 }

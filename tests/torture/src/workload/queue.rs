@@ -1,4 +1,4 @@
-//! A queue of jobs: a worker looks for the oldest, and deletes it. Every job is taken once, or is still there in the end.
+//! A job queue: a worker finds the oldest job and deletes it. Every job is taken once, or is still there at the end.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -17,7 +17,7 @@ pub(super) enum Action {
     Enqueue(i64),
     /// The job that it was about to take, whatever became of that.
     Dequeue(Option<i64>),
-    /// What is left in the end.
+    /// The jobs that remain at the end.
     Drain(Vec<i64>),
 }
 

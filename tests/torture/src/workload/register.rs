@@ -22,7 +22,7 @@ pub(super) enum Action {
     Read(i64, Option<i64>),
     Write(i64, i64),
     Cas(i64, (i64, i64)),
-    /// What a `Cas` becomes that found another value than this.
+    /// A `Cas` that found another value than this.
     Missed(i64, i64),
 }
 

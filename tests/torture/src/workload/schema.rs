@@ -1,5 +1,5 @@
-//! List-append on a table that is changed meanwhile: columns and indexes come and go, and types change. The lists must not notice, and a new column
-//! has its default in every row.
+//! List-append during schema changes: columns and indexes are added and dropped, and types change. The lists must be
+//! unaffected, and a new column must have its default in every row.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -12,10 +12,11 @@ use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, acknowledged};
 
-/// Rows that no client writes, so that only a change of the table carries them along. A smaller table is not changed online.
+/// Rows that no client writes, so that only a schema change rewrites them. A smaller table is not changed online.
 const OLD_ROWS: i64 = 600;
 
-/// Made in turn. Each fits any state of the table, since some fail and some overtake others. `@` stands for the table.
+/// The changes, applied in turn. Each is valid in any state of the table, since some fail and some overtake others. `@`
+/// stands for the table.
 const CHANGES: [&str; 8] = [
     "CREATE UNIQUE INDEX IF NOT EXISTS @_n ON @ (n)",
     "ALTER TABLE @ ALTER l TYPE bigint",

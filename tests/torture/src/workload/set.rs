@@ -1,4 +1,5 @@
-//! Elements are added to a table without a key. One that was acknowledged or seen is in every later read, once; one that was refused is in none.
+//! Elements are added to a table without a key. One that was acknowledged or seen is in every later read, once; one
+//! that was refused is in none.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -11,7 +12,7 @@ use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
-/// A read before the last looks so far back, and as far ahead.
+/// A read other than the final one covers this many elements before the current one, and as many after it.
 const WINDOW: i64 = 40;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -68,7 +69,7 @@ impl Workload for Set {
             if let Action::Add(element) = done.what { Some((element, at)) } else { None }
         };
         let adders: BTreeMap<i64, usize> = history.iter().enumerate().filter_map(added).collect();
-        // By element: the operation that first ended knowing of it.
+        // For each element: the first operation to end that proves its presence.
         let mut witnesses: BTreeMap<i64, usize> = BTreeMap::new();
         for (at, action) in acknowledged(history) {
             let (from, below, seen) = match action {

@@ -1,6 +1,7 @@
-//! The table of a workload, and the form that most give it: values under keys, which can be reached by every way that a planner knows.
+//! The table of a workload, and the schema that most use: values under keys, which every access path can reach.
 //!
-//! A row has its key four times: as the primary key `k`, under a local index (`l`), under a global one (`g`), and under none (`n`).
+//! A row has its key four times: as the primary key `k`, under a local index (`l`), under a global one (`g`), and under
+//! none (`n`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ pub(super) struct Table {
     pub(super) has_indexes: bool,
     /// Workloads rely on no more than it promises.
     pub(super) model: Model,
-    /// Who waits in [`Table::rendezvous`], by place.
+    /// The clients that wait in [`Table::rendezvous`], by meeting point.
     waiting: RefCell<BTreeMap<i64, oneshot::Sender<()>>>,
 }
 
@@ -46,7 +47,7 @@ impl Table {
         }
     }
 
-    /// Waits a while for another client to come to the same place, so that both go on at one moment.
+    /// Waits briefly for another client to reach the same meeting point, so that both continue at the same moment.
     pub(super) async fn rendezvous(&self, place: i64, client: &mut Client) {
         if self.waiting.borrow_mut().remove(&place).is_none() {
             let ((call, called), began) = (oneshot::channel(), Instant::now());
@@ -56,7 +57,7 @@ impl Table {
         }
     }
 
-    /// Makes it with values of this type, in the column `v`.
+    /// The statements that create the table, with values of this type in the column `v`.
     pub(super) fn create(&self, value: &str) -> Vec<String> {
         let mut statements =
             vec![format!("CREATE TABLE {self} (k integer PRIMARY KEY, l integer, g integer, n integer, v {value})")];
@@ -119,7 +120,8 @@ impl Table {
         format!("{} ON CONFLICT (k) DO UPDATE SET v = {new}", self.insert(key, first))
     }
 
-    /// Sets a key to the expression `new`, or adds its row with `first`. Alone in a transaction it needs no block: only one statement has an effect.
+    /// Sets a key to the expression `new`, or inserts its row with `first`. On its own it needs no transaction block,
+    /// since only one statement has an effect.
     pub(super) async fn write(&self, key: i64, first: i64, new: &str, client: &mut Client) -> Result<(), Failure> {
         let (insert, by) = (self.insert(key, first), self.column(client));
         if self.has_indexes && client.rng.random() {

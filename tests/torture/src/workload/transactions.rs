@@ -1,4 +1,5 @@
-//! Transactions of reads and writes over few keys, judged by the cycles among them. The workloads differ only in the transactions that they think of.
+//! Transactions of reads and writes over few keys, checked for dependency cycles. The workloads differ only in the
+//! transactions that they generate.
 
 use std::time::Instant;
 
@@ -15,7 +16,7 @@ use crate::history::Operation;
 
 /// Keys in use at one time.
 const KEYS: i64 = 6;
-/// After so many writes the oldest key gives way to a new one, so that lists stay short and first inserts keep racing.
+/// After this many writes, a new key replaces the oldest, so that lists stay short and first inserts keep racing.
 const WRITES_PER_KEY: i64 = 24;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -41,10 +42,10 @@ pub(super) trait Pattern: Default + 'static {
 
     fn steps(&mut self, rng: &mut StdRng) -> Vec<Step>;
 
-    /// All keys so far are below it.
+    /// An upper bound, exclusive, of all keys so far.
     fn keys(&self) -> i64;
 
-    /// Between the last step and the commit.
+    /// Runs between the last step and the commit.
     async fn before_commit(_: &[Step], _: &Table, _: &mut Client) {}
 }
 
@@ -134,7 +135,8 @@ pub(super) struct WriteSkew(i64);
 impl Pattern for WriteSkew {
     const NAME: &str = "write-skew";
 
-    /// Nobody waits for its lock, so it may dawdle with that. Most pairs commit at one moment, so that their prepares cross.
+    /// No transaction waits for this lock, so the client may pause while it holds it. Most pairs commit at the same
+    /// moment, so that their prepares overlap.
     async fn before_commit(steps: &[Step], table: &Table, client: &mut Client) {
         if let [Step(_, key, _), _] = steps {
             if key / 2 % 4 != 0 {

@@ -1,4 +1,5 @@
-//! Clients race for names under a unique constraint, and the winner is given a number by a sequence. A name has one number, and a number one name.
+//! Clients race for names under a unique constraint, and the winner is given a number by a sequence. A name has one
+//! number, and a number one name.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,9 +18,9 @@ const CLAIMS_PER_NAME: i64 = 3;
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 pub(super) enum Action {
-    /// A name, and the number that it has afterwards, if that was told.
+    /// A name, and its number afterwards, if the client learned that.
     Claim(i64, Option<i64>),
-    /// All names with their numbers, in the end.
+    /// The final read of all names with their numbers.
     Read(Vec<[i64; 2]>),
 }
 
@@ -34,7 +35,7 @@ impl Workload for Unique {
     type Action = Action;
 
     fn create(table: &Table) -> Vec<String> {
-        // No constraint may hide a number that comes twice.
+        // No constraint may hide a duplicate number.
         vec![format!("CREATE TABLE {table} (number bigserial, name bigint UNIQUE, claims integer DEFAULT 1)")]
     }
 
