@@ -61,6 +61,7 @@ def service(
     user: str | None = None,
     stop_signal: signal.Signals = signal.SIGTERM,
     is_detached: bool = True,
+    start_timeout: float = 120,
 ) -> Iterator[int]:
     """Runs a server in the folder of its log for the duration of the block. Yields its pid once `ready` is true."""
     with (
@@ -68,7 +69,7 @@ def service(
         _spawn(command, log.parent, env, user, output=file.fileno(), is_detached=is_detached) as process,
     ):
         try:
-            deadline = time.monotonic() + 120
+            deadline = time.monotonic() + start_timeout
             while not ready():
                 if process.poll() is not None or time.monotonic() > deadline:
                     raise HarnessError(f"{_show(command)} did not start\n{log.read_text(errors='replace')}")

@@ -121,6 +121,7 @@ def demo(command: Command, log: Path, *, is_measured: bool = False) -> contextli
     """Runs a `quorate demo` command, and yields its pid once it is ready.
 
     A measured grid keeps the caller's environment, and its session too, because Linux may divide the CPU by session.
+    It may also start slowly, under valgrind.
     """
     log.unlink(missing_ok=True)
     return service(
@@ -129,6 +130,7 @@ def demo(command: Command, log: Path, *, is_measured: bool = False) -> contextli
         ready=lambda: "ready" in log.read_text().splitlines(),
         env=None if is_measured else client_environment(),
         is_detached=not is_measured,
+        start_timeout=1800 if is_measured else 120,
     )
 
 
