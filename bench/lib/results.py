@@ -131,7 +131,7 @@ BENCHMARKS = (
         {"seconds": "seconds", "of all": "others' p99 ms", "longest": "others' maximum ms"},
         minutes=10,
         options="--rows 1000000 --lines 9",
-        short_options="--rows 10000 --lines 2 --undisturbed 1",
+        short_options="--rows 10000 --lines 2 --undisturbed 4",
     ),
     Benchmark(
         "catalog",

@@ -184,7 +184,10 @@ impl goldenscript::Runner for Runner {
 /// Returns the script with the output of a new instance.
 async fn run_on_instance(path: &Path) -> String {
     let script = std::fs::read_to_string(path).unwrap();
-    let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    // The scripts name epochs by number, so there must be no periodic ones.
+    let config = "epoch_interval = '8760h'".to_owned();
+    let mut grid =
+        Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
     grid.admin().must("dbCreate test --replica-sets 3 --wait").await;
     grid.admin().must("dbOpen test --wait").await;
     let mut runner = Runner { port: grid.instance(1).sql_port, clients: HashMap::new(), has_ended: false };
@@ -195,7 +198,7 @@ async fn run_on_instance(path: &Path) -> String {
 }
 
 /// The lines of a block, without what differs by design. An instance names the other party of a serialization conflict,
-/// and may describe a result's columns before the statement fails.
+/// may describe a result's columns before the statement fails, and returns unordered rows as its replica sets respond.
 fn comparable(block: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = Vec::new();
     for line in block.lines() {
@@ -205,6 +208,11 @@ fn comparable(block: &str) -> Vec<&str> {
         }
         let end = ["error 40001", "detail: TT005"].iter().find_map(|start| Some(line.find(start)? + start.len()));
         lines.push(&line[..end.unwrap_or(line.len())]);
+    }
+    if !block.to_uppercase().contains("ORDER BY") {
+        // A result's rows lie between two command tags.
+        let output = lines.iter().position(|line| *line == "---").unwrap_or(0);
+        lines[output..].split_mut(|line| line.contains('→')).for_each(<[&str]>::sort_unstable);
     }
     lines
 }
