@@ -1,5 +1,5 @@
-//! The remedies in `docs/operating/troubleshooting.md` work. [`TESTS_BY_FAILURE`] names the test of each failure; tests that
-//! belong nowhere else are here.
+//! The remedies in `docs/operating/troubleshooting.md` work. [`TESTS_BY_FAILURE`] names the test of each failure; tests
+//! that belong nowhere else are here.
 
 use std::fs;
 use std::process::Command;
@@ -7,6 +7,7 @@ use std::process::Command;
 use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
 use quorate_tests::instance::Instance;
 use quorate_tests::ports::Ports;
+use quorate_torture::grid::disk::Condition;
 
 use crate::lifecycle::{await_status, count};
 use crate::topology::{await_topology, fill, load_of, replace_in_place};
@@ -73,7 +74,8 @@ fn every_failure_of_the_manual_has_its_test() {
     }
 }
 
-/// One set with rows, whose third instance is down. All are founders, so that elements have the numbers of their instances.
+/// One set with rows, whose third instance is down. All three bootstrap the grid, so elements have the numbers of their
+/// instances.
 async fn grid_with_third_down() -> Grid {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     fill(&grid, "t", 10).await;
@@ -115,7 +117,7 @@ async fn an_instance_with_a_damaged_log_or_identity_is_replaced() {
 async fn t24_t63_an_unreadable_element_loads_once_it_is_readable() {
     let mut grid = grid_with_third_down().await;
     grid.expect_error("load failed");
-    // Root may read everything; a link to itself nobody can follow.
+    // Root may read any file, but cannot follow a link to itself.
     let [identity, store] = ["identity", "elements/3/CURRENT"].map(|name| {
         let file = grid.instance(3).data().join(name);
         fs::rename(&file, file.with_extension("aside")).unwrap();
@@ -175,42 +177,29 @@ async fn a_start_with_a_wrong_host_or_a_duplicate_directory_is_refused() {
     assert_recovered(grid).await;
 }
 
-/// Starts instance 3 on a disk that hangs, is slow or is full, while the folder has a file `hangs`, `slow` or `full`.
-pub(super) async fn with_faulty_disk(grid: &mut Grid) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let library = folder.path().join("disk.so");
-    assert!(
-        Command::new("cc")
-            .args(["-shared", "-fPIC", "tests/it/ailing_disk.c", "-o"])
-            .arg(&library)
-            .status()
-            .unwrap()
-            .success()
-    );
-    let mut command = grid.instance(3).command();
-    command.env("LD_PRELOAD", library).current_dir(&folder);
-    grid.instance(3).start_as(command);
+/// Starts instance 3 on a disk that can be given faults.
+pub(super) async fn start_with_faulty_disk(grid: &mut Grid) {
+    grid.instance(3).tracks_syncs = true;
+    grid.restart(3);
     grid.settled().await;
-    folder
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_hung_or_was_full_serves_again() {
     let mut grid = grid_with_third_down().await;
-    let folder = with_faulty_disk(&mut grid).await;
-    let [hangs, full] = ["hangs", "full"].map(|name| folder.path().join(name));
+    start_with_faulty_disk(&mut grid).await;
 
     grid.admin_at(1).must("mgmtActiveSwitch").await;
-    fs::write(&hangs, "").unwrap();
-    // New orders, which it cannot keep.
+    grid.instance(3).disk().set(Condition::Hangs).unwrap();
+    // A new desired state, which the instance cannot store.
     grid.admin().must("gridBalance -bandwidth 100").await;
     fill(&grid, "u", 1).await;
     await_verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
-    fs::remove_file(hangs).unwrap();
+    grid.instance(3).disk().set(Condition::Healthy).unwrap();
     grid.settled().await;
 
     grid.expect_error("No space left");
-    fs::write(full, "").unwrap();
+    grid.instance(3).disk().set(Condition::Full).unwrap();
     fill(&grid, "v", 1).await;
     assert!(!grid.instance(3).await_exit(SETTLE).await.success() && grid.log_text(3).contains("No space left"));
     grid.restart(3);
@@ -237,7 +226,7 @@ async fn the_only_copy_resumes_from_an_old_snapshot_on_request() {
     fs::remove_dir_all(&data).unwrap();
     fs::rename(old, data).unwrap();
 
-    // By force if its peers take their time to say what they know.
+    // It exits forcibly if its peers are slow to report their state.
     grid.expect_error("keep this one");
     grid.restart(3);
     assert!(!grid.instance(3).await_exit(SETTLE).await.success() && grid.log_text(3).contains("keep this one"));
