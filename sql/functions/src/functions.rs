@@ -20,6 +20,7 @@ mod bits;
 mod calls;
 mod catalog;
 mod collation;
+mod comparisons;
 mod connection;
 mod date_make;
 mod date_parts;
@@ -38,6 +39,7 @@ mod ltree;
 mod math;
 mod network;
 mod numeric_format;
+mod object_names;
 mod operator_list;
 mod operators;
 mod ordered_set;
@@ -52,6 +54,7 @@ mod registry;
 mod replication;
 mod routines;
 mod row_versions;
+mod scalar_casts;
 mod sequences;
 mod server;
 mod sessions;
@@ -72,7 +75,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cast::Cast;
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::types::Type;
@@ -82,32 +84,34 @@ pub use aggregate::{
     Accumulator, AggregateSig, ResolvedAggregate, is_aggregate, list_aggregate, resolve_aggregate,
     resolve_aggregate_call,
 };
+pub use arrays::subscript_function;
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
 pub use collation::{
     COLLATION_KEY, collated_case_mapping, collation_key, has_collated_strings, value_of_collation_key,
 };
+pub use comparisons::require_comparable;
 pub use connection::address_as_text;
 pub use date_parts::extract;
 pub use input_checks::IS_JSON;
 pub use json::json_array_of_rows;
 pub use jsonpath::sql_json::{JsonQueryOption, json_query_function, json_table_function};
-pub use operator_list::{ListedOperator, listed_operators};
-pub use operators::{operator_oid, require_comparable, resolve_binary, resolve_unary};
+pub use operator_list::ListedOperator;
+pub use operators::{operator_oid, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
-pub use reg::{SUPPORT_TYPES, SupportFunction, io_function, regproc, support_function, support_functions};
+pub use reg::{SupportFunction, io_function, regproc, support_function, support_functions};
 pub use regexp::{is_postgres_regex, regex_is_unchanged, rust_regex};
 pub use registry::{
     Argument, Bindings, Call, ChosenOverload, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
-    choose_routine, listed, overloads, procedure_by_oid, undefined_function,
+    choose_routine, listed, listed_operators, overloads, procedure_by_oid, undefined_function,
 };
 pub use replication::changes_replication;
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use row_versions::{key_of_address, row_address, written_xmin, xmin_of_address};
-pub use system::{format_type, quote_literal};
+pub use system::{SUPPORT_TYPES, format_type, quote_literal};
 pub use text_search::vector_of_texts;
 pub use text_search_objects::{DEFAULT_PARSER, dictionaries, token_dictionaries};
-pub use user_types::{Validator, domain_check, domain_type_of, domain_violation, user_type_name};
+pub use user_types::{domain_check, domain_type_of, domain_violation, user_type_name};
 
 /// How often a function may answer differently for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -398,32 +402,43 @@ pub enum Body {
     /// Code that gets the signature too
     Typed(TypedEval),
     /// A cast in the shape of a function: `date(x)`
-    Cast(Cast),
+    Cast(Arc<dyn Conversion>),
     /// Returns its only argument if that is valid
     Check(Arc<dyn Validator>),
 }
 
-/// `array[n]`, for arrays of this type.
-pub fn subscript_function(array: Type, element: Type) -> FunctionSig {
-    FunctionSig {
-        feature_level: 2,
-        ..FunctionSig::new("array_subscript", vec![array, Type::Int32], element, Body::Code(arrays::subscript))
-    }
+/// Constraints that the binder has compiled.
+pub trait Validator: std::fmt::Debug + Send + Sync {
+    /// Checks a value, which may be NULL.
+    ///
+    /// # Errors
+    /// The violation of a constraint, or what evaluating one reports.
+    fn validate(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error>;
+}
+
+/// A resolved cast. [`Body`] holds it as a trait object because casts depend on the registry of all functions.
+pub trait Conversion: std::fmt::Debug + Send + Sync {
+    /// As [`cast::Cast::apply`].
+    ///
+    /// # Errors
+    /// If the target type cannot represent the value.
+    fn convert(&self, context: &dyn EvalContext, value: Value) -> Result<Value, Error>;
+
+    /// The result of [`cast::Cast::with_iso_dates`], and whether that cast is immutable.
+    fn to_iso_dates(&self) -> (Arc<dyn Conversion>, bool);
 }
 
 impl FunctionSig {
     /// An immutable, strict function that binaries before feature level 3 lack.
     pub fn new(name: &str, arguments: Vec<Type>, result: Type, body: Body) -> FunctionSig {
-        let (name, volatility) = (name.to_owned(), Volatility::Immutable);
-        let (strict, waits, spreads_array) = (true, false, false);
         FunctionSig {
-            name,
+            name: name.to_owned(),
             arguments,
             result,
-            volatility,
-            strict,
-            may_wait: waits,
-            spreads_array,
+            volatility: Volatility::Immutable,
+            strict: true,
+            may_wait: false,
+            spreads_array: false,
             feature_level: 3,
             body,
         }
@@ -453,8 +468,8 @@ impl FunctionSig {
     /// The function for an index or a generated column: a cast such as `text(date)` writes dates in ISO style.
     pub fn with_iso_dates(self) -> FunctionSig {
         let Body::Cast(cast) = &self.body else { return self };
-        let cast = cast.clone().with_iso_dates();
-        let volatility = if cast.is_immutable() { Volatility::Immutable } else { self.volatility };
+        let (cast, is_immutable) = cast.to_iso_dates();
+        let volatility = if is_immutable { Volatility::Immutable } else { self.volatility };
         FunctionSig { volatility, body: Body::Cast(cast), ..self }
     }
 
@@ -480,7 +495,7 @@ impl FunctionSig {
         match &self.body {
             Body::Code(eval) => eval(context, arguments),
             Body::Typed(eval) => eval(context, self, arguments),
-            Body::Cast(cast) => cast.apply(context, arguments[0].clone()),
+            Body::Cast(cast) => cast.convert(context, arguments[0].clone()),
             Body::Check(validator) => validator.validate(context, &arguments[0]).map(|()| arguments[0].clone()),
         }
     }

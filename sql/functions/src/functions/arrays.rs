@@ -3,8 +3,8 @@
 pub(super) mod order;
 pub(super) mod search;
 
-use super::FunctionSig;
 use super::strings::{bounded, count, int, text};
+use super::{Body, FunctionSig};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
@@ -54,8 +54,15 @@ pub(super) fn concat(a: &Value, b: &Value) -> Result<Value> {
     }
 }
 
-/// `array[n]`
-pub(super) fn subscript(_: Context<'_>, a: &[Value]) -> Result<Value> {
+/// `array[n]`, for arrays of this type.
+pub fn subscript_function(array: Type, element: Type) -> FunctionSig {
+    FunctionSig {
+        feature_level: 2,
+        ..FunctionSig::new("array_subscript", vec![array, Type::Int32], element, Body::Code(subscript))
+    }
+}
+
+fn subscript(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (Value::Array(array), Value::Int32(subscript)) = (&a[0], &a[1]) else { return Ok(Value::Null) };
     Ok(array.element(&[*subscript]).cloned().into())
 }

@@ -2,8 +2,8 @@
 
 use std::iter::repeat_n;
 
-use super::cast::CastContext::{Explicit, Implicit};
 use super::ranges::fold::fold;
+use super::registry::definition::CastContext::{Explicit, Implicit};
 use super::registry::definition::{Definition, aggregate, cast, function, operator, prefix};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};

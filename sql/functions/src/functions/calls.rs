@@ -1,5 +1,7 @@
 //! Resolution of a function call by its name and arguments.
 
+use std::sync::Arc;
+
 use super::cast::{CastContext, resolve_cast};
 use super::registry::definition::Implementation;
 use super::registry::{self, Argument, Call, Declared, Match, NoMatch, Procedure, overloads};
@@ -135,6 +137,6 @@ fn cast_as_function(name: &str, argument: &Type) -> Option<FunctionSig> {
     Some(FunctionSig {
         volatility,
         feature_level,
-        ..FunctionSig::new(name, vec![argument.clone()], ty, Body::Cast(cast))
+        ..FunctionSig::new(name, vec![argument.clone()], ty, Body::Cast(Arc::new(cast)))
     })
 }

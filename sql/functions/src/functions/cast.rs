@@ -5,30 +5,17 @@
 
 mod convert;
 
-pub(crate) use convert::date_to_timestamp;
+use std::sync::Arc;
 
-pub use self::convert::with_object_names;
-use super::Volatility;
+pub use super::object_names::with_object_names;
 use super::registry::declared_cast;
+pub use super::registry::definition::{CastContext, CastEval};
+use super::{Conversion, Volatility};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::to_text;
 use crate::types::{Category, Extended, Type};
 use crate::value::{Value, coerce_length};
-
-/// Where a conversion is to take place; later ones allow all that earlier ones do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CastContext {
-    /// In an expression, unasked.
-    Implicit,
-    /// Storing into a column.
-    Assignment,
-    /// `CAST(x AS t)`, `x::t`.
-    Explicit,
-}
-
-/// The code of a declared cast. It gets a value that is not NULL, and the target type with its modifier.
-pub type CastEval = fn(&dyn EvalContext, &Value, &Type) -> Result<Value, Error>;
 
 /// A conversion that is allowed.
 #[derive(Clone, Debug, PartialEq)]
@@ -117,6 +104,18 @@ impl Cast {
             convert::convert(context, value, &self.from, &self.to, self.explicit)?
         };
         coerce_length(converted, &self.to, self.explicit)
+    }
+}
+
+impl Conversion for Cast {
+    fn convert(&self, context: &dyn EvalContext, value: Value) -> Result<Value, Error> {
+        self.apply(context, value)
+    }
+
+    fn to_iso_dates(&self) -> (Arc<dyn Conversion>, bool) {
+        let cast = self.clone().with_iso_dates();
+        let is_immutable = cast.is_immutable();
+        (Arc::new(cast), is_immutable)
     }
 }
 

@@ -6,7 +6,6 @@ use super::user_types::{is_undefined, type_oid};
 use crate::catalog::{Address, Catalog, Part, Table, definition};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::{Procedure, procedure_by_oid};
 use crate::keywords::Class;
 use crate::parse::ddl::RoutineKind;
 use crate::parse::stored;
@@ -162,20 +161,6 @@ pub(super) fn column_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
             .get(&number.checked_sub(1).map_or(Part::Whole, Part::Column))
     };
     Ok(comment().map(String::as_str).into())
-}
-
-fn procedure(value: &Value) -> Option<&'static Procedure> {
-    procedure_by_oid(oid(value))
-}
-
-/// `pg_get_function_result(oid)`
-pub(super) fn function_result(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(procedure(&a[0]).map(|function| function.result_name()).into())
-}
-
-/// `pg_get_function_arguments(oid)`
-pub(super) fn function_arguments(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(procedure(&a[0]).map(|function| function.argument_list()).into())
 }
 
 /// `pg_relation_is_publishable(regclass)`: whether it is a table of the user's.

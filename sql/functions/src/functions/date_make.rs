@@ -1,10 +1,10 @@
 //! Dates and times from numbers: `make_date` and its kin, `to_timestamp(double precision)`.
 
-use crate::cast::{CastContext, cast};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::parse_zone_offset;
 use crate::functions::dates::{date_plus_time, named_zone};
+use crate::functions::scalar_casts::cast_scalar;
 use crate::types::Type;
 use crate::value::{
     Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, UNIX_EPOCH_DAYS, USECS_PER_SEC, Value, check_date,
@@ -82,7 +82,7 @@ pub(super) fn make_timestamptz(context: Context<'_>, arguments: &[Value]) -> Res
 /// `timestamptz(date, time)`: in the session's time zone.
 pub(super) fn date_at_time(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
     let local = date_plus_time(context, &arguments[0], &arguments[1])?;
-    cast(context, local, &Type::Timestamp(None), &Type::TimestampTz(None), CastContext::Implicit)
+    cast_scalar(context, local, &Type::Timestamp(None), &Type::TimestampTz(None))
 }
 
 pub(super) fn make_interval(_: Context<'_>, arguments: &[Value]) -> Result<Value> {

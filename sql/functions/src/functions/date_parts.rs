@@ -1,6 +1,6 @@
 //! `extract`, `date_part` and `date_trunc`.
 
-use crate::cast::date_to_timestamp;
+use super::scalar_casts::date_to_timestamp;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::timetz::TimeTz;

@@ -5,7 +5,7 @@ pub(super) mod sleep;
 
 use std::cmp::Ordering;
 
-use crate::cast::date_to_timestamp;
+use super::scalar_casts::{cast_scalar, date_to_timestamp};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::date_parts::day_of_week;
@@ -350,8 +350,7 @@ pub(super) fn time_of_day(context: Context<'_>, _: &[Value]) -> Result<Value> {
 
 /// AT LOCAL: the conversion between the two kinds of timestamp in the session's time zone.
 pub(super) fn at_local(context: &dyn EvalContext, function: &super::FunctionSig, a: &[Value]) -> Result<Value> {
-    let (from, to) = (&function.arguments[0], &function.result);
-    crate::cast::cast(context, a[0].clone(), from, to, crate::cast::CastContext::Explicit)
+    cast_scalar(context, a[0].clone(), &function.arguments[0], &function.result)
 }
 
 /// `generate_series` with the time zone in which days and months are added.

@@ -18,13 +18,15 @@ pub(super) fn all() -> impl Iterator<Item = (u32, &'static Definition)> {
 }
 
 const LEVEL_2: &[&[Definition]] = &[
-    super::operators::COMPARISONS,
+    super::comparisons::COMPARISONS,
     math::LEVEL_2,
     strings::LEVEL_2,
     dates::LEVEL_2,
     system::LEVEL_2,
     arrays::LEVEL_2,
     super::aggregate::LEVEL_2,
+    super::reg::LEVEL_2,
+    super::routines::LEVEL_2,
 ];
 
 const LEVEL_3: &[&[Definition]] = &[
@@ -42,11 +44,13 @@ const LEVEL_3: &[&[Definition]] = &[
     super::extensions::DEFINITIONS,
     super::hstore::DEFINITIONS,
     super::json::DEFINITIONS,
+    super::json::populate::DEFINITIONS,
     super::jsonpath::DEFINITIONS,
     super::network::DEFINITIONS,
     super::ordered_set::DEFINITIONS,
     super::ranges::DEFINITIONS,
     super::reg::DEFINITIONS,
+    super::routines::LEVEL_3,
     super::text_search::DEFINITIONS,
     super::timetz::DEFINITIONS,
     super::trigram::DEFINITIONS,

@@ -7,7 +7,7 @@ mod uuid_ossp;
 use uuid::Uuid;
 
 use self::citext::{as_text, ignoring_case, on_text};
-use super::cast::CastContext::{Assignment, Implicit};
+use super::registry::definition::CastContext::{Assignment, Implicit};
 use super::registry::definition::{Definition, cast, function, operator};
 use super::{pattern, regexp, system};
 use crate::value::Value;

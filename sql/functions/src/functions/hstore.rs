@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::FunctionSig;
-use super::cast::CastContext::Explicit;
+use super::registry::definition::CastContext::Explicit;
 use super::registry::definition::{Definition, cast, function, operator, typed};
 use super::strings::text;
 use crate::context::EvalContext;

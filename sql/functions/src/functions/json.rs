@@ -1,4 +1,4 @@
-//! The declarations of all functions, operators, casts and aggregates for `json` and `jsonb`.
+//! The declarations of the functions, operators, casts and aggregates for `json` and `jsonb`.
 //!
 //! One implementation serves both types wherever they have the same function; see [`item::Item`].
 
@@ -6,13 +6,12 @@ mod access;
 mod construct;
 mod edit;
 mod item;
-mod populate;
+pub(super) mod populate;
 mod search;
 
 pub use construct::json_array_of_rows;
-pub(super) use populate::convert_document;
 
-use super::cast::CastContext::{Assignment, Explicit};
+use super::registry::definition::CastContext::{Assignment, Explicit};
 use super::registry::definition::{Definition, cast, collecting, function, operator, typed};
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Jsonb, Node};
@@ -148,28 +147,6 @@ pub(super) const DEFINITIONS: &[Definition] = definitions! {
         collecting("jsonb_agg(anyelement) -> jsonb", construct::aggregate_array).stable(),
         collecting("json_object_agg(any, any) -> json", construct::aggregate_members::<false, false>).stable(),
         collecting("jsonb_object_agg(any, any) -> jsonb", construct::aggregate_members::<false, false>).stable(),
-
-        typed(
-            "json_populate_record(base anyelement, from_json json, use_json_as_text bool = false) -> anyelement",
-            populate::record,
-        )
-        .stable()
-        .non_strict(),
-        typed(
-            "json_populate_recordset(base anyelement, from_json json, use_json_as_text bool = false) \
-             -> setof anyelement",
-            populate::recordset,
-        )
-        .stable()
-        .non_strict(),
-        typed("jsonb_populate_record(anyelement, jsonb) -> anyelement", populate::record).stable().non_strict(),
-        typed("jsonb_populate_recordset(anyelement, jsonb) -> setof anyelement", populate::recordset)
-            .stable()
-            .non_strict(),
-        typed("json_to_record(json) -> record", populate::record).stable(),
-        typed("jsonb_to_record(jsonb) -> record", populate::record).stable(),
-        typed("json_to_recordset(json) -> setof record", populate::recordset).stable().non_strict(),
-        typed("jsonb_to_recordset(jsonb) -> setof record", populate::recordset).stable().non_strict(),
     ]
 };
 

@@ -3,7 +3,7 @@
 mod inet;
 mod mac;
 
-use super::cast::CastContext::{Assignment, Implicit};
+use super::registry::definition::CastContext::{Assignment, Implicit};
 use super::registry::definition::{Definition, cast, function, operator, prefix};
 use crate::extended::network::{Family, Inet, MacAddress};
 use crate::value::Value;

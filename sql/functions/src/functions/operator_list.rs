@@ -2,12 +2,7 @@
 //!
 //! The registry declares only `=` for each pair of comparable types. The list has all six comparisons.
 
-use std::collections::BTreeSet;
-use std::sync::LazyLock;
-
-use super::definitions;
-use super::registry::definition::Implementation;
-use super::{Declared, Procedure, overloads};
+use super::{Declared, Procedure};
 use crate::catalog::{Catalog, Extension, oids};
 
 /// Each comparison with its commutator and its negator, in the order of the B-tree strategy numbers.
@@ -30,6 +25,14 @@ pub struct ListedOperator {
 }
 
 impl ListedOperator {
+    /// The operators that one declaration provides.
+    pub(super) fn all_of(procedure: &Procedure) -> Vec<ListedOperator> {
+        match procedure.name {
+            "=" => COMPARISONS.map(|(name, ..)| ListedOperator::new(name, procedure)).into(),
+            name => vec![ListedOperator::new(name, procedure)],
+        }
+    }
+
     fn new(name: &'static str, procedure: &Procedure) -> ListedOperator {
         let mut operands = procedure.parameters.iter().rev().map(|parameter| parameter.ty.oid());
         let of_operand = procedure.parameters.iter().find_map(|parameter| match &parameter.ty {
@@ -62,24 +65,4 @@ impl ListedOperator {
     pub fn btree_strategy(&self) -> Option<i16> {
         (1..=5).zip(COMPARISONS).find_map(|(strategy, (name, ..))| (name == self.name).then_some(strategy))
     }
-}
-
-/// All operators, those of extensions included, in the order of their symbols and operand types.
-pub fn listed_operators() -> &'static [ListedOperator] {
-    static ALL: LazyLock<Vec<ListedOperator>> = LazyLock::new(|| {
-        let declared = definitions::all().map(|(_, definition)| definition);
-        let operators =
-            declared.filter(|it| matches!(it.implementation, Implementation::Operator(_) | Implementation::Prefix(_)));
-        let symbols = BTreeSet::from_iter(operators.filter_map(|it| Some(it.signature.split_once('(')?.0)));
-        let mut all = Vec::new();
-        for procedure in symbols.into_iter().flat_map(overloads) {
-            match procedure.name {
-                "=" => all.extend(COMPARISONS.map(|(name, ..)| ListedOperator::new(name, procedure))),
-                name => all.push(ListedOperator::new(name, procedure)),
-            }
-        }
-        all.sort_by_key(|operator| (operator.name, operator.left, operator.right));
-        all
-    });
-    &ALL
 }

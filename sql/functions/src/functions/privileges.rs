@@ -14,7 +14,7 @@ use crate::value::Value;
 type Context<'a> = &'a dyn EvalContext;
 
 /// The answer for the role that is asked about, by the other arguments, of which there are `N`.
-fn check_for_role<const N: usize>(
+pub(super) fn check_for_role<const N: usize>(
     context: Context<'_>,
     arguments: &[Value],
     check: impl FnOnce(&Rights, &Catalog, &[Value; N]) -> Result<Option<bool>, Error>,
@@ -33,7 +33,7 @@ fn name_of_role<'a>(rights: &'a Rights, role: &'a Value) -> &'a str {
 }
 
 /// Whether it has any of a list of privileges.
-fn has(
+pub(super) fn has(
     rights: &Rights,
     acl: &Acl,
     kind: ObjectKind,
@@ -127,14 +127,6 @@ pub(super) fn on_schema(context: Context<'_>, a: &[Value]) -> Result<Value, Erro
         let of_system = Acl::granted_to_public(Privileges::USAGE);
         let acl = catalog.schema_by_oid(oid).map_or(&of_system, |schema| &schema.acl);
         catalog.schema_name(oid).map_or(Ok(None), |_| has(rights, acl, ObjectKind::Schema, list, |_| false))
-    })
-}
-
-pub(super) fn on_function(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    check_for_role(context, a, |rights, catalog, [function, list]| {
-        let oid = function.as_str().map_or(Ok(oid(function)), |name| super::reg::function_oid(context, name, true))?;
-        let of_built_in = Acl::granted_to_public(Privileges::EXECUTE);
-        has(rights, catalog.routine(oid).map_or(&of_built_in, |it| &it.acl), ObjectKind::Function, list, |_| false)
     })
 }
 

@@ -1,16 +1,20 @@
 //! Casts between names, OIDs and the alias types such as `regproc` and `regrole`, and from the vector types to arrays.
+//! Also the other functions that look up a built-in function or operator by its name or OID.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
-use super::cast::CastContext::{Assignment, Explicit, Implicit};
+use super::privileges::{check_for_role, has};
+use super::registry::definition::CastContext::{Assignment, Explicit, Implicit};
 use super::registry::definition::{Definition, cast, function, typed};
+use super::system::{CSTRING, INTERNAL};
 use super::{Declared, FunctionSig, ListedOperator, Procedure, Pseudo, listed_operators, overloads, procedure_by_oid};
-use crate::catalog::{oids, undefined_schema};
+use crate::catalog::{Acl, oids, undefined_schema};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::reg::{NamedOid, Vector};
-
 use crate::keywords::quote_ident;
+use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::types::{Extended, Type};
 use crate::value::{Value, mismatch};
@@ -48,11 +52,11 @@ macro_rules! definitions {
 pub(super) const DEFINITIONS: &[Definition] =
     definitions!("regproc" "regprocedure" "regoperator" "regdictionary" "regnamespace" "regrole");
 
-const CSTRING: u32 = 2275;
-const INTERNAL: u32 = 2281;
-
-/// The names and OIDs of the pseudo-types that only built-in functions have in their signatures.
-pub const SUPPORT_TYPES: [(&str, u32); 3] = [("cstring", CSTRING), ("any", 2276), ("internal", INTERNAL)];
+pub(super) const LEVEL_2: &[Definition] = &[
+    function("pg_operator_is_visible(oid) -> bool", operator_is_visible).stable(),
+    function("has_function_privilege(any, text) -> bool", has_function_privilege).reads_catalog(),
+    function("has_function_privilege(any, any, text) -> bool", has_function_privilege).reads_catalog(),
+];
 
 /// Support functions that the catalog refers to, besides those that [`io_function`] names.
 const HANDLERS: &[&str] = &[
@@ -247,7 +251,7 @@ fn is_support_function(name: &str, types: Option<&[u32]>) -> bool {
     support_functions().iter().any(|it| it.name == name && fits(it))
 }
 
-pub(super) fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {
+fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {
     let (name, types) = match written.strip_suffix(')').and_then(|call| call.split_once('(')) {
         Some((name, list)) if with_types => {
             let types = list.split(',').filter(|ty| !ty.trim().is_empty()).map(|ty| argument_oid(context, ty));
@@ -328,4 +332,20 @@ fn expand_array(_: Context<'_>, function: &FunctionSig, arguments: &[Value]) -> 
 pub fn regproc(context: &dyn EvalContext, oid: u32) -> Result<Value, Error> {
     let name = name_of(context, Extended::Regproc, oid)?.filter(|_| oid != 0).unwrap_or_default();
     Ok(Value::of(NamedOid { kind: Extended::Regproc, oid, name }))
+}
+
+/// `pg_operator_is_visible(oid)`. The OIDs are cached, because there are too many operators to list in each call.
+fn operator_is_visible(_: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    static OIDS: LazyLock<HashSet<u32>> =
+        LazyLock::new(|| listed_operators().iter().map(ListedOperator::oid).collect());
+    Ok(OIDS.contains(&super::catalog::oid(&a[0])).then_some(true).into())
+}
+
+fn has_function_privilege(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    check_for_role(context, a, |rights, catalog, [function, list]| {
+        let oid =
+            function.as_str().map_or(Ok(super::catalog::oid(function)), |name| function_oid(context, name, true))?;
+        let of_built_in = Acl::granted_to_public(Privileges::EXECUTE);
+        has(rights, catalog.routine(oid).map_or(&of_built_in, |it| &it.acl), ObjectKind::Function, list, |_| false)
+    })
 }

@@ -1,6 +1,10 @@
 //! The registry of all built-in functions, operators, casts and aggregates, and the lookup of an overload.
 //!
 //! Declarations are next to their code, or in [`super::definitions`]. They are parsed and indexed by name on first use.
+//!
+//! The registry refers to the code of every built-in, so a built-in that uses the registry forms an import cycle with
+//! it. Only those that describe other built-ins (`reg`, `routines`, `describe`) or cast to an arbitrary type
+//! (`input_checks`, `json::populate`, `jsonpath::sql_json`) do so. The others use [`super::scalar_casts`].
 
 pub(super) mod definition;
 mod overloads;
@@ -8,18 +12,18 @@ mod polymorphism;
 mod signature;
 mod user_routines;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;
 
-pub(super) use overloads::NoMatch;
+pub use overloads::{Argument, Call};
+pub(super) use overloads::{Match, NoMatch, find, find_exact};
 pub use polymorphism::Bindings;
 pub use signature::{Declared, Parameter, Procedure, Pseudo};
 pub use user_routines::{ChosenOverload, Overload, OverloadParameter, choose_routine, undefined_function};
 
-use self::definition::Implementation;
-use self::overloads::{Candidate, choose};
-use super::cast::{CastContext, CastEval};
+use self::definition::{CastContext, CastEval, Implementation};
 use super::definitions;
+use super::operator_list::ListedOperator;
 use crate::types::Type;
 
 struct Registry {
@@ -42,7 +46,7 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     registry
 });
 
-static BY_OID: LazyLock<std::collections::BTreeMap<u32, &'static Procedure>> = LazyLock::new(|| {
+static BY_OID: LazyLock<BTreeMap<u32, &'static Procedure>> = LazyLock::new(|| {
     let all = REGISTRY.by_name.values().flatten();
     all.filter(|found| found.is_function() || found.is_aggregate()).map(|found| (found.oid(), found)).collect()
 });
@@ -70,96 +74,18 @@ pub(super) fn declared_cast(from: &Type, to: &Type) -> Option<(CastContext, Cast
     Some((context, eval, procedure))
 }
 
-/// The arguments of a call, as written.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Call<'a> {
-    /// Their types.
-    pub types: &'a [Type],
-    /// The names of the last arguments, if those are written `name => value`.
-    pub names: &'a [String],
-    /// Whether the last argument is an array marked VARIADIC.
-    pub is_variadic: bool,
-}
-
-impl<'a> Call<'a> {
-    /// A call with positional arguments only.
-    pub fn positional(types: &'a [Type]) -> Call<'a> {
-        Call { types, ..Call::default() }
-    }
-}
-
-/// Where the value of a parameter comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Argument {
-    /// The call's argument with this index.
-    Given(usize),
-    /// The parameter's default, an untyped literal.
-    Default(&'static str),
-}
-
-/// The overload that a call means.
-pub(super) struct Match {
-    pub procedure: &'static Procedure,
-    /// The sources of the values that the code gets, in its order.
-    pub sources: Vec<Argument>,
-    /// The types to which these are cast.
-    pub arguments: Vec<Type>,
-    pub result: Type,
-}
-
-/// Pairs the arguments of a call with the parameters of an overload; `None` if their number or names do not fit.
-fn candidate(procedure: &'static Procedure, call: Call<'_>) -> Option<Candidate> {
-    let (count, positional) = (procedure.parameters.len(), call.types.len() - call.names.len());
-    let spreads = procedure.is_variadic && !call.is_variadic && call.names.is_empty();
-    if positional > count && !spreads {
-        return None;
-    }
-    let mut positions: Vec<usize> = (0..positional).map(|n| n.min(count - 1)).collect();
-    for name in call.names {
-        let position = procedure.parameters.iter().position(|parameter| parameter.name == Some(name))?;
-        positions.push(Some(position).filter(|position| !positions.contains(position))?);
-    }
-    let mut parameters = procedure.parameters.iter().enumerate();
-    if parameters.any(|(n, parameter)| parameter.default.is_none() && !positions.contains(&n)) {
-        return None;
-    }
-    let declared = |position: &usize| match &procedure.parameters[*position].ty {
-        Declared::Exact(Type::Array(element)) if spreads && *position == count - 1 => {
-            Declared::Exact((**element).clone())
-        }
-        declared => declared.clone(),
-    };
-    Some(Candidate { procedure, parameters: positions.iter().map(declared).collect(), positions })
-}
-
-/// Finds the overload for a call, among those with this name for which `is_wanted` holds.
-pub(super) fn find(name: &str, call: Call<'_>, is_wanted: impl Fn(&Procedure) -> bool) -> Result<Match, NoMatch> {
-    let wanted = overloads(name).iter().filter(|procedure| is_wanted(procedure));
-    let chosen = choose(wanted.filter_map(|procedure| candidate(procedure, call)).collect(), call.types)?;
-    let bindings = chosen.bindings(call.types).ok_or(NoMatch::Undefined)?;
-    let (mut sources, mut arguments) = (Vec::new(), Vec::new());
-    for (position, parameter) in chosen.procedure.parameters.iter().enumerate() {
-        let before = sources.len();
-        for given in (0..call.types.len()).filter(|given| chosen.positions[*given] == position) {
-            sources.push(Argument::Given(given));
-            arguments.push(bindings.argument_type(&chosen.parameters[given], &call.types[given]));
-        }
-        if let Some(default) = parameter.default.filter(|_| sources.len() == before) {
-            sources.push(Argument::Default(default));
-            arguments.push(bindings.resolve(&parameter.ty));
-        }
-    }
-    let arguments = arguments.into_iter().collect::<Option<_>>().ok_or(NoMatch::Indeterminate)?;
-    let result = chosen.procedure.result_type(|declared| bindings.resolve(declared)).ok_or(NoMatch::Indeterminate)?;
-    Ok(Match { procedure: chosen.procedure, sources, arguments, result })
-}
-
-/// The overload whose parameters have exactly these types. This allocates nothing, and finds most operators.
-pub(super) fn find_exact(name: &str, types: &[&Type]) -> Option<&'static Procedure> {
-    overloads(name).iter().find(|procedure| {
-        procedure.parameters.len() == types.len()
-            && procedure.parameters.iter().zip(types).all(|(parameter, ty)| parameter.ty.is(ty))
-    })
+/// All operators, those of extensions included, in the order of their symbols and operand types.
+pub fn listed_operators() -> &'static [ListedOperator] {
+    static ALL: LazyLock<Vec<ListedOperator>> = LazyLock::new(|| {
+        let declared = definitions::all().map(|(_, definition)| definition);
+        let operators =
+            declared.filter(|it| matches!(it.implementation, Implementation::Operator(_) | Implementation::Prefix(_)));
+        let symbols = BTreeSet::from_iter(operators.filter_map(|it| Some(it.signature.split_once('(')?.0)));
+        let mut all = Vec::from_iter(symbols.into_iter().flat_map(overloads).flat_map(ListedOperator::all_of));
+        all.sort_by_key(|operator| (operator.name, operator.left, operator.right));
+        all
+    });
+    &ALL
 }
 
 #[cfg(test)]

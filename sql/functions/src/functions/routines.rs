@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::catalog::oid;
-use super::{overloads, procedure_by_oid};
+use super::registry::definition::{Definition, function};
+use super::{Procedure, overloads, procedure_by_oid};
 use crate::catalog::definition::{column_list, qualified_name};
 use crate::catalog::{Routine, RoutineParameter, SignatureType, Table};
 use crate::context::EvalContext;
@@ -15,6 +16,18 @@ use crate::value::Value;
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
+
+pub(super) const LEVEL_2: &[Definition] = &[
+    function("pg_function_is_visible(oid) -> bool", visible).reads_catalog(),
+    function("pg_get_function_result(oid) -> text", result).reads_catalog(),
+    function("pg_get_function_arguments(oid) -> text", arguments::<true>).reads_catalog(),
+    function("pg_get_function_identity_arguments(oid) -> text", arguments::<false>).reads_catalog(),
+    function("pg_get_functiondef(oid) -> text", definition).reads_catalog(),
+    function("pg_get_triggerdef(oid) -> text", trigger_definition).reads_catalog(),
+    function("pg_get_triggerdef(oid, bool) -> text", trigger_definition).reads_catalog(),
+];
+
+pub(super) const LEVEL_3: &[Definition] = &[function("pg_get_function_sqlbody(oid) -> text", sql_body).reads_catalog()];
 
 fn routine<'a>(context: Context<'a>, value: &Value) -> Option<&'a Arc<Routine>> {
     context.catalog()?.routine(oid(value))
@@ -120,29 +133,29 @@ pub fn standard_body(body: &RoutineBody) -> Option<String> {
 }
 
 /// `pg_get_function_sqlbody(oid)`
-pub(super) fn sql_body(context: Context<'_>, a: &[Value]) -> Result<Value> {
+fn sql_body(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
     Ok(standard_body(&context.routine_body(routine)?).into())
 }
 
 /// `pg_get_function_result(oid)`
-pub(super) fn result(context: Context<'_>, a: &[Value]) -> Result<Value> {
+fn result(context: Context<'_>, a: &[Value]) -> Result<Value> {
     match routine(context, &a[0]) {
         Some(routine) => result_text(context, routine).map(Value::from),
-        None => super::catalog::function_result(context, a),
+        None => Ok(procedure_by_oid(oid(&a[0])).map(Procedure::result_name).into()),
     }
 }
 
 /// `pg_get_function_arguments(oid)`, or without defaults `pg_get_function_identity_arguments(oid)`.
-pub(super) fn arguments<const DEFAULTS: bool>(context: Context<'_>, a: &[Value]) -> Result<Value> {
+fn arguments<const DEFAULTS: bool>(context: Context<'_>, a: &[Value]) -> Result<Value> {
     match routine(context, &a[0]) {
         Some(routine) => parameter_list(context, routine, false, DEFAULTS).map(Value::from),
-        None => super::catalog::function_arguments(context, a),
+        None => Ok(procedure_by_oid(oid(&a[0])).map(Procedure::argument_list).into()),
     }
 }
 
 /// `pg_function_is_visible(oid)`
-pub(super) fn visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
+fn visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
     match routine(context, &a[0]) {
         Some(routine) => is_visible(context, routine).map(Value::from),
         None => Ok(procedure_by_oid(oid(&a[0])).map(|_| true).into()),
@@ -177,7 +190,7 @@ fn options(routine: &Routine) -> String {
 }
 
 /// `pg_get_functiondef(oid)`
-pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
+fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
     if routine.composition.is_some() {
         let message = format!("\"{}\" is an aggregate function", routine.name);
@@ -221,7 +234,7 @@ pub fn trigger_action(context: Context<'_>, trigger: &crate::catalog::Trigger) -
 }
 
 /// `pg_get_triggerdef(oid [, pretty])`
-pub(super) fn trigger_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
+fn trigger_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some((table, trigger)) = context.catalog().and_then(|catalog| catalog.trigger(oid(&a[0]))) else {
         return Ok(Value::Null);
     };

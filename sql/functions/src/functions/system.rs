@@ -1,8 +1,5 @@
 //! Functions that tell about the session, the server and types.
 
-use std::collections::HashSet;
-use std::sync::LazyLock;
-
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
@@ -11,6 +8,12 @@ use crate::value::Value;
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
+
+pub(super) const CSTRING: u32 = 2275;
+pub(super) const INTERNAL: u32 = 2281;
+
+/// The names and OIDs of the pseudo-types that only built-in functions have in their signatures.
+pub const SUPPORT_TYPES: [(&str, u32); 3] = [("cstring", CSTRING), ("any", 2276), ("internal", INTERNAL)];
 
 /// `format_type(oid, typmod)`: the SQL name of a type; `-` for 0, `???` for one that is not known.
 pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
@@ -21,7 +24,7 @@ pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
         Some(Type::Extended(crate::types::Extended::Bit, None)) if modifier.is_some() => "\"bit\"".to_owned(),
         Some(ty) => ty.to_string(),
         None if oid == 0 => "-".to_owned(),
-        None => match super::SUPPORT_TYPES.into_iter().find(|(_, known)| *known == oid) {
+        None => match SUPPORT_TYPES.into_iter().find(|(_, known)| *known == oid) {
             Some((name, _)) => quote_ident(name),
             None => crate::parse::ddl::PseudoType::from_oid(oid).map_or("???", |pseudo| pseudo.name()).to_owned(),
         },
@@ -117,13 +120,6 @@ pub(super) fn to_regclass(context: Context<'_>, a: &[Value]) -> Result<Value> {
 /// `pg_opclass_is_visible(oid)` and the like, for a catalog whose objects are all built in: NULL for an unknown OID.
 pub(super) fn is_visible(context: Context<'_>, catalog: &str, a: &[Value]) -> Result<Value> {
     Ok(context.has_system_row(catalog, super::catalog::oid(&a[0]))?.then_some(true).into())
-}
-
-/// As [`is_visible`], for operators, which are too many to list for each call.
-pub(super) fn operator_is_visible(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    static OIDS: LazyLock<HashSet<u32>> =
-        LazyLock::new(|| super::listed_operators().iter().map(super::ListedOperator::oid).collect());
-    Ok(OIDS.contains(&super::catalog::oid(&a[0])).then_some(true).into())
 }
 
 pub(super) fn always_false(_: Context<'_>, _: &[Value]) -> Result<Value> {

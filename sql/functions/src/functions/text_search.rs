@@ -21,7 +21,7 @@ use self::dictionary::Dictionary;
 use self::documents::{to_tsvector, ts_headline};
 use self::queries::{FOLLOWED_BY, from_syntax, from_words, join};
 use super::FunctionSig;
-use super::cast::CastContext::{Assignment, Implicit};
+use super::registry::definition::CastContext::{Assignment, Implicit};
 use super::registry::definition::{Definition, cast, function, operator, typed};
 use super::strings::text;
 use crate::context::EvalContext;

@@ -1,9 +1,9 @@
 //! Functions, operators and casts for `time with time zone`.
 
-use super::cast::CastContext::{Assignment, Implicit};
+use super::registry::definition::CastContext::{Assignment, Implicit};
 use super::registry::definition::{Definition, cast, function, operator};
+use super::scalar_casts::date_to_timestamp;
 use super::{BinaryEval, date_parts, dates};
-use crate::cast::date_to_timestamp;
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::extended::timetz::TimeTz;

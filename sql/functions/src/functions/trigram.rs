@@ -65,8 +65,8 @@ pub(super) const DEFINITIONS: &[Definition] = definitions! {
 
 /// Whether an operator belongs to this extension.
 pub fn provides(operator: &super::BinaryFn) -> bool {
-    let is_ours = |found: &super::Procedure| found.extension() == Some(PG_TRGM);
-    operator.left == Type::Text && super::overloads(operator.op.symbol()).iter().any(is_ours)
+    let is_ours = |it: &Definition| it.signature.split('(').next() == Some(operator.op.symbol());
+    operator.left == Type::Text && DEFINITIONS.iter().any(is_ours)
 }
 
 fn is_word_character(c: char) -> bool {

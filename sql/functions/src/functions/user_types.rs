@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::catalog::oid;
-use super::{Body, FunctionSig, Volatility};
+use super::{Body, FunctionSig, Validator, Volatility};
 use crate::catalog::{CatalogType, Extension, undefined_type};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -61,15 +61,6 @@ pub(super) fn is_visible(context: &dyn EvalContext, arguments: &[Value]) -> Resu
         Some((catalog, found)) => catalog.type_is_visible(&context.search_path()?, found).into(),
         None => Type::from_oid(oid).map(|_| true).into(),
     })
-}
-
-/// Constraints that the binder has compiled.
-pub trait Validator: std::fmt::Debug + Send + Sync {
-    /// Checks a value, which may be NULL.
-    ///
-    /// # Errors
-    /// The violation of a constraint, or what evaluating one reports.
-    fn validate(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error>;
 }
 
 /// Returns its argument, or fails if that violates a constraint. It is never pushed down.

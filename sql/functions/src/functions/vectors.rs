@@ -4,9 +4,9 @@ mod distances;
 
 use self::distances::{Metric, cosine, hamming, inner_product, jaccard, l1, l2, norm};
 use super::aggregate::Accumulator;
-use super::cast::CastContext::{Assignment, Explicit, Implicit};
-use super::cast::resolve_cast;
+use super::registry::definition::CastContext::{Assignment, Implicit};
 use super::registry::definition::{Definition, aggregate, cast, function, of_extension, operator};
+use super::scalar_casts::cast_scalar;
 use super::strings::int;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -201,8 +201,7 @@ fn from_array(context: &dyn EvalContext, value: &Value, to: &Type) -> Result<Val
     if array.dimensions().len() > 1 {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "array must be 1-D"));
     }
-    let widen = resolve_cast(array.element_type(), &Type::Float8, Explicit)?;
-    let element = |value: &Value| match widen.apply(context, value.clone())? {
+    let element = |value: &Value| match cast_scalar(context, value.clone(), array.element_type(), &Type::Float8)? {
         Value::Float8(number) => Ok(number as f32),
         Value::Null => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
         other => Err(mismatch("double precision", &other)),

@@ -3,9 +3,7 @@
 use crate::functions::connection::{self, CLIENT, SERVER};
 use crate::functions::registry::definition::{Definition, function, typed};
 use crate::functions::sessions::{EXCLUSIVE, SESSION, SHARED, TRANSACTION};
-use crate::functions::{
-    catalog, partitions, privileges, routines, sequences, sessions, sizes, system, user_types, views,
-};
+use crate::functions::{catalog, partitions, privileges, sequences, sessions, sizes, system, user_types, views};
 use crate::value::Value;
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -32,7 +30,6 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("to_regclass(text) -> regclass", system::to_regclass).reads_catalog(),
     function("pg_table_is_visible(oid) -> bool", catalog::table_is_visible).reads_catalog(),
     function("pg_type_is_visible(oid) -> bool", user_types::is_visible).reads_catalog(),
-    function("pg_function_is_visible(oid) -> bool", routines::visible).reads_catalog(),
     function("pg_is_in_recovery() -> bool", system::always_false).stable(),
     function("pg_advisory_lock(int8) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
     function("pg_advisory_lock(int4, int4) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
@@ -73,15 +70,9 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_get_indexdef(oid, int4, bool) -> text", catalog::index_definition).reads_catalog(),
     function("pg_get_constraintdef(oid) -> text", catalog::constraint_definition).reads_catalog(),
     function("pg_get_constraintdef(oid, bool) -> text", catalog::constraint_definition).reads_catalog(),
-    function("pg_get_function_result(oid) -> text", routines::result).reads_catalog(),
-    function("pg_get_function_arguments(oid) -> text", routines::arguments::<true>).reads_catalog(),
-    function("pg_get_function_identity_arguments(oid) -> text", routines::arguments::<false>).reads_catalog(),
     function("pg_get_viewdef(oid) -> text", views::definition).reads_catalog(),
     function("pg_get_viewdef(oid, bool) -> text", views::definition).reads_catalog(),
     function("pg_get_viewdef(text) -> text", views::definition).reads_catalog(),
-    function("pg_get_functiondef(oid) -> text", routines::definition).reads_catalog(),
-    function("pg_get_triggerdef(oid) -> text", routines::trigger_definition).reads_catalog(),
-    function("pg_get_triggerdef(oid, bool) -> text", routines::trigger_definition).reads_catalog(),
     function("pg_get_ruledef(oid) -> text", views::rule_definition).reads_catalog(),
     function("pg_get_ruledef(oid, bool) -> text", views::rule_definition).reads_catalog(),
     function("pg_get_partkeydef(oid) -> text", partitions::key_definition).reads_catalog(),
@@ -119,7 +110,6 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("row_security_active(any) -> bool", privileges::row_security_active).reads_catalog(),
     function("pg_char_to_encoding(name) -> int4", catalog::encoding),
     function("pg_collation_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_collation", a)).stable(),
-    function("pg_operator_is_visible(oid) -> bool", system::operator_is_visible).stable(),
     function("pg_opclass_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_opclass", a)).stable(),
     function("pg_statistics_obj_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_statistic_ext", a)).stable(),
     function("has_table_privilege(any, text) -> bool", privileges::on_table).stable(),
@@ -130,8 +120,6 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("has_schema_privilege(any, any, text) -> bool", privileges::on_schema).reads_catalog(),
     function("has_database_privilege(any, text) -> bool", privileges::on_database).stable(),
     function("has_database_privilege(any, any, text) -> bool", privileges::on_database).stable(),
-    function("has_function_privilege(any, text) -> bool", privileges::on_function).reads_catalog(),
-    function("has_function_privilege(any, any, text) -> bool", privileges::on_function).reads_catalog(),
     function("has_sequence_privilege(any, text) -> bool", privileges::on_sequence).stable(),
     function("has_sequence_privilege(any, any, text) -> bool", privileges::on_sequence).stable(),
     function("has_tablespace_privilege(any, text) -> bool", privileges::on_tablespace).stable(),
@@ -153,7 +141,6 @@ pub(super) const LEVEL_2: &[Definition] = &[
 
 pub(super) const LEVEL_3: &[Definition] = &[
     function("pg_client_encoding() -> name", system::client_encoding).stable(),
-    function("pg_get_function_sqlbody(oid) -> text", routines::sql_body).reads_catalog(),
     typed("pg_column_size(any) -> int4", sizes::column).stable(),
     typed("pg_get_keywords() -> setof (word text, catcode \"char\", catdesc text)", catalog::keywords).stable(),
     typed("pg_partition_ancestors(regclass) -> setof (relid regclass)", partitions::ancestors).reads_catalog(),

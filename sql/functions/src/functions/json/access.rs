@@ -3,12 +3,12 @@
 use super::item::{Item, parse_index};
 use super::{admit_text, invalid, root, text};
 use crate::cancel::check_interrupt;
-use crate::cast::{CastContext, cast};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::extended::json::{Kind, Node, Quoted};
 use crate::format::parse_value;
 use crate::functions::FunctionSig;
+use crate::functions::scalar_casts::cast_scalar;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -147,9 +147,8 @@ pub(super) fn to_scalar(context: Context<'_>, value: &Value, to: &Type) -> Resul
     let node = root(value)?;
     match (to, node.as_bool(), node.as_number()) {
         (Type::Bool, Some(truth), _) => Ok(truth.into()),
-        (_, _, Some(number)) if to.is_integer() => parse_value(number, to, context.format()).or_else(|_| {
-            cast(context, parse_value(number, &NUMERIC, context.format())?, &NUMERIC, to, CastContext::Explicit)
-        }),
+        (_, _, Some(number)) if to.is_integer() => parse_value(number, to, context.format())
+            .or_else(|_| cast_scalar(context, parse_value(number, &NUMERIC, context.format())?, &NUMERIC, to)),
         (_, _, Some(number)) if *to != Type::Bool => parse_value(number, to, context.format()),
         _ => {
             let found = if node.kind() == Kind::Number { "numeric" } else { node.kind().name() };

@@ -7,12 +7,12 @@ use std::collections::HashSet;
 
 use super::item::Item;
 use super::{admit_text, edit, invalid, root, wrong_dimensions};
-use crate::cast::{CastContext, cast};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Json, Jsonb, MAX_DEPTH, Quoted, too_deep};
 use crate::extended::reg::Vector;
 use crate::format::to_text;
+use crate::functions::object_names::text_of;
 use crate::functions::{Body, FunctionSig, Volatility};
 use crate::types::{Extended, Type};
 use crate::value::{Array, Dimension, Record, Value, is_infinite};
@@ -72,10 +72,7 @@ impl<'a> Writer<'a> {
         Ok(Cow::Owned(match value {
             Value::Text(text) | Value::Char(text) => return Ok(Cow::Borrowed(text)),
             Value::Bool(truth) => return Ok(Cow::Borrowed(if *truth { "true" } else { "false" })),
-            // Only the cast looks up the name of a `regclass`.
-            Value::Oid(_) => {
-                to_text(&cast(self.context, value.clone(), ty, &Type::Text, CastContext::Explicit)?, settings)
-            }
+            Value::Oid(_) => text_of(self.context, value, ty),
             Value::Date(_) => to_text(value, &settings.with_iso_dates()),
             Value::Timestamp(_) => to_text(value, &settings.with_iso_dates()).replacen(' ', "T", 1),
             Value::TimestampTz(utc) if !is_infinite(*utc) => {

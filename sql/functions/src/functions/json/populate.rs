@@ -12,11 +12,31 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Kind, Node, Quoted};
 use crate::functions::FunctionSig;
+use crate::functions::registry::definition::{Definition, typed};
 use crate::types::{Field, Type};
 use crate::value::{Array, Dimension, MAX_DIMENSIONS, Value};
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
+
+pub(in crate::functions) const DEFINITIONS: &[Definition] = &[
+    typed("json_populate_record(base anyelement, from_json json, use_json_as_text bool = false) -> anyelement", record)
+        .stable()
+        .non_strict(),
+    typed(
+        "json_populate_recordset(base anyelement, from_json json, use_json_as_text bool = false) \
+         -> setof anyelement",
+        recordset,
+    )
+    .stable()
+    .non_strict(),
+    typed("jsonb_populate_record(anyelement, jsonb) -> anyelement", record).stable().non_strict(),
+    typed("jsonb_populate_recordset(anyelement, jsonb) -> setof anyelement", recordset).stable().non_strict(),
+    typed("json_to_record(json) -> record", record).stable(),
+    typed("jsonb_to_record(jsonb) -> record", record).stable(),
+    typed("json_to_recordset(json) -> setof record", recordset).stable().non_strict(),
+    typed("jsonb_to_recordset(jsonb) -> setof record", recordset).stable().non_strict(),
+];
 
 /// The record that supplies missing fields, and the document.
 fn operands(a: &[Value]) -> (&Value, &Value) {
@@ -48,7 +68,7 @@ fn row_type<'a>(function: &FunctionSig, declared: &'a Type, base: &'a Value) -> 
     }
 }
 
-pub(super) fn record(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+fn record(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
     let (base, document) = operands(a);
     let ty = row_type(function, &function.result, base)?;
     if document.is_null() {
@@ -60,7 +80,7 @@ pub(super) fn record(context: Context<'_>, function: &FunctionSig, a: &[Value]) 
     }
 }
 
-pub(super) fn recordset(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+fn recordset(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
     let (base, document) = operands(a);
     let ty = row_type(function, function.result.element().unwrap_or(&function.result), base)?;
     if document.is_null() {

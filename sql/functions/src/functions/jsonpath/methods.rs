@@ -1,11 +1,11 @@
 //! The item methods of a path.
 
 use super::evaluate::{ARRAY_NOT_FOUND, Evaluator, Flow, OBJECT_NOT_FOUND, Scope, Sink, Stop, emit_number};
-use crate::cast::{CastContext, cast};
 use crate::error::SqlState;
 use crate::extended::json::path::Method;
 use crate::extended::json::{Builder, Kind, Node};
 use crate::format::{parse_value, to_text};
+use crate::functions::scalar_casts::cast_scalar;
 use crate::types::Type;
 use crate::value::{Numeric, Value};
 
@@ -64,10 +64,7 @@ impl Evaluator<'_> {
         };
         let read_as = if item.kind() == Kind::String && ty.is_integer() { ty } else { &Type::Numeric(None) };
         let read = parse_value(text, read_as, self.context.format());
-        match read
-            .and_then(|number| cast(self.context, number, read_as, ty, CastContext::Explicit))
-            .map_err(Stop::numeric)
-        {
+        match read.and_then(|number| cast_scalar(self.context, number, read_as, ty)).map_err(Stop::numeric) {
             Ok(Value::Numeric(number)) if !number.is_finite() => Err(invalid_argument(method, text, ty)),
             Ok(number) => Ok(to_text(&number, self.context.format())),
             Err(Stop::Data(_)) => Err(invalid_argument(method, text, ty)),

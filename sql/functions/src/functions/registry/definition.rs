@@ -15,9 +15,26 @@
 //! Types are written as in `pg_type.typname`, with `[]` for arrays. A default is a literal without quotes and commas.
 //! Everything is immutable and strict unless marked otherwise.
 
+use crate::context::EvalContext;
+use crate::error::Error;
 use crate::functions::aggregate::MakeAccumulator;
-use crate::functions::cast::{CastContext, CastEval};
 use crate::functions::{BinaryEval, FunctionEval, TypedEval, UnaryEval, Volatility};
+use crate::types::Type;
+use crate::value::Value;
+
+/// Where a conversion is to take place; later ones allow all that earlier ones do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CastContext {
+    /// In an expression, unasked.
+    Implicit,
+    /// Storing into a column.
+    Assignment,
+    /// `CAST(x AS t)`, `x::t`.
+    Explicit,
+}
+
+/// The code of a declared cast. It gets a value that is not NULL, and the target type with its modifier.
+pub type CastEval = fn(&dyn EvalContext, &Value, &Type) -> Result<Value, Error>;
 
 /// The code of a built-in.
 #[derive(Clone, Copy, Debug)]

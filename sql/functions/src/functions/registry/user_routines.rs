@@ -1,8 +1,8 @@
 //! Overload resolution among user-defined routines and the built-in functions of the same name.
 
-use super::overloads::{Candidate, NoMatch, choose};
+use super::overloads::{Candidate, NoMatch, candidate, choose};
 use super::signature::{Declared, Procedure, Pseudo};
-use super::{Call, candidate, overloads};
+use super::{Call, overloads};
 use crate::error::Error;
 use crate::functions::calls::no_match;
 use crate::types::Type;

@@ -1,0 +1,41 @@
+//! Prints `regclass` and `regtype` values, whose names have to be looked up in the catalog.
+
+use super::user_types::user_type_name;
+use crate::context::EvalContext;
+use crate::format::to_text;
+use crate::types::Type;
+use crate::value::Value;
+
+/// A value with the names of the relations and types in it, at any depth, in place of their OIDs. It is fit only for
+/// printing.
+pub fn with_object_names(context: &dyn EvalContext, value: &Value, ty: &Type) -> Value {
+    let named =
+        |value: &Value, ty: &Type| stacker::maybe_grow(64 << 10, 1 << 20, || with_object_names(context, value, ty));
+    match value {
+        Value::Oid(_) if ty.is_named_by_catalog() => Value::text(text_of(context, value, ty)),
+        Value::Array(array) if ty.is_named_by_catalog() => {
+            let element = array.element_type();
+            array.map(element.clone(), |value| Ok(named(value, element))).map_or_else(|_| value.clone(), Value::from)
+        }
+        Value::Record(record) if record.ty().is_named_by_catalog() => {
+            let values = record.values().iter().zip(record.fields()).map(|(value, field)| named(value, &field.ty));
+            Value::record(record.ty().clone(), values.collect())
+        }
+        _ => value.clone(),
+    }
+}
+
+/// The text of a value, booleans in full: `true`, unlike on the wire.
+pub(super) fn text_of(context: &dyn EvalContext, value: &Value, from: &Type) -> String {
+    match (value, from) {
+        (Value::Bool(value), _) => value.to_string(),
+        (Value::Oid(0), Type::Regclass | Type::Regtype) => "-".to_owned(),
+        (Value::Oid(oid), Type::Regclass) => context.relation_name(*oid).unwrap_or_else(|| oid.to_string()),
+        (Value::Oid(oid), Type::Regtype) => {
+            let name = user_type_name(context, *oid).or_else(|| Some(Type::from_oid(*oid)?.regtype_name()));
+            name.unwrap_or_else(|| oid.to_string())
+        }
+        _ if from.is_named_by_catalog() => to_text(&with_object_names(context, value, from), context.format()),
+        _ => to_text(value, context.format()),
+    }
+}
