@@ -7,13 +7,14 @@ pub mod copy_binary;
 
 mod array_binary;
 mod array_text;
-pub(crate) mod binary;
+mod binary;
 mod binary_charset;
 mod charset;
 pub(crate) mod date_fields;
 pub(crate) mod date_input;
 pub(crate) mod date_output;
 mod float;
+pub(crate) mod input;
 mod interval_input;
 mod record;
 mod text;
@@ -23,13 +24,11 @@ pub use binary::{decode_binary, encode_binary};
 pub use charset::Charset;
 pub use date_input::{parse_date, parse_time, parse_timestamp, parse_timestamptz, parse_zone_offset};
 pub use float::{write_float4, write_float8};
+pub use input::utf8;
 pub use interval_input::{parse_interval, parse_interval_fields};
-pub use text::{decode_text, encode_text, to_text};
+pub use text::{decode_text, encode_text, parse_escaped, parse_hex, parse_value, to_text, undefined_relation};
 pub use type_name::parse_type_name;
 
-pub use text::{parse_escaped, parse_hex, parse_value, undefined_relation};
-
-pub use binary::utf8;
 #[cfg(test)]
 pub(crate) use date_output::write_interval;
 

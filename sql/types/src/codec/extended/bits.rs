@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
-use crate::format::binary::invalid;
+use crate::format::input::invalid;
 use crate::types::{Extended, MAX_BITS, Type};
 use crate::value::{Datum, Value};
 

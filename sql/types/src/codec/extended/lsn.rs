@@ -6,7 +6,7 @@ pub use quorate_replication::Lsn;
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
-use crate::format::binary::exactly;
+use crate::format::input::exactly;
 use crate::types::{Extended, Type};
 use crate::value::Datum;
 

@@ -14,7 +14,7 @@ pub use patterns::{PathPattern, WordPattern};
 
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
-use crate::format::binary::invalid;
+use crate::format::input::invalid;
 use crate::format::{FormatSettings, utf8};
 use crate::types::{Extended, Type};
 use crate::value::Datum;

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
-use crate::format::binary::invalid;
+use crate::format::input::invalid;
 use crate::format::{FormatSettings, decode_binary, encode_binary};
 use crate::key;
 use crate::types::Extended::{DateRange, Int4Range, Int8Range, NumRange, TsRange, TsTzRange};

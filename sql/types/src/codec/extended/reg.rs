@@ -8,7 +8,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
-use crate::format::binary::exactly;
+use crate::format::input::exactly;
 use crate::format::{FormatSettings, decode_binary, encode_binary, encode_text, parse_value, utf8};
 use crate::types::{Extended, Type};
 use crate::value::{Array, Datum, Dimension, Value};

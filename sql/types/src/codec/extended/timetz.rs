@@ -10,9 +10,9 @@ use bytes::{Buf, BufMut, BytesMut};
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
-use crate::format::binary::exactly;
 use crate::format::date_input::parse_timetz;
 use crate::format::date_output::{write_offset, write_time};
+use crate::format::input::exactly;
 use crate::types::{Extended, Type};
 use crate::value::{Datum, USECS_PER_DAY, USECS_PER_SEC, Value};
 

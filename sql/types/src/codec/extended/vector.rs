@@ -15,7 +15,7 @@ pub use sparse::SparseVector;
 
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
-use crate::format::binary::invalid;
+use crate::format::input::invalid;
 use crate::format::{FormatSettings, write_float4};
 use crate::types::{Extended, Type};
 use crate::value::{Datum, Value};

@@ -2,7 +2,8 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::binary::{decode_binary, encode_binary, invalid};
+use super::binary::{decode_binary, encode_binary};
+use super::input::invalid;
 use crate::error::{Error, SqlState};
 use crate::types::Type;
 use crate::value::{Array, Dimension, Value};

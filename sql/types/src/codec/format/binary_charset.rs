@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use bytes::{Buf, BufMut, BytesMut};
 
 use super::Charset;
-use super::binary::invalid;
+use super::input::invalid;
 use crate::error::Error;
 use crate::types::{Category, Extended, Type};
 

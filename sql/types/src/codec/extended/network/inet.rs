@@ -13,7 +13,7 @@ use super::inet_input;
 use crate::error::{Error, SqlState};
 use crate::extended::Encoding;
 use crate::format::FormatSettings;
-use crate::format::binary::invalid;
+use crate::format::input::invalid;
 use crate::types::{Extended, Type};
 use crate::value::Datum;
 

@@ -16,7 +16,7 @@ use super::{
 use crate::error::{Error, SqlState};
 use crate::extended::Encoding;
 use crate::format::FormatSettings;
-use crate::format::binary::invalid;
+use crate::format::input::invalid;
 use crate::types::{Extended, Type};
 use crate::value::{Datum, Value};
 
