@@ -1,11 +1,11 @@
-//! Operators, functions and aggregates: how they are found, and how one is called.
+//! Operators, functions and aggregates: their resolution and evaluation.
 //!
-//! The binder asks [`resolve_unary`], [`resolve_binary`], [`resolve_function`] or [`resolve_aggregate`] once for each
-//! expression; the answer names the types to which the arguments have to be cast ([`crate::cast`]), the type of the
-//! result, and holds a plain function pointer. The rules of overloading are PostgreSQL's (see [`registry`]);
-//! `Type::Unknown` stands for literals and parameters whose type the context has to give.
+//! The binder calls [`resolve_unary`], [`resolve_binary`], [`resolve_function`] or [`resolve_aggregate`] once for each
+//! expression. The result has the types to which the arguments must be cast ([`crate::cast`]), the result type and a
+//! function pointer. Overload resolution follows PostgreSQL (see [`registry`]). `Type::Unknown` stands for literals and
+//! parameters whose type is inferred from the context.
 //!
-//! AND, OR, NOT, COALESCE, CASE and the like are no functions, since they don't evaluate all arguments; [`logic`] has their tables.
+//! AND, OR, NOT, COALESCE and CASE are not functions, because they do not evaluate all their arguments. See [`logic`].
 
 pub mod aggregate;
 pub mod cast;
@@ -113,14 +113,14 @@ pub use text_search::vector_of_texts;
 pub use text_search_objects::{DEFAULT_PARSER, dictionaries, token_dictionaries};
 pub use user_types::{domain_check, domain_type_of, domain_violation, user_type_name};
 
-/// How often a function may answer differently for the same arguments.
+/// Whether a function may return different results for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Volatility {
-    /// Never: may be folded when the plan is made.
+    /// The result never changes, so a call may be folded during planning.
     Immutable,
-    /// Not within a statement: may be folded when the statement is run.
+    /// The result is constant within a statement, so a call may be folded at execution.
     Stable,
-    /// At every call.
+    /// The result may change with every call.
     Volatile,
 }
 
@@ -228,7 +228,7 @@ impl BinaryOp {
         })
     }
 
-    /// As PostgreSQL writes it; LIKE and its kin by the operators that stand behind them.
+    /// The symbol in PostgreSQL, such as `~~` for LIKE.
     pub fn symbol(&self) -> &str {
         match self {
             BinaryOp::Other(Symbol(bytes)) => std::str::from_utf8(bytes).unwrap_or("?").trim_end_matches('\0'),
@@ -296,7 +296,7 @@ pub enum UnaryOp {
 }
 
 impl UnaryOp {
-    /// As PostgreSQL writes it.
+    /// The symbol in PostgreSQL.
     pub fn symbol(self) -> &'static str {
         match self {
             UnaryOp::Plus => "+",
@@ -308,16 +308,16 @@ impl UnaryOp {
     }
 }
 
-/// Code of a unary operator; the argument is not NULL and of the type resolved.
+/// The code of a unary operator. The argument has the resolved type and is not NULL.
 pub type UnaryEval = fn(&dyn EvalContext, &Value) -> Result<Value, Error>;
-/// Code of a binary operator; the arguments are not NULL, but for `||` of arrays, and of the types resolved.
+/// The code of a binary operator. The arguments have the resolved types, and only `||` of arrays accepts NULL.
 pub type BinaryEval = fn(&dyn EvalContext, &Value, &Value) -> Result<Value, Error>;
-/// Code of a function; arguments of strict functions are not NULL, and all are of the types resolved.
+/// The code of a function. The arguments have the resolved types. A strict function never gets NULL.
 pub type FunctionEval = fn(&dyn EvalContext, &[Value]) -> Result<Value, Error>;
 /// Like [`FunctionEval`], for code that needs the resolved types of its arguments or result.
 pub type TypedEval = fn(&dyn EvalContext, &FunctionSig, &[Value]) -> Result<Value, Error>;
 
-/// A unary operator for a certain type.
+/// A unary operator, resolved for its operand type.
 #[derive(Clone, Debug)]
 pub struct UnaryFn {
     /// Which operator.
@@ -331,17 +331,17 @@ pub struct UnaryFn {
 }
 
 impl UnaryFn {
-    /// Applies it. NULL gives NULL.
+    /// Applies the operator. NULL gives NULL.
     ///
     /// # Errors
-    /// What the operator finds wrong with its operand, e.g. 22003.
+    /// The operator's own errors, such as 22003.
     #[inline]
     pub fn call(&self, context: &dyn EvalContext, argument: &Value) -> Result<Value, Error> {
         if argument.is_null() { Ok(Value::Null) } else { (self.eval)(context, argument) }
     }
 }
 
-/// A binary operator for certain types. All operators are strict, but for `||` of arrays.
+/// A binary operator, resolved for its operand types. All operators are strict, except `||` of arrays.
 #[derive(Clone, Debug)]
 pub struct BinaryFn {
     /// Which operator.
@@ -361,17 +361,17 @@ pub struct BinaryFn {
 }
 
 impl BinaryFn {
-    /// Applies it. NULL on either side gives NULL.
+    /// Applies the operator. NULL on either side gives NULL.
     ///
     /// # Errors
-    /// What the operator finds wrong with its operands, e.g. 22012.
+    /// The operator's own errors, such as 22012.
     #[inline]
     pub fn call(&self, context: &dyn EvalContext, left: &Value, right: &Value) -> Result<Value, Error> {
         if left.is_null() || right.is_null() { Ok(Value::Null) } else { (self.eval)(context, left, right) }
     }
 }
 
-/// A function for certain types.
+/// A function, resolved for its argument types.
 #[derive(Clone, Debug)]
 pub struct FunctionSig {
     /// Its name.
@@ -380,7 +380,7 @@ pub struct FunctionSig {
     pub arguments: Vec<Type>,
     /// The type of the result. A set-returning function returns an array of its rows.
     pub result: Type,
-    /// How often it may answer differently.
+    /// Whether its result may change for the same arguments.
     pub volatility: Volatility,
     /// Whether NULL for any argument gives NULL without a call.
     pub strict: bool,
@@ -394,14 +394,14 @@ pub struct FunctionSig {
     pub body: Body,
 }
 
-/// What a function call comes down to.
+/// The implementation of a function.
 #[derive(Clone, Debug)]
 pub enum Body {
     /// Code
     Code(FunctionEval),
     /// Code that gets the signature too
     Typed(TypedEval),
-    /// A cast in the shape of a function: `date(x)`
+    /// A cast written as a function: `date(x)`
     Cast(Arc<dyn Conversion>),
     /// Returns its only argument if that is valid
     Check(Arc<dyn Validator>),
@@ -412,7 +412,7 @@ pub trait Validator: std::fmt::Debug + Send + Sync {
     /// Checks a value, which may be NULL.
     ///
     /// # Errors
-    /// The violation of a constraint, or what evaluating one reports.
+    /// A constraint violation, or an error from evaluating a constraint.
     fn validate(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error>;
 }
 
@@ -460,7 +460,7 @@ impl FunctionSig {
         matches!(self.body, Body::Typed(_))
     }
 
-    /// Whether it is a cast in the shape of a function.
+    /// Whether it is a cast written as a function.
     pub fn is_cast(&self) -> bool {
         matches!(self.body, Body::Cast(_))
     }
@@ -476,7 +476,7 @@ impl FunctionSig {
     /// Calls it.
     ///
     /// # Errors
-    /// What the function finds wrong with its arguments.
+    /// The function's own errors.
     pub fn call(&self, context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
         if self.strict && arguments.iter().any(Value::is_null) {
             return Ok(Value::Null);

@@ -65,8 +65,9 @@ impl Semantics {
         evaluate()
     }
 
-    /// Runs `evaluate` with today's semantics, and again with these if only they may accept its regular expression.
-    /// One pattern that PostgreSQL rejects shows that all patterns of a level 2 expression are in Rust's syntax.
+    /// Runs `evaluate` with PostgreSQL's regular expression syntax. If a pattern is invalid there and these semantics
+    /// predate that syntax, retries with them. One such pattern shows that all patterns of a level 2 expression are in
+    /// Rust's syntax.
     ///
     /// # Errors
     /// The error that `evaluate` returns.

@@ -1,8 +1,7 @@
 //! Errors as a PostgreSQL client sees them: a SQLSTATE, a message, and the protocol's optional fields.
 //!
 //! Every failure of the engine is an [`Error`]. It is one pointer wide, so that `Result<Value, Error>` stays small on
-//! the hot path; its fields are reached through `Deref`. [`Error::is_retryable`] tells whether running the transaction
-//! again may succeed; only 40001 promises that.
+//! the hot path. Its fields are reached through `Deref`. [`Error::is_retryable`] is true only for 40001.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -197,9 +196,9 @@ pub struct ErrorFields {
     pub detail: Option<String>,
     /// The suggested remedy, in whole sentences.
     pub hint: Option<String>,
-    /// Where in the statement, as 1-based character (not byte).
+    /// The position in the statement, in characters from 1.
     pub position: Option<u32>,
-    /// Where in the engine's work, e.g. `COPY t, line 3`.
+    /// The operation that was in progress, such as `COPY t, line 3`.
     pub context: Option<String>,
     /// Schema of the table concerned.
     pub schema: Option<String>,
@@ -320,7 +319,7 @@ impl Error {
         Self::new(SqlState::SYNTAX_ERROR, message)
     }
 
-    /// `TYPE out of range` (22003), as PostgreSQL says it for results that do not fit: `integer out of range`.
+    /// `TYPE out of range` (22003), for a result that does not fit its type.
     #[cold]
     pub fn out_of_range(what: impl fmt::Display) -> Self {
         Self::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{what} out of range"))
@@ -371,19 +370,19 @@ impl Error {
         self
     }
 
-    /// Adds a position (1-based character of the statement) if there is none yet: the innermost place wins.
+    /// Adds a position (in characters from 1) unless the error has one, so the innermost position wins.
     pub fn at(mut self, position: u32) -> Self {
         self.position.get_or_insert(position);
         self
     }
 
-    /// 25006: `what` would write.
+    /// 25006: the command `what` writes, but the transaction is read-only.
     #[must_use]
     pub fn read_only(what: &str) -> Self {
         Self::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {what} in a read-only transaction"))
     }
 
-    /// [`Error::at`], if the place is known.
+    /// [`Error::at`], if the position is known.
     #[must_use]
     pub fn located(self, position: Option<u32>) -> Self {
         match position {
@@ -411,13 +410,13 @@ impl Error {
         self
     }
 
-    /// Whether the transaction is certainly not committed and may succeed when it is run again as it was: 40001 only.
-    /// 40003 is not: it may have been committed.
+    /// Whether the transaction certainly did not commit, and a retry may succeed. This holds only for 40001. After
+    /// 40003, the transaction may have committed.
     pub fn is_retryable(&self) -> bool {
         self.code == SqlState::SERIALIZATION_FAILURE && !self.is_raised
     }
 
-    /// Whether the transaction can only be rolled back as a whole after it.
+    /// Whether the whole transaction must be rolled back after this error.
     pub fn ends_transaction(&self) -> bool {
         match self.code.class() {
             _ if self.is_raised => false,

@@ -27,7 +27,7 @@ pub struct Column {
 }
 
 impl Column {
-    /// A column that is not one of a table.
+    /// A column that does not come from a table.
     pub fn plain(name: impl Into<String>, ty: Type) -> Column {
         let type_modifier = ty.modifier();
         Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0, collation: None, domain: None }
@@ -39,7 +39,7 @@ impl Column {
 pub struct CommandTag {
     /// The command, such as `SELECT` or `CREATE TABLE`.
     pub command: &'static str,
-    /// How many rows it concerned, where the command counts.
+    /// The number of affected rows, for commands that report one.
     pub rows: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! SQL types: names, OIDs, type modifiers, categories, and PostgreSQL's rules for finding a common type.
+//! SQL types: names, OIDs, type modifiers and categories.
 //!
 //! A [`Type`] carries its modifier (`numeric(10,2)`, `char(84)`), since values are coerced to it on assignment and it
 //! goes over the wire. [`Type::base`] leaves the modifier out; operators and functions are resolved on base types.
@@ -18,7 +18,7 @@ pub use user::{EnumLabel, Field, UserKind, UserType};
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 
-/// Digits that `numeric` keeps exactly; a result that needs more is 22003.
+/// The most digits of an inline `numeric`, and of any `numeric` at feature level 2.
 pub const NUMERIC_MAX_DIGITS: u32 = 38;
 /// The largest precision, and the largest absolute scale, that a `numeric` can be declared with.
 pub const NUMERIC_MAX_PRECISION: i64 = 1000;
@@ -74,7 +74,7 @@ pub enum Type {
     Regclass,
     /// `regtype`: the OID of a type, written as its name
     Regtype,
-    /// `unknown`: a string literal or parameter whose type the context has to give
+    /// `unknown`: a string literal or parameter whose type is inferred from the context
     Unknown,
     /// `void`: what a function without a result returns
     Void,
@@ -105,7 +105,7 @@ pub enum Category {
     String,
     /// Interval
     Timespan,
-    /// Types without relatives (`bytea`, `uuid`)
+    /// Types that are alone in their kind (`bytea`, `uuid`)
     User,
     /// Literals of unknown type
     Unknown,
@@ -123,8 +123,8 @@ pub enum Category {
     Composite,
 }
 
-/// Base types with their OID, the OID of their array, and their names: the first is `format_type`'s, the rest are
-/// accepted.
+/// The base types, each with its OID, its array's OID and its names. `format_type` prints the first name, and the
+/// others are aliases.
 const TABLE: &[(Type, u32, u32, &[&str])] = &[
     (Type::Bool, 16, 1000, &["boolean", "bool"]),
     (Type::Bytea, 17, 1001, &["bytea"]),

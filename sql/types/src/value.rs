@@ -122,7 +122,7 @@ impl Value {
     /// The truth value of a boolean; `None` for NULL.
     ///
     /// # Errors
-    /// XX000 for anything that is no boolean.
+    /// XX000 for a value of another type.
     pub fn as_bool(&self) -> Result<Option<bool>, Error> {
         match self {
             Value::Null => Ok(None),
@@ -131,10 +131,10 @@ impl Value {
         }
     }
 
-    /// Whether it is true (neither false nor NULL), as WHERE wants it.
+    /// Whether it is true (neither false nor NULL), as WHERE requires.
     ///
     /// # Errors
-    /// XX000 for anything that is no boolean.
+    /// XX000 for a value of another type.
     pub fn is_true(&self) -> Result<bool, Error> {
         Ok(self.as_bool()? == Some(true))
     }
@@ -231,7 +231,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// A value of another shape than the plan promised: a fault of the engine, not of the statement.
+/// The internal error for a value whose type differs from the planned one.
 #[cold]
 pub fn mismatch(expected: &str, found: &Value) -> Error {
     Error::internal(format!("expected a value of type {expected}, found {found:?}"))

@@ -1,7 +1,8 @@
 //! Aggregate functions.
 //!
-//! [`resolve_aggregate`] finds one; the executor makes an [`Accumulator`] per group and feeds it. Filters, DISTINCT and the order of
-//! input are the executor's; `count(*)` is `count` without arguments. NULLs are skipped by the accumulators themselves.
+//! [`resolve_aggregate`] finds an aggregate. The executor creates an [`Accumulator`] for each group and passes it the
+//! rows. The executor also handles FILTER, DISTINCT and ORDER BY, but the accumulators skip NULLs. `count(*)` is
+//! `count` without arguments.
 
 pub(super) use definitions::{LEVEL_2, LEVEL_3, LEVEL_4};
 pub use resolve::{ResolvedAggregate, is_aggregate, resolve_aggregate, resolve_aggregate_call};
@@ -18,25 +19,25 @@ mod variance;
 
 /// The state of one aggregate for one group.
 pub trait Accumulator: Send + Sync {
-    /// Takes in one row's arguments.
+    /// Adds one row's arguments.
     ///
     /// # Errors
     /// 22003 when a sum overflows.
     fn update(&mut self, arguments: &[Value]) -> Result<(), Error>;
 
-    /// The result over all rows taken in so far.
+    /// The result over all rows added so far.
     ///
     /// # Errors
     /// 22003 when the result does not fit its type.
     fn finish(&self) -> Result<Value, Error>;
 
-    /// What another state of the same aggregate takes in with [`Accumulator::merge`]: values of [`AggregateSig::state_types`].
+    /// The partial state for [`Accumulator::merge`], as values of [`AggregateSig::state_types`].
     ///
     /// # Errors
     /// 22003 when a sum does not fit a value any more.
     fn save(&self) -> Result<Row, Error>;
 
-    /// Takes in what another state has seen.
+    /// Adds the saved partial state of another accumulator.
     ///
     /// # Errors
     /// 22003 when a sum overflows.
@@ -48,7 +49,7 @@ pub trait Accumulator: Send + Sync {
     }
 }
 
-/// An aggregate function for certain types.
+/// An aggregate function, resolved for its argument types.
 #[derive(Clone, Debug)]
 pub struct AggregateSig {
     /// Its name.
@@ -71,8 +72,9 @@ impl AggregateSig {
         (self.make)(&self.arguments)
     }
 
-    /// Whether states that are merged give what one state would, bit by bit, and do not grow with their rows. A sum of `numeric` or `interval` at the edge
-    /// of its type may be refused in parts and not as a whole, which the order of rows decides in one state too.
+    /// Whether partial states have a bounded size, and merging them gives exactly the result of a single state. A sum
+    /// of `numeric` or `interval` near its type's limit may overflow in one part although the total fits. That is
+    /// acceptable, because overflow depends on the order of rows with a single state too.
     pub fn merges_exactly(&self) -> bool {
         match (self.name.as_str(), &self.result) {
             // Sums of floating point numbers depend on their order.
@@ -233,7 +235,7 @@ impl Accumulator for Extreme {
     }
 }
 
-/// `bool_and` stops caring at the first false, `bool_or` at the first true.
+/// The state of `bool_and` and `bool_or`. The first false or true, respectively, decides the result.
 struct BoolFold {
     result: Option<bool>,
     stop: bool,
@@ -296,7 +298,7 @@ impl Accumulator for BitFold {
 
 struct StringAgg {
     result: Option<String>,
-    /// The delimiter of the first text, for the state that takes this one in behind its own.
+    /// The delimiter of the first row. It is needed when this state is appended to another one in a merge.
     first: Value,
 }
 

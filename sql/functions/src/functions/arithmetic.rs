@@ -1,5 +1,5 @@
-//! Arithmetic on numbers. Whatever leaves the range of its type is 22003, never wrapped; floats overflow and underflow as errors, as
-//! in PostgreSQL.
+//! Arithmetic on numbers. As in PostgreSQL, a result outside the range of its type fails with 22003 instead of
+//! wrapping. This includes the overflow and underflow of floats.
 
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -76,7 +76,7 @@ bit_op!(bit_and, &);
 bit_op!(bit_or, |);
 bit_op!(bit_xor, ^);
 
-/// Shifts by any amount: the machine takes it modulo the width, as PostgreSQL on common hardware.
+/// The amount is taken modulo the width, as PostgreSQL does on common hardware.
 pub(super) fn shift_left(_: Context<'_>, a: &Value, b: &Value) -> Result {
     match (a, b) {
         (Value::Int16(a), Value::Int32(n)) => Ok(Value::Int16(i32::from(*a).wrapping_shl(*n as u32) as i16)),

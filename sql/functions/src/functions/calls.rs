@@ -32,7 +32,7 @@ pub fn resolve_function(name: &str, arguments: &[Type]) -> Result<FunctionSig, E
     resolve_call(name, Call::positional(arguments), &|_| true).map(|call| call.function)
 }
 
-/// The function that a call means, among those for which `is_visible` holds.
+/// The function that a call resolves to, among those for which `is_visible` holds.
 ///
 /// # Errors
 /// 42883 if there is none, 42725 if several fit equally well, 42804 if a polymorphic type cannot be determined.
@@ -67,7 +67,7 @@ pub fn resolve_call(
         Implementation::Typed(eval) => Body::Typed(eval),
         _ => return Err(Error::internal(format!("{name} is not a function"))),
     };
-    // Level 2 has no defaults, and resolves variadic calls only by their single arguments.
+    // Level 2 has no default arguments, and supports variadic arguments only if they are listed one by one.
     let feature_level =
         if spreads_array || !call.names.is_empty() { procedure.feature_level.max(3) } else { procedure.feature_level };
     let function = FunctionSig {
@@ -81,7 +81,7 @@ pub fn resolve_call(
     Ok(ResolvedCall { function, sources, procedure: Some(procedure) })
 }
 
-/// Whether a function asks its context for something that other instances have.
+/// Whether a function may have to wait for a response from another instance.
 fn may_wait(name: &str) -> bool {
     let Some(rest) = name.strip_prefix("pg_") else { return matches!(name, "nextval" | "setval") };
     let takes_lock = ["advisory_lock", "advisory_xact_lock"].iter().any(|lock| rest.contains(lock));

@@ -1,7 +1,8 @@
 //! Casts: which are allowed where (PostgreSQL's `pg_cast`), and their conversions.
 //!
-//! The binder asks [`resolve_cast`] once and applies the [`Cast`] to each value. A literal of unknown type is read by the input
-//! rules of its target. Lengths and precisions are part of it: an explicit cast to `varchar(3)` cuts, an assignment refuses (22001).
+//! The binder calls [`resolve_cast`] once and applies the [`Cast`] to each value. A literal of unknown type is parsed
+//! by the input rules of the target type. A cast also enforces length and precision: an explicit cast to `varchar(3)`
+//! truncates, and an assignment fails with 22001.
 
 mod convert;
 
@@ -20,9 +21,9 @@ use crate::value::{Value, coerce_length};
 /// A conversion that is allowed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cast {
-    /// From this type
+    /// The source type.
     pub from: Type,
-    /// to this one
+    /// The target type.
     pub to: Type,
     explicit: bool,
     identity: bool,
@@ -36,7 +37,7 @@ impl Cast {
         self.identity
     }
 
-    /// Whether it was asked for by `CAST` or `::`.
+    /// Whether it was written as `CAST` or `::`.
     pub fn is_explicit(&self) -> bool {
         self.explicit
     }
@@ -79,7 +80,7 @@ impl Cast {
         };
         let text = |ty: &Type| ty.category() == Category::String || matches!(ty, Type::Unknown);
         let dates = |ty: &Type| matches!(ty.category(), Category::DateTime | Category::Timespan);
-        // Settings say how these are printed.
+        // The text of these types depends on settings.
         let styled = |ty: &Type| matches!(ty, Type::Interval(_) | Type::Bytea | Type::Float4 | Type::Float8);
         // A literal is resolved to its label once, when the statement is planned.
         let is_label = from == Type::Unknown && to.enum_labels().is_some();
@@ -89,7 +90,7 @@ impl Cast {
     /// Converts a value. NULL stays NULL.
     ///
     /// # Errors
-    /// What PostgreSQL reports: 22P02, 22003, 22001, 22007, 22008.
+    /// As in PostgreSQL: 22P02, 22003, 22001, 22007, 22008.
     pub fn apply(&self, context: &dyn EvalContext, value: Value) -> Result<Value, Error> {
         if self.identity || value.is_null() {
             return Ok(value);
@@ -173,7 +174,7 @@ fn allowed(from: &Type, to: &Type) -> Option<CastContext> {
     }
 }
 
-/// Whether PostgreSQL converts one type to the other unasked.
+/// Whether the cast is allowed in an expression without being written.
 pub fn is_implicit(from: &Type, to: &Type) -> bool {
     can_cast(from, to, CastContext::Implicit)
 }
@@ -186,7 +187,7 @@ pub fn can_cast(from: &Type, to: &Type, context: CastContext) -> bool {
 /// The cast from one type to another.
 ///
 /// # Errors
-/// 42846 `cannot cast type a to b`. For assignments the binder knows the column and says it better (42804).
+/// 42846 `cannot cast type a to b`. For an assignment, the binder reports 42804 with the column's name instead.
 pub fn resolve_cast(from: &Type, to: &Type, context: CastContext) -> Result<Cast, Error> {
     if !can_cast(from, to, context) {
         return Err(Error::new(
@@ -196,7 +197,7 @@ pub fn resolve_cast(from: &Type, to: &Type, context: CastContext) -> Result<Cast
     }
     let identity = match (from, to) {
         (from, to) if from == to => true,
-        // No modifier asked for: nothing to do. A longer varchar or text holds a shorter one.
+        // Values need no change if the target has no modifier, or is a `varchar` that is at least as long.
         (from, to) if from.same_base(to) => to.modifier() < 0 || wider(from, to),
         (Type::User(_), Type::Record(_)) => true,
         (Type::Varchar(_) | Type::Name, Type::Text) | (Type::Text, Type::Varchar(None)) => true,
@@ -219,7 +220,7 @@ fn wider(from: &Type, to: &Type) -> bool {
 /// Casts one value: [`resolve_cast`] and [`Cast::apply`] in one.
 ///
 /// # Errors
-/// As these two.
+/// As [`resolve_cast`] and [`Cast::apply`].
 pub fn cast(
     context: &dyn EvalContext,
     value: Value,
@@ -230,15 +231,15 @@ pub fn cast(
     resolve_cast(from, to, kind)?.apply(context, value)
 }
 
-/// The type to which all branches of a CASE, COALESCE, VALUES list, UNION and the like are converted
-/// (PostgreSQL's `select_common_type`). Only unknown literals make `text`; no types at all make `text` too.
+/// The type to which all branches of a CASE, COALESCE, VALUES list, UNION and the like are converted (PostgreSQL's
+/// `select_common_type`). It is `text` if the list is empty or has only unknown literals.
 ///
 /// # Errors
 /// 42804 `{context} types integer and boolean cannot be matched`.
 pub fn common_type(context: &str, types: &[Type]) -> Result<Type, Error> {
     let mut known = types.iter().filter(|ty| !matches!(ty, Type::Unknown));
     let Some(first) = known.next() else { return Ok(Type::Text) };
-    // All alike: the modifier is kept only if it is the same everywhere. A literal has none, nor has a parameter.
+    // With a single base type, the modifier is kept only if all branches have it. Literals and parameters have none.
     if known.clone().all(|ty| ty.same_base(first)) {
         return Ok(if types.iter().all(|ty| ty == first) { first.clone() } else { first.base() });
     }

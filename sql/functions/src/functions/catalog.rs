@@ -1,4 +1,4 @@
-//! Functions that describe what is in the catalog, for the queries of tools: `pg_get_indexdef`, `pg_get_userbyid` and their kin.
+//! Functions that describe catalog objects for client tools, such as `pg_get_indexdef` and `pg_get_userbyid`.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ fn table<'a>(context: Context<'a>, oid: Option<u32>) -> Option<&'a Arc<Table>> {
     context.catalog()?.table_by_id(oid?)
 }
 
-/// The answer about things that do not exist here, or of which nothing is known.
+/// The stub for functions about objects that Quorate does not have or does not track.
 pub(super) fn always_null(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::Null)
 }
 
-/// The answer where there is no name to tell.
+/// The stub for functions that have no name to return.
 pub(super) fn empty(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::text(""))
 }
@@ -65,11 +65,11 @@ fn is_pretty(argument: Option<&Value>) -> bool {
     argument == Some(&Value::Bool(true))
 }
 
-/// `pg_get_expr(expression, relation [, pretty])`: tables of the system have expressions as text already.
+/// `pg_get_expr(expression, relation [, pretty])`. The system catalogs already hold expressions as text.
 pub(super) fn expression(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(match (table(context, Some(oid(&a[1]))), a[0].as_str()) {
         (Some(table), Some(text)) if is_pretty(a.get(2)) => {
-            // The text names relations as the search path finds them, which stored text must not.
+            // Relation names in the text depend on the search path, and those in stored text must not.
             let stored_name = |shown: &str| context.catalog()?.stored_name(context.relation_oid(shown).ok()??);
             context.deparse(table, &stored::with_relations(text, stored_name), None, true).into()
         }
@@ -77,7 +77,7 @@ pub(super) fn expression(context: Context<'_>, a: &[Value]) -> Result<Value> {
     })
 }
 
-/// `pg_table_is_visible(relation)`: whether its name alone means it, as the search path is.
+/// `pg_table_is_visible(relation)`: whether the search path resolves its unqualified name to it.
 pub(super) fn table_is_visible(context: Context<'_>, a: &[Value]) -> Result<Value> {
     // The relation of a composite type has the type's OID.
     if context.catalog().is_some_and(|catalog| catalog.type_definition(oid(&a[0])).is_some()) {
@@ -90,7 +90,7 @@ fn is_visible(context: Context<'_>, relation: u32) -> bool {
     context.relation_is_visible(relation) == Some(true)
 }
 
-/// `pg_get_indexdef(index [, column, pretty])`: column 0 is the whole.
+/// `pg_get_indexdef(index [, column, pretty])`. Column 0 selects the whole definition.
 pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
     let Some((table, index)) = catalog.index(oid(&a[0])) else { return Ok(Value::Null) };
@@ -163,7 +163,7 @@ pub(super) fn column_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
     Ok(comment().map(String::as_str).into())
 }
 
-/// `pg_relation_is_publishable(regclass)`: whether it is a table of the user's.
+/// `pg_relation_is_publishable(regclass)`: whether it is a user table.
 pub(super) fn is_publishable(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::Bool(table(context, Some(oid(&a[0]))).is_some_and(|table| table.is_publishable())))
 }
@@ -183,7 +183,7 @@ pub(super) fn size_pretty(_: Context<'_>, a: &[Value]) -> Result<Value> {
 /// PostgreSQL's rule: the next larger unit from ten thousand on, halves rounded away from zero.
 fn pretty(size: i128) -> String {
     let mut units = ["bytes", "kB", "MB", "GB", "TB", "PB"].into_iter().peekable();
-    // Twice the size in the present unit, so that halves can be told.
+    // Twice the size in the current unit, which keeps one bit for rounding.
     let mut doubled = size * 2;
     let mut first = true;
     while let Some(unit) = units.next() {

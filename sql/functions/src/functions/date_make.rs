@@ -1,4 +1,4 @@
-//! Dates and times from numbers: `make_date` and its kin, `to_timestamp(double precision)`.
+//! Functions that build dates and times from numbers, such as `make_date` and `to_timestamp(double precision)`.
 
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};

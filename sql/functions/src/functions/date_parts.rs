@@ -101,7 +101,7 @@ pub fn extract(context: &dyn EvalContext, unit: &str, value: &Value) -> Result<V
     }
 }
 
-/// What a date has to say of a unit: `None` for units it does not have.
+/// A field of a date; `None` for units that a date does not have.
 fn extract_date(unit: &str, days: i32) -> Option<Result<Value>> {
     if matches!(
         unit,
@@ -134,7 +134,7 @@ fn extract_date(unit: &str, days: i32) -> Option<Result<Value>> {
 fn date_part(unit: &str, days: i32) -> Option<i64> {
     let Civil { year, month, day } = civil_from_days(days);
     let (year, month, day) = (i64::from(year), i64::from(month), i64::from(day));
-    // The year as people count it: there is no year 0.
+    // The calendar year: there is no year 0.
     let shown = if year > 0 { year } else { year - 1 };
     Some(match unit {
         "day" => day,
@@ -277,7 +277,7 @@ pub(super) fn extract_function(context: Context<'_>, arguments: &[Value]) -> Res
     extract(context, arguments[0].as_str().unwrap_or(""), &arguments[1])
 }
 
-/// `date_part`: as `extract`, but double precision; of a date as of its midnight.
+/// `date_part`: like `extract`, but returns double precision, and treats a date as its midnight.
 pub(super) fn date_part_function(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
     let value = match &arguments[1] {
         Value::Date(days) => Value::Timestamp(date_to_timestamp(*days)?),
@@ -318,7 +318,8 @@ pub(super) fn date_trunc_zone(_: Context<'_>, arguments: &[Value]) -> Result<Val
     }
 }
 
-/// `date_bin(stride, timestamp, origin)`: the beginning of the bin that a moment lies in; bins begin at the origin and every stride from there.
+/// `date_bin(stride, timestamp, origin)`: the start of the bin that contains the timestamp. Bins are `stride` long and
+/// aligned with the origin.
 pub(super) fn date_bin(_: Context<'_>, arguments: &[Value]) -> Result<Value> {
     let Value::Interval(stride) = &arguments[0] else { return Err(mismatch("interval", &arguments[0])) };
     let moment = |value: &Value| match value {
@@ -356,7 +357,7 @@ fn truncate_zoned(unit: &str, utc: i64, zone: &TimeZone) -> Result<Value> {
     let Some(truncated) = truncate(unit, local, &Type::TimestampTz(None))? else {
         return check_timestamp(None).map(Value::TimestampTz);
     };
-    // Within the hour the offset stays as it was, so that a doubled hour is not mistaken for the other.
+    // Truncating to an hour or less keeps the offset, so that a repeated hour stays unambiguous.
     let small = matches!(unit_name(unit).as_str(), "hour" | "minute" | "second" | "milliseconds" | "microseconds");
     let result = if small { utc - (local - truncated) } else { zone.to_utc(truncated) };
     check_timestamp(Some(result)).map(Value::TimestampTz)

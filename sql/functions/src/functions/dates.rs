@@ -187,7 +187,7 @@ pub(super) fn compare(context: Context<'_>, a: &Value, b: &Value) -> Result<Orde
         let local = match value {
             Value::TimestampTz(utc) => return Ok(*utc),
             Value::Timestamp(local) => *local,
-            // A date beyond all timestamps compares as one, too.
+            // A date outside the range of timestamps compares as beyond all finite timestamps.
             Value::Date(days) => date_to_timestamp(*days).unwrap_or(if *days > 0 {
                 TIMESTAMP_INFINITY - 1
             } else {
@@ -267,7 +267,7 @@ pub(super) fn age(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
         days -= 1;
     }
     if days < 0 {
-        // Borrowed is the month of the earlier date.
+        // Borrow the length of the earlier date's month.
         days += days_in_month(i64::from(from.year), i64::from(from.month));
         months -= 1;
     }

@@ -16,7 +16,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     typed("enum_range(anyenum, anyenum) -> anyarray", range).stable().non_strict(),
 ];
 
-/// Refuses a value that is or contains a label which the open transaction added, as PostgreSQL does.
+/// As in PostgreSQL, rejects a value that is or contains a label added by the open transaction.
 pub(super) fn require_committed(context: &dyn EvalContext, value: Value) -> Result<Value, Error> {
     let elements = match &value {
         Value::Array(array) if array.element_type().enum_labels().is_some() => array.values(),

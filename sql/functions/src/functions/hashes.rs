@@ -1,6 +1,7 @@
-//! `hashtext` and `hashtextextended`, by which applications make the numbers of advisory locks from names.
+//! `hashtext` and `hashtextextended`, which applications use to derive advisory lock keys from names.
 //!
-//! The numbers are those of PostgreSQL on a little-endian machine, since some are stored: Bob Jenkins' lookup3 with PostgreSQL's first state.
+//! Applications store the results, so they equal those of PostgreSQL on a little-endian machine. The algorithm is Bob
+//! Jenkins' lookup3 with PostgreSQL's initial state.
 
 use crate::context::EvalContext;
 use crate::error::Error;

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::functions::{BinaryFn, BinaryOp};
 use crate::value::{Array, Value};
 
-/// From so many elements on, equal ones are looked up.
+/// An array with at least this many elements is searched through a hash set.
 const HASH_LOOKUP_MIN: usize = 16;
 
 /// `a AND b`
@@ -41,12 +41,12 @@ pub fn not_distinct(a: &Value, b: &Value) -> bool {
     a == b
 }
 
-/// GREATEST of values of one type, NULLs left aside; NULL if there is nothing else.
+/// GREATEST of values of one type. NULLs are ignored, and the result is NULL if no other value remains.
 pub fn greatest<'a>(values: impl IntoIterator<Item = &'a Value>) -> Value {
     min_max(values, Ordering::Greater)
 }
 
-/// LEAST of values of one type, NULLs left aside; NULL if there is nothing else.
+/// LEAST of values of one type. NULLs are ignored, and the result is NULL if no other value remains.
 pub fn least<'a>(values: impl IntoIterator<Item = &'a Value>) -> Value {
     min_max(values, Ordering::Less)
 }
@@ -61,12 +61,12 @@ fn min_max<'a>(values: impl IntoIterator<Item = &'a Value>, wanted: Ordering) ->
     best.cloned().unwrap_or(Value::Null)
 }
 
-/// `left op ANY (array)`: true if the comparison is for some element; NULL if it is for none but unknown for some.
+/// `left op ANY (array)`: true if the comparison is true for some element, otherwise NULL if it is unknown for some.
 ///
 /// # Errors
-/// What the operator reports.
+/// The operator's own errors.
 pub fn any(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array) -> Result<Option<bool>, Error> {
-    // What IN (SELECT ...) has found may be long, and is asked for each row.
+    // The result of `IN (SELECT ...)` may be long, and is searched once for each row.
     if op.op == BinaryOp::Equal && op.left.same_base(&op.right) && array.values().len() >= HASH_LOOKUP_MIN {
         return Ok(array.has(left));
     }
@@ -80,10 +80,10 @@ pub fn any(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array
     Ok(result)
 }
 
-/// `left op ALL (array)`: false if the comparison is for some element; NULL if it is for none but unknown for some.
+/// `left op ALL (array)`: false if the comparison is false for some element, otherwise NULL if it is unknown for some.
 ///
 /// # Errors
-/// What the operator reports.
+/// The operator's own errors.
 pub fn all(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array) -> Result<Option<bool>, Error> {
     let mut result = Some(true);
     for element in array.values() {

@@ -117,7 +117,7 @@ pub(super) fn div(_: Context<'_>, arguments: &[Value]) -> Result {
     if !(a.is_finite() && b.is_finite()) {
         return a.div(&b).map(Value::Numeric);
     }
-    // The remainder first: the quotient's own scale might round it up.
+    // Subtract the remainder first, because division might round the quotient up to the next integer.
     let rest = a.rem(&b)?;
     a.sub(&rest)?.div(&b)?.round(0).map(Value::Numeric)
 }
@@ -194,7 +194,7 @@ pub(super) fn increment(_: Context<'_>, arguments: &[Value]) -> Result {
     as_numeric(&arguments[0])?.add(&Numeric::ONE).map(Value::Numeric)
 }
 
-/// `float4send` and its relatives: the binary format of the argument.
+/// `float4send` and similar functions: the binary format of the argument.
 pub(super) fn send(_: Context<'_>, signature: &FunctionSig, arguments: &[Value]) -> Result {
     let mut bytes = bytes::BytesMut::new();
     encode_binary(&arguments[0], &signature.arguments[0], &mut bytes)?;
@@ -350,7 +350,7 @@ pub(super) fn radians(_: Context<'_>, arguments: &[Value]) -> Result {
     Ok(Value::Float8(float(&arguments[0])? * (std::f64::consts::PI / 180.0)))
 }
 
-/// What `width_bucket` asks of its arguments.
+/// Validates the arguments of `width_bucket`.
 fn check_buckets(count: i64, unknown: bool, endless: bool, empty: bool) -> Result<(), Error> {
     let message = if count <= 0 {
         "count must be greater than zero"

@@ -70,8 +70,8 @@ fn with_point(mut digits: String, places: usize) -> String {
     digits
 }
 
-/// The same for a float, whose exact value is rounded, halves to even. The pattern loses the digits after the point
-/// that are beyond the type's `significant` ones.
+/// As [`numeric_text`] for a float, whose exact value is rounded half to even. Fractional digits beyond the type's
+/// `significant` digits are removed from the pattern.
 fn float_text(value: f64, significant: usize, pattern: &mut Pattern) -> String {
     let value = value * 10f64.powf(pattern.shift.unwrap_or(0) as f64);
     let text = |value: f64, places: usize| match value {

@@ -6,8 +6,7 @@ use crate::format::to_text;
 use crate::types::Type;
 use crate::value::Value;
 
-/// A value with the names of the relations and types in it, at any depth, in place of their OIDs. It is fit only for
-/// printing.
+/// Replaces the OIDs of relations and types in a value by their names, at any depth. The result may only be printed.
 pub fn with_object_names(context: &dyn EvalContext, value: &Value, ty: &Type) -> Value {
     let named =
         |value: &Value, ty: &Type| stacker::maybe_grow(64 << 10, 1 << 20, || with_object_names(context, value, ty));
@@ -25,7 +24,7 @@ pub fn with_object_names(context: &dyn EvalContext, value: &Value, ty: &Type) ->
     }
 }
 
-/// The text of a value, booleans in full: `true`, unlike on the wire.
+/// The text of a value. A boolean is spelled out as `true` or `false`, unlike in the wire format.
 pub(super) fn text_of(context: &dyn EvalContext, value: &Value, from: &Type) -> String {
     match (value, from) {
         (Value::Bool(value), _) => value.to_string(),

@@ -16,17 +16,18 @@ use crate::value::{Value, mismatch};
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
 
-/// Steps of LIKE between two looks for an interrupt: it may take one for each pair of characters of text and pattern.
+/// LIKE checks for an interrupt after this many steps. A match may take the product of both lengths in steps.
 const STEPS: u64 = 1 << 16;
 
-/// Whether `text` matches a LIKE pattern: `%` any characters, `_` one; `escape` (if any) takes the meaning off the next.
+/// Whether `text` matches a LIKE pattern. `%` matches any characters and `_` matches one. The `escape` character makes
+/// the next character literal.
 ///
 /// # Errors
 /// 22025 for a pattern that ends with the escape; 57014.
 pub fn like(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
     let bad_end = || Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "LIKE pattern must not end with escape character");
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
-    // Where to go on when a later part fails: the last % seen and the text it has swallowed so far.
+    // The backtracking point: the positions in the pattern and the text after the last `%`.
     let mut retry: Option<(std::str::Chars<'_>, std::str::Chars<'_>)> = None;
     let mut steps = 0_u64;
     loop {
@@ -42,7 +43,7 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
                 continue;
             }
             Some('_') if escape != Some('_') => text.next().is_some(),
-            // At the end of the text nothing is left to escape: no match, and no complaint.
+            // At the end of the text, a trailing escape character is a mismatch and not an error.
             Some(c) if Some(c) == escape && !text.as_str().is_empty() => {
                 let literal = rest.next().ok_or_else(bad_end)?;
                 text.next() == Some(literal)
@@ -63,7 +64,7 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
     }
 }
 
-/// The same for ILIKE.
+/// As [`like`], for ILIKE.
 ///
 /// # Errors
 /// As [`like`].
@@ -147,7 +148,7 @@ pub(super) fn op_starts_with(_: Context<'_>, a: &Value, b: &Value) -> Result<Val
     texts(a, b).map(|(text, prefix)| Value::Bool(text.starts_with(prefix)))
 }
 
-/// `~<~` and the like ignore collations, and so does the order of values.
+/// Operators such as `~<~` ignore collations, as does the order of `Value`.
 fn bytewise(a: &Value, b: &Value, holds: fn(Ordering) -> bool) -> Result<Value> {
     Ok(Value::Bool(holds(a.cmp(b))))
 }

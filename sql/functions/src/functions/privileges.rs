@@ -1,4 +1,5 @@
-//! `has_table_privilege` and its kin. Each may have a role as its first argument; roles and objects are given by name or by OID.
+//! `has_table_privilege` and similar functions. The first argument may be a role. Roles and objects are given by name
+//! or by OID.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::value::Value;
 
 type Context<'a> = &'a dyn EvalContext;
 
-/// The answer for the role that is asked about, by the other arguments, of which there are `N`.
+/// Runs `check` on the last `N` arguments, with the rights of the role given before them or else the current role.
 pub(super) fn check_for_role<const N: usize>(
     context: Context<'_>,
     arguments: &[Value],
@@ -32,7 +33,7 @@ fn name_of_role<'a>(rights: &'a Rights, role: &'a Value) -> &'a str {
     role.as_str().or_else(|| rights.name_of(oid(role))).unwrap_or("public")
 }
 
-/// Whether it has any of a list of privileges.
+/// Whether the role has any of the privileges in a comma-separated list.
 pub(super) fn has(
     rights: &Rights,
     acl: &Acl,
@@ -47,7 +48,7 @@ pub(super) fn has(
     })
 }
 
-/// As [`has`], for an object that can have the `valid` privileges. `holds` is told whether the grant option is meant.
+/// As [`has`], for an object that can have the `valid` privileges. The flag of `holds` means WITH GRANT OPTION.
 fn has_among(valid: Privileges, list: &Value, holds: impl Fn(Privileges, bool) -> bool) -> Result<Option<bool>, Error> {
     let mut has_any = false;
     for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_uppercase()) {
@@ -67,7 +68,7 @@ fn relation_oid(context: Context<'_>, relation: &Value) -> Result<u32, Error> {
         .map_or(Ok(oid(relation)), |name| context.relation_oid(name)?.ok_or_else(|| undefined_relation(name)))
 }
 
-/// On a relation: NULL if there is none of its OID.
+/// Checks a privilege on a relation. Returns NULL for an unknown OID.
 fn on_relation(
     (context, rights, catalog): (Context<'_>, &Rights, &Catalog),
     (kind, relation): (ObjectKind, &Value),
@@ -147,7 +148,7 @@ pub(super) fn on_language(context: Context<'_>, a: &[Value]) -> Result<Value, Er
     })
 }
 
-/// As in PostgreSQL, only superusers have CREATE on the default tablespace, and nobody needs it.
+/// As in PostgreSQL, only superusers have CREATE on the default tablespace, and using it needs no privilege.
 pub(super) fn on_tablespace(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     check_for_role(context, a, |_, _, [tablespace, list]| {
         let exists = is_tablespace(tablespace)?;
@@ -155,7 +156,7 @@ pub(super) fn on_tablespace(context: Context<'_>, a: &[Value]) -> Result<Value, 
     })
 }
 
-/// NULL for another database, whose privileges lie there.
+/// Returns NULL for another database, because its privileges are stored in its own catalog.
 pub(super) fn on_database(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     check_for_role(context, a, |rights, catalog, [database, list]| {
         let is_own =

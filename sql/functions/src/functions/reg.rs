@@ -295,7 +295,7 @@ fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result
     }
 }
 
-/// `to_regnamespace(name)` and its kin: NULL for an object that does not exist.
+/// `to_regnamespace(name)` and similar functions: NULL for an object that does not exist.
 fn lookup_or_null(context: Context<'_>, function: &FunctionSig, arguments: &[Value]) -> Result<Value, Error> {
     let absent = [
         SqlState::UNDEFINED_OBJECT,

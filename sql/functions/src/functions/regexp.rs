@@ -5,7 +5,7 @@
 //! of that over a text, and `search` combines the runs. Without back references, one search takes time linear in the
 //! text; dividing a match among repeated groups takes polynomial time.
 //!
-//! A pattern that PostgreSQL rejects, or that has a prefix which asks for it, is read in [`rust`] syntax.
+//! A pattern is read in [`rust`] syntax if PostgreSQL rejects it, or if its prefix selects that syntax.
 
 mod characters;
 mod dfa;
@@ -35,7 +35,7 @@ use crate::value::{Array, Value};
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
 
-/// Expanding a replacement of more bytes than this is worth a look for an interrupt.
+/// Expanding a replacement longer than this many bytes checks for an interrupt.
 const LONG_REPLACEMENT: usize = 64;
 
 /// Whether a pattern matches somewhere in a text. `flags` are those of `regexp_like`.

@@ -1,4 +1,4 @@
-//! The operators of `pg_lsn`, and the functions of logical replication. The session does the work on slots.
+//! The operators of `pg_lsn`, and the functions of logical replication. The session implements the slot operations.
 
 use quorate_sql_catalog::replication::{ChangesRequest, ReplicationCall};
 

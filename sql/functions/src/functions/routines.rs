@@ -1,4 +1,4 @@
-//! Describes user-defined routines and triggers as PostgreSQL does: `pg_get_functiondef`, `pg_get_triggerdef` and so on.
+//! Functions that describe user-defined routines and triggers, such as `pg_get_functiondef` and `pg_get_triggerdef`.
 
 use std::sync::Arc;
 

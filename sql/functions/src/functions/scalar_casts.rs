@@ -32,7 +32,7 @@ pub(super) fn convert_scalar(context: &dyn EvalContext, value: &Value, from: &Ty
         (_, Type::Oid | Type::Regclass | Type::Regtype) => {
             let number = value.as_i64().ok_or_else(|| mismatch("integer", value))?;
             let oid = match value {
-                // Small integers keep their bits, as in PostgreSQL; a bigint has to fit.
+                // As in PostgreSQL, `smallint` and `integer` are reinterpreted as unsigned, but a `bigint` must fit.
                 Value::Int64(_) => u32::try_from(number).map_err(|_| Error::out_of_range("OID"))?,
                 _ => number as u32,
             };
@@ -105,7 +105,7 @@ fn to_integer(value: &Value, from: &Type, to: &Type) -> Result<Value, Error> {
             let what = if value.is_nan() { "NaN" } else { "infinity" };
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot convert {what} to {to}")));
         }
-        // OIDs go to integer with their bits.
+        // An OID is reinterpreted as a signed integer.
         Value::Oid(oid) if matches!(to, Type::Int32) => i64::from(*oid as i32),
         other => other.as_i64().ok_or_else(|| mismatch("a number", other))?,
     };

@@ -1,4 +1,4 @@
-//! `nextval` and its kin. The session does the work.
+//! `nextval` and the other sequence functions, which delegate to the session.
 
 use crate::catalog::definition::qualified_name;
 use crate::context::{EvalContext, SequenceCall};

@@ -1,4 +1,4 @@
-//! The functions with which administration and monitoring tools ask about the server.
+//! The functions through which administration and monitoring tools query the server's state.
 
 use super::FunctionSig;
 use super::registry::definition::{Definition, function, typed};

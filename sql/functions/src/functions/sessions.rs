@@ -1,4 +1,4 @@
-//! Advisory locks, notifications and signals as functions. The session does the work.
+//! The functions for advisory locks, notifications and signals, which delegate to the session.
 
 use crate::context::{EvalContext, GridCall, SessionCall};
 use crate::error::Error;

@@ -1,4 +1,4 @@
-//! The size functions: `pg_relation_size` and its relatives.
+//! The size functions, such as `pg_relation_size`.
 //!
 //! A size is an estimate of one uncompressed copy of the current rows, in whole pages. A table without recent
 //! estimates is sampled during the call.
@@ -96,7 +96,7 @@ pub(super) fn column(_: Context<'_>, function: &FunctionSig, a: &[Value]) -> Res
     a[0].admit_copy()?;
     let mut stored = Vec::new();
     match &a[0] {
-        // An anonymous record has no stored form, so its fields are counted.
+        // An anonymous record has no on-disk format, so the sizes of its fields are summed.
         Value::Record(record) => {
             let mut fields = record.fields().iter().zip(record.values());
             fields.try_for_each(|(field, value)| write_item(&field.ty, value, &mut stored))

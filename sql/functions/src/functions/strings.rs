@@ -18,10 +18,10 @@ use crate::value::{Array, Value, mismatch, row_memory};
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
 
-/// The longest string made: PostgreSQL's limit of 1 GiB less a header.
+/// The maximum length of a result: PostgreSQL's limit of 1 GiB, less a header.
 const BYTES_MAX: usize = (1 << 30) - 5;
 
-/// Parts of a string that become an array at most.
+/// The maximum number of parts into which a string is split.
 pub(super) const PARTS_MAX: usize = 1 << 24;
 
 pub(super) fn text(value: &Value) -> Result<&str> {
@@ -49,7 +49,7 @@ pub(super) fn too_long() -> Error {
     Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "requested length too large")
 }
 
-/// Refuses a result before it is made, so that no allocation fails.
+/// Checks the size of a result before it is built, so that no allocation fails.
 pub(super) fn bounded(length: usize) -> Result<()> {
     if length > BYTES_MAX {
         return Err(too_long());
@@ -73,7 +73,7 @@ pub(super) fn concat_bytes(_: Context<'_>, a: &Value, b: &Value) -> Result<Value
     Ok(Value::bytes([a, b].concat()))
 }
 
-/// What counts of a string: `character(n)` has no trailing blanks here.
+/// The significant part of a string: `character(n)` loses its trailing blanks.
 fn without_padding(value: &Value) -> Result<&str> {
     match value {
         Value::Char(text) => Ok(text.trim_end_matches(' ')),
@@ -104,7 +104,7 @@ pub(super) fn bit_length(context: Context<'_>, a: &[Value]) -> Result<Value> {
 pub(super) fn upper_of(c: char) -> char {
     let mut upper = c.to_uppercase();
     let single = upper.next().filter(|_| upper.next().is_none());
-    // Greek vowels with a iota below have capitals with one beside, each a few places behind them.
+    // Greek vowels with an iota subscript map to capitals with an iota adscript, a few code points later.
     let behind = match c {
         'ᾀ'..='ᾇ' | 'ᾐ'..='ᾗ' | 'ᾠ'..='ᾧ' => 8,
         'ᾳ' | 'ῃ' | 'ῳ' => 9,
@@ -202,7 +202,7 @@ pub(super) fn right(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(substring_of(subject, skipped + 1, None)?))
 }
 
-/// The subject, and whether a character is one to be taken off.
+/// The string to trim, and a predicate for the characters to remove.
 fn trim_set(a: &[Value]) -> Result<(&str, impl Fn(char) -> bool)> {
     let mut set: Vec<char> = match a.get(1) {
         Some(set) => text(set)?.chars().collect(),
@@ -338,7 +338,7 @@ pub(super) fn overlay(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(format!("{before}{new}{after}")))
 }
 
-/// `concat(...)`: NULLs count as nothing.
+/// `concat(...)`: NULLs are ignored.
 pub(super) fn concat_all(context: Context<'_>, a: &[Value]) -> Result<Value> {
     bounded(row_memory(a))?;
     a.iter().try_for_each(Value::admit_text)?;
@@ -436,7 +436,8 @@ pub(super) fn encode(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(encoded))
 }
 
-/// MIME's base 64, in lines of 76 characters; each whole one ends with a line feed, as PostgreSQL has it: the last too, but not if it ends with padding.
+/// MIME's base64, in lines of 76 characters. As in PostgreSQL, every full line ends with a line feed, except for a last
+/// line that ends with padding.
 fn base64_lines(data: &[u8]) -> String {
     use base64::Engine;
     let whole = base64::engine::general_purpose::STANDARD.encode(data);

@@ -1,4 +1,4 @@
-//! Functions that tell about the session, the server and types.
+//! Functions that describe the session, the server and types.
 
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -18,7 +18,7 @@ pub const SUPPORT_TYPES: [(&str, u32); 3] = [("cstring", CSTRING), ("any", 2276)
 /// `format_type(oid, typmod)`: the SQL name of a type; `-` for 0, `???` for one that is not known.
 pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
     match Type::from_oid_and_modifier(oid, modifier.unwrap_or(-1)) {
-        // Without a modifier asked for, character is called by its SQL name.
+        // If no modifier is given, `bpchar` is printed by its SQL name.
         Some(Type::Char(None)) if modifier.is_none() => "character".to_owned(),
         // Without quotes, `bit` means `bit(1)`.
         Some(Type::Extended(crate::types::Extended::Bit, None)) if modifier.is_some() => "\"bit\"".to_owned(),

@@ -1,4 +1,5 @@
-//! Operators and functions, against what PostgreSQL 15 answers. The session of these tests is in Berlin, on 2024-07-01 12:00 UTC.
+//! Tests of operators and functions against the results of PostgreSQL 15. The session's time zone is Europe/Berlin, and
+//! its clock shows 2024-07-01 12:00 UTC.
 
 use super::*;
 use crate::cast::{CastContext, cast, resolve_cast};
@@ -50,7 +51,7 @@ fn show(value: &Value, ty: &Type) -> String {
     String::from_utf8(out.to_vec()).expect("UTF-8")
 }
 
-/// `function(arg, arg)`'s answer as text, or the SQLSTATE.
+/// The result of `function(arg, arg)` as text, or the SQLSTATE.
 pub(super) fn call(name: &str, arguments: &[&str]) -> Result<String, String> {
     let context = test_context();
     let (values, types): (Vec<Value>, Vec<Type>) = arguments.iter().map(|a| literal(a)).unzip();

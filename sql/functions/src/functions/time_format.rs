@@ -28,7 +28,7 @@ const ROMAN_MONTHS: [&str; 12] = ["I", "II", "III", "IV", "V", "VI", "VII", "VII
 /// The Julian day of 2000-01-01.
 const JULIAN_2000: i64 = 2_451_545;
 
-/// The keywords, each before those that it begins with.
+/// The keywords, each listed before its own prefixes.
 const KEYWORDS: &[&str] = &[
     "A.D.", "A.M.", "AD", "AM", "B.C.", "BC", "CC", "DAY", "DDD", "DD", "DY", "D", "FF1", "FF2", "FF3", "FF4", "FF5",
     "FF6", "FX", "HH24", "HH12", "HH", "IDDD", "ID", "IW", "IYYY", "IYY", "IY", "I", "J", "MI", "MM", "MONTH", "MON",

@@ -64,7 +64,7 @@ fn on_date(date: &Value, time: &Value) -> Result<Value> {
     check_timestamp(midnight.checked_add(time.datum::<TimeTz>()?.utc())).map(Value::TimestampTz)
 }
 
-/// A named zone contributes the offset that it had when the transaction began.
+/// A named zone contributes its offset at the start of the transaction.
 fn at_time_zone(context: Context<'_>, value: &Value, zone: &Value) -> Result<Value> {
     let offset = dates::zone_argument(zone)?.offset_at(context.transaction_timestamp());
     Ok(Value::of(TimeTz::at_offset(value.datum::<TimeTz>()?.utc(), offset)))

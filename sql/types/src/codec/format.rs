@@ -1,6 +1,6 @@
 //! How values are written and read: PostgreSQL's text and binary wire formats, and the lines of COPY.
 //!
-//! Reading is strict: bytes that PostgreSQL would refuse are refused with its SQLSTATE (22P02, 22P03, 22007, 22008).
+//! Input is strict: whatever PostgreSQL rejects is rejected with the same SQLSTATE (22P02, 22P03, 22007, 22008).
 
 pub mod copy;
 pub mod copy_binary;
@@ -219,7 +219,7 @@ impl FormatSettings {
         Ok(())
     }
 
-    /// Sets `TimeZone` from its text: a name of the IANA data base, hours east of Greenwich, or POSIX notation.
+    /// Sets `TimeZone` from its text: a name in the IANA database, hours east of Greenwich, or POSIX notation.
     ///
     /// # Errors
     /// 22023 for a zone that is not known.

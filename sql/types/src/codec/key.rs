@@ -33,7 +33,7 @@ use crate::extended::codec;
 use crate::types::Type;
 use crate::value::{Array, Dimension, Numeric, Value, pad};
 
-/// Hash slots of a database. Part of the stored format.
+/// The number of hash slots of a database. Part of the on-disk format.
 pub const SLOTS: u16 = 4096;
 
 /// The longest key, the storage id included.
@@ -52,7 +52,7 @@ pub fn is_supported(ty: &Type) -> bool {
     ty.is_storable() && ty.is_comparable()
 }
 
-/// Whether a value of this type comes out of a key just as it went in, and not merely equal.
+/// Whether decoding a key returns exactly the original value for this type, not just an equal one.
 pub fn is_exact(ty: &Type) -> bool {
     match ty {
         Type::Numeric(None) | Type::Interval(_) | Type::Float4 | Type::Float8 | Type::Char(None) => false,
@@ -98,7 +98,7 @@ pub fn encode_key<'a>(storage_id: u32, values: impl IntoIterator<Item = &'a Valu
 /// The values of a whole key, by the types of its columns.
 ///
 /// # Errors
-/// XX001 for bytes that are no such key.
+/// XX001 if the bytes are not a key of these types.
 pub fn decode_key(key: &[u8], types: &[Type]) -> Result<Vec<Value>, Error> {
     let mut rest = key.get(STORAGE_ID_LENGTH..).ok_or_else(corrupt)?;
     let values = types.iter().map(|ty| decode_value(&mut rest, ty)).collect::<Result<_, _>>()?;
@@ -212,7 +212,7 @@ fn decode_array(input: &mut &[u8], element: &Type) -> Result<Value, Error> {
 /// Takes one column of type `ty` off the front of `input`.
 ///
 /// # Errors
-/// XX001 for bytes that are no such value.
+/// XX001 if the bytes are not a value of this type.
 pub fn decode_value(input: &mut &[u8], ty: &Type) -> Result<Value, Error> {
     let tag = take(input, 1)?[0];
     if tag == NULL {

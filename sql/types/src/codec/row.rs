@@ -115,7 +115,7 @@ impl RowCodec {
         self.encode_version(values, None)
     }
 
-    /// As [`RowCodec::encode`], for a row that [`xmin_of`] reads a version from.
+    /// As [`RowCodec::encode`], and also stores the version that [`xmin_of`] reads.
     ///
     /// # Errors
     /// As [`RowCodec::encode`].
@@ -170,7 +170,7 @@ impl RowCodec {
             out[0] |= HAS_XMIN;
             out.extend_from_slice(&xmin.to_le_bytes());
         }
-        // Writes are buffered, and counted by their length.
+        // Buffered writes are accounted by their length, so spare capacity would go uncounted.
         out.shrink_to_fit();
         Ok(Some(out.into()))
     }
@@ -178,7 +178,7 @@ impl RowCodec {
     /// All columns of a row.
     ///
     /// # Errors
-    /// XX001 for bytes that are no row of this table.
+    /// XX001 if the bytes are not a row of this table.
     pub fn decode(&self, row: &[u8]) -> Result<Vec<Value>, Error> {
         let parts = self.parts(row)?;
         (0..self.columns.len()).map(|ordinal| self.column(&parts, ordinal)).collect()
@@ -187,7 +187,7 @@ impl RowCodec {
     /// Appends the columns named by `ordinals`, in that order, to `out`.
     ///
     /// # Errors
-    /// XX001 for bytes that are no row of this table.
+    /// XX001 if the bytes are not a row of this table.
     pub fn decode_columns(&self, row: &[u8], ordinals: &[usize], out: &mut Vec<Value>) -> Result<(), Error> {
         let parts = self.parts(row)?;
         out.reserve(ordinals.len());
@@ -197,7 +197,7 @@ impl RowCodec {
         Ok(())
     }
 
-    /// The types of the columns, and what those that a row lacks read as.
+    /// The type of each column, and its value in rows that were written before it was added.
     pub fn layout(&self) -> impl Iterator<Item = (&Type, &Value)> {
         self.columns.iter().map(|column| (&column.ty, &column.missing))
     }
@@ -205,7 +205,7 @@ impl RowCodec {
     /// One column of a row.
     ///
     /// # Errors
-    /// XX001 for bytes that are no row of this table.
+    /// XX001 if the bytes are not a row of this table.
     pub fn decode_column(&self, row: &[u8], ordinal: usize) -> Result<Value, Error> {
         self.column(&self.parts(row)?, ordinal)
     }
@@ -586,8 +586,7 @@ mod tests {
         let codec = RowCodec::new(types);
         let row = codec.encode(&values).expect("encodes");
         for length in 0..row.len() {
-            // Truncating only the last, varying columns may leave a whole row before them; it must not panic either
-            // way.
+            // A truncated row may still decode, but it must never cause a panic.
             let _ = codec.decode(&row[..length]);
         }
         let mut other = row.to_vec();

@@ -43,7 +43,7 @@ enum Datum<'a> {
     Record(Type, Vec<Value>),
 }
 
-/// The same form as that of a slice, which would be written byte by byte.
+/// Produces the same bytes as serializing a slice, but in one call instead of one for each byte.
 fn at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }

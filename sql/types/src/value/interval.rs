@@ -93,7 +93,7 @@ impl Interval {
     pub fn from_span(span: i128) -> Option<Interval> {
         let day = i128::from(USECS_PER_DAY);
         let days = span / day;
-        // The largest spans have more in each part than the smallest split would put there.
+        // Months and days are clamped, so that the excess of a very large span moves to the next smaller part.
         let months = (days / DAYS_PER_MONTH).clamp(i128::from(i32::MIN), i128::from(i32::MAX));
         let rest_days = (days - months * DAYS_PER_MONTH).clamp(i128::from(i32::MIN), i128::from(i32::MAX));
         let micros = span - (months * DAYS_PER_MONTH + rest_days) * day;
@@ -207,7 +207,7 @@ impl Interval {
         check_timestamp(moved.checked_add(self.micros))
     }
 
-    /// `timestamptz + interval`: months and days by the calendar of the time zone, time as it passes.
+    /// `timestamptz + interval`: months and days follow the time zone's calendar, and the rest is elapsed time.
     ///
     /// # Errors
     /// 22008.

@@ -137,7 +137,7 @@ impl Numeric {
         Ok(Numeric(Form::Heap(Arc::new(Heap { value: value.trimmed(), scale: scale as u16 }))))
     }
 
-    /// The result of an operation on `operands`. It may have been expensive, so this looks for an interrupt.
+    /// The result of an operation on `operands`. It may have been expensive, so this checks for an interrupt.
     fn result(value: Decimal, scale: i32, operands: &[&Numeric]) -> Result<Numeric, Error> {
         Self::exact(value, scale)?.checked(operands)
     }
@@ -163,7 +163,7 @@ impl Numeric {
         Some((heap.value.digits.to_signed_bytes_le(), heap.value.exponent, heap.scale))
     }
 
-    /// The inverse of [`Numeric::heap_parts`]; `None` for parts of no number.
+    /// The inverse of [`Numeric::heap_parts`]; `None` for invalid parts.
     pub(crate) fn from_heap_parts(digits: &[u8], exponent: i32, scale: u16) -> Option<Numeric> {
         let is_valid = (-i32::from(scale)..MAX_WHOLE_DIGITS).contains(&exponent) && digits.len() <= 1 << 16;
         let value = is_valid.then(|| Decimal { digits: BigInt::from_signed_bytes_le(digits), exponent })?;

@@ -1,7 +1,8 @@
-//! Time zones: those of the IANA data base, and fixed offsets.
+//! Time zones: those of the IANA database, and fixed offsets.
 //!
-//! Two notations meet here. In timestamps and `SET TIME ZONE 2`, a positive number is east of Greenwich; in POSIX names
-//! such as `UTC+2` it is west. [`TimeZone::parse`] reads names, [`TimeZone::parse_setting`] also plain numbers.
+//! There are two sign conventions. In timestamps and `SET TIME ZONE 2`, a positive number is east of Greenwich. In
+//! POSIX names such as `UTC+2` it is west. [`TimeZone::parse`] reads names, and [`TimeZone::parse_setting`] also reads
+//! plain numbers.
 
 use crate::corrections::Correction;
 use crate::value::datetime::{USECS_PER_DAY, USECS_PER_SEC, days_from_civil};
@@ -11,9 +12,9 @@ use crate::value::zone_rules::NamedZone;
 /// A time zone.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TimeZone {
-    /// By its name in the IANA data base.
+    /// A zone of the IANA database.
     Named(NamedZone),
-    /// A fixed distance from Greenwich.
+    /// A fixed offset from UTC.
     Fixed {
         /// Seconds east.
         offset: i32,
@@ -57,7 +58,7 @@ impl TimeZone {
             return common_offset(name).map(fixed);
         }
         match changing_zone(name).and_then(NamedZone::find) {
-            // The IANA database has no other of these abbreviations, so they follow their zones all year.
+            // Of these abbreviations only `MSK` occurs in the IANA database. The others follow their zones all year.
             Some(zone) if zone.name() == "Europe/Moscow" => Some(TimeZone::MoscowStandard(zone)),
             Some(zone) => Some(TimeZone::Named(zone)),
             None => common_offset(name).or_else(|| rare_offset(name)).map(fixed),

@@ -6,7 +6,7 @@ use crate::functions::arithmetic::float_overflow;
 use crate::functions::math::float;
 use crate::value::{Row, Value};
 
-/// Which of them.
+/// The statistic to compute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     CovariancePopulation,
@@ -23,7 +23,7 @@ pub(super) enum Kind {
     Products,
 }
 
-/// Values of a state.
+/// The number of values in a saved state.
 pub(super) const STATE: usize = 6;
 
 pub(super) fn pairs(kind: Kind) -> Box<dyn Accumulator> {
@@ -35,7 +35,8 @@ struct Pairs {
     sums: Sums,
 }
 
-/// Youngs and Cramer's updating sums for two variables, which PostgreSQL uses too: the squares and products are of the distances from the means.
+/// Youngs and Cramer's updating sums for two variables, as in PostgreSQL. The squares and products are those of the
+/// deviations from the means.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sums {
     count: f64,
@@ -102,7 +103,7 @@ impl Accumulator for Pairs {
             Kind::AverageX => x / count,
             Kind::AverageY => y / count,
             Kind::Intercept => (y - x * products / squares_x) / count,
-            // All on one level line.
+            // All points lie on a horizontal line.
             Kind::Determination if squares_y == 0.0 => 1.0,
             Kind::Determination => (products * products) / (squares_x * squares_y),
             Kind::Slope => products / squares_x,

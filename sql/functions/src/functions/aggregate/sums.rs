@@ -8,7 +8,7 @@ fn saved_integer(sum: &Numeric) -> Result<i128, Error> {
     sum.to_i128().ok_or_else(|| Error::internal("the state of a sum of integers is out of range"))
 }
 
-/// Sums of integers: exact in 128 bits, checked when the result is asked for; `WIDE` results are `numeric`.
+/// An exact sum of integers in 128 bits. Only the final result is checked for overflow. With `WIDE` it is `numeric`.
 #[derive(Default)]
 pub(super) struct IntegerSum<const WIDE: bool> {
     sum: i128,

@@ -1,4 +1,4 @@
-//! What aggregates answer, compared with PostgreSQL.
+//! Tests of aggregates against the results of PostgreSQL.
 
 use super::*;
 use crate::value::{Interval, Numeric};

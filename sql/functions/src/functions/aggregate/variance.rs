@@ -8,10 +8,10 @@ use crate::functions::aggregate::Accumulator;
 use crate::functions::arithmetic::{as_numeric, float_overflow};
 use crate::value::{Numeric, Row, Value};
 
-/// From this size of the state on, one row is enough work to look for an interrupt.
+/// A state with at least this many bits makes each row expensive enough to check for an interrupt.
 const LONG_BITS: u64 = 4096;
 
-/// Which of the four.
+/// The statistic to compute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     StddevSample,
@@ -91,7 +91,7 @@ impl Accumulator for NumericVariance {
         } else {
             self.count
         }))?;
-        // PostgreSQL's scale of the quotient is that of its division.
+        // As in PostgreSQL, the result has the scale that `numeric` division selects.
         let variance = Numeric::quotient_of(dividend, self.scale * 2, &divisor)?;
         let result = if self.kind.is_root() { variance.sqrt_to(i32::from(variance.scale()))? } else { variance };
         Ok(Value::Numeric(result))

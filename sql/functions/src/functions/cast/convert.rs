@@ -45,7 +45,7 @@ pub(super) fn convert(
         },
         _ if from.is_string() || matches!(from, Type::Unknown) => {
             let text = value.as_str().ok_or_else(|| mismatch("text", &value))?;
-            // Only in a literal do an interval's fields say what a number without a unit means.
+            // An interval's fields give a bare number its unit only in a literal, not in a cast from a string.
             let ignores_fields = from.is_string() && matches!(to, Type::Interval(_));
             parse(context, text, if ignores_fields { &Type::INTERVAL } else { to })
         }

@@ -1,4 +1,4 @@
-//! Casts, against what PostgreSQL 15 answers.
+//! Tests of casts against the results of PostgreSQL 15.
 
 use super::*;
 use crate::cast::{CastContext, can_cast, cast, common_type};

@@ -1,4 +1,4 @@
-//! Making records from JSON objects: `json_populate_record`, `json_to_record` and their kin.
+//! Functions that build records from JSON objects, such as `json_populate_record` and `json_to_record`.
 //!
 //! Recursion follows the target type, so its depth does not depend on the document.
 

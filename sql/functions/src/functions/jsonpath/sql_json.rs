@@ -60,17 +60,17 @@ fn is_session_independent(ty: &Type) -> bool {
     }
 }
 
-/// The function from a document, a path, the variables, the [options](JsonQueryOption), and the results for no item and
-/// for an error, to a value of `ty`.
+/// The function that returns a value of `ty` for a SQL/JSON query. Its arguments are the document, the path, the
+/// variables, the [options](JsonQueryOption), and the results ON EMPTY and ON ERROR.
 pub fn json_query_function(ty: &Type) -> FunctionSig {
     let arguments = vec![Type::JSONB, Extended::JsonPath.ty(), Type::JSONB, Type::Int32, ty.base(), ty.base()];
     let volatility = if is_session_independent(ty) { Volatility::Immutable } else { Volatility::Stable };
     FunctionSig { volatility, ..signature("quorate_json_query", arguments, ty.clone(), Body::Typed(query)) }
 }
 
-/// The function from a document, the variables, ERROR ON ERROR, and the depth and the path of each row path in the
-/// order of the text, to an array of `row`. A row has the variables, and the item and its number for each path. Both
-/// are NULL for a path that is not above the row.
+/// The function behind `JSON_TABLE`, which returns an array of `row`. Its arguments are the document, the variables,
+/// ERROR ON ERROR, and then the depth and the path of each row path, in textual order. A row has the variables, and for
+/// each path the item and its ordinal. Both are NULL for a path that is not an ancestor of the row.
 pub fn json_table_function(paths: usize, row: Type) -> FunctionSig {
     let of_paths = std::iter::repeat_n([Type::Int32, Extended::JsonPath.ty()], paths).flatten();
     let arguments = [Type::JSONB, Type::JSONB, Type::Bool].into_iter().chain(of_paths).collect();
@@ -170,7 +170,7 @@ struct TableRows<'a> {
     context: Context<'a>,
     variables: &'a Value,
     fails_on_error: bool,
-    /// Each with its depth, before those that are nested in it.
+    /// Each path with its depth, in preorder.
     paths: Vec<(i64, &'a JsonPath)>,
     current: Row,
     rows: Vec<Row>,

@@ -66,7 +66,7 @@ pub(super) struct Pattern {
     digits_before_sign: usize,
 }
 
-/// The keywords, each before those that it begins with. They are written all in upper case or all in lower case.
+/// The keywords, each listed before its own prefixes. They are written all in upper case or all in lower case.
 const KEYWORDS: &[&str] =
     &[",", ".", "0", "9", "B", "C", "D", "EEEE", "FM", "G", "L", "MI", "PL", "PR", "RN", "SG", "SP", "S", "TH", "V"];
 

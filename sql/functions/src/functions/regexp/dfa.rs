@@ -148,7 +148,7 @@ impl<'a> Scanner<'a> {
         Ok(scanner)
     }
 
-    /// Accounts for work, and looks for an interrupt from time to time.
+    /// Accounts for work, and periodically checks for an interrupt.
     #[inline]
     pub fn count_steps(&mut self, steps: usize) -> Result<()> {
         self.steps += steps;

@@ -19,8 +19,9 @@ const CACHED_PATTERNS_MAX: usize = 16;
 /// The limit for the NFA states of a thread's patterns, apart from the one in use.
 const CACHED_STATES_MAX: usize = 100_000;
 
-/// A search of the `regex` crate cannot be interrupted. If the text's length times the pattern's reaches the first
-/// number, other sessions get their own thread meanwhile. A pattern counts as no shorter than the second.
+/// A search of the `regex` crate cannot be interrupted, so a long one hands the thread's other tasks to another thread.
+/// The first number is the threshold for the product of the lengths of text and pattern. The second is the minimum
+/// length that is assumed for a pattern.
 const LONG_SEARCH: (usize, usize) = (1 << 20, 64);
 /// The length that a pattern with counted repetitions is taken to have.
 const COUNTED_LENGTH: usize = 1 << 10;
@@ -127,7 +128,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// Makes the next search begin after so many characters of the text.
+    /// Makes the next search begin after this many characters of the text.
     pub fn skip(&mut self, characters: usize) {
         self.position = self.text.char_indices().map(|(at, _)| at).chain([self.text.len()]).nth(characters);
     }

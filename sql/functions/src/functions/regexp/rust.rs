@@ -15,7 +15,7 @@ use crate::functions::ascii_regex;
 const COMPILED_BYTES_MAX: usize = 8 << 20;
 /// The memory that parsing may take for a byte of the pattern, and for an escape, which may be a Unicode class.
 const PARSED_BYTES: (usize, usize) = (256, 8 << 10);
-/// Compiling cannot be interrupted, so from this many bytes of pattern other sessions get their own thread meanwhile.
+/// Compiling cannot be interrupted, so for a pattern this long the thread's other tasks move to another thread.
 const LONG_PATTERN: usize = 1 << 10;
 
 /// Selects this syntax. No valid pattern of either syntax begins with it.

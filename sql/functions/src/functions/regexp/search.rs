@@ -22,7 +22,7 @@ pub(super) struct Match {
 
 /// The cost of one attempt to divide a text, in scanned characters.
 const DISSECT_STEPS: usize = 32;
-/// Dividing recurses into nested groups. With less stack left than the first number, it gets the second.
+/// Dissecting recurses into nested groups. When less stack than this is left, it grows by [`STACK_MORE`].
 const STACK_LEFT: usize = 64 << 10;
 const STACK_MORE: usize = 1 << 20;
 

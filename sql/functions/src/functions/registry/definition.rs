@@ -22,10 +22,10 @@ use crate::functions::{BinaryEval, FunctionEval, TypedEval, UnaryEval, Volatilit
 use crate::types::Type;
 use crate::value::Value;
 
-/// Where a conversion is to take place; later ones allow all that earlier ones do.
+/// The context of a cast. Each variant allows all casts that the earlier ones allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CastContext {
-    /// In an expression, unasked.
+    /// In an expression, without a written cast.
     Implicit,
     /// Storing into a column.
     Assignment,

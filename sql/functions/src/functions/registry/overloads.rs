@@ -41,7 +41,7 @@ pub enum Argument {
     Default(&'static str),
 }
 
-/// The overload that a call means.
+/// The overload that a call resolves to.
 pub(in crate::functions) struct Match {
     pub procedure: &'static Procedure,
     /// The sources of the values that the code gets, in its order.

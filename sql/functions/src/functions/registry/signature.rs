@@ -181,8 +181,8 @@ impl Procedure {
         matches!(self.definition.implementation, Implementation::Aggregate(_) | Implementation::Collecting(_))
     }
 
-    /// Whether a database's own routine of this name comes first, unless the search path lists `pg_catalog`. Databases
-    /// may have defined what release 0.3 and PostgreSQL 15 lack.
+    /// Whether a user-defined routine of this name takes precedence, unless the search path lists `pg_catalog`.
+    /// Existing databases may define their own versions of functions that release 0.3 and PostgreSQL 15 lack.
     pub fn yields_to_routines(&self) -> bool {
         self.feature_level > 3 && self.extension().is_none() && !self.name.starts_with("pg_")
     }
@@ -192,7 +192,7 @@ impl Procedure {
         matches!(self.definition.implementation, Implementation::Function(_) | Implementation::Typed(_))
     }
 
-    /// How often it may give another result for the same arguments.
+    /// Whether its result may change for the same arguments.
     pub fn volatility(&self) -> Volatility {
         self.definition.volatility
     }

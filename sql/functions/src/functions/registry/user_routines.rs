@@ -29,7 +29,7 @@ pub struct OverloadParameter<'a> {
     pub has_default: bool,
 }
 
-/// The overload that a call means.
+/// The overload that a call resolves to.
 pub enum ChosenOverload {
     /// None fits.
     Nothing,
@@ -50,8 +50,9 @@ pub enum ChosenOverload {
 struct Origin {
     /// `None` for a built-in function.
     index: Option<usize>,
-    /// Among overloads with the same parameter types, the least wins: the number of arguments of another domain than
-    /// their parameter, the rank on the search path, and whether arguments are spread.
+    /// Breaks ties among overloads with the same parameter types. The lowest value wins. It consists of the number of
+    /// arguments whose domain differs from the parameter's, the rank on the search path, and whether arguments are
+    /// spread.
     precedence: (usize, usize, bool),
 }
 

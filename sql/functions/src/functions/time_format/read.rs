@@ -154,7 +154,8 @@ impl Scanner<'_> {
         self.rest = self.rest.strip_prefix(|_: char| true).unwrap_or("");
     }
 
-    /// The sign of a zone's hours. A minus that was skipped as a separator counts if the pattern had none to spare.
+    /// The sign of a zone's hours. A minus that was skipped as a separator is the sign if the input had more separators
+    /// than the pattern.
     fn zone_sign(&mut self) -> i64 {
         let is_negative = if self.rest.starts_with(['+', '-', ' ']) {
             let is_minus = self.rest.starts_with('-');

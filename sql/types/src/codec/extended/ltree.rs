@@ -1,6 +1,6 @@
 //! The types of the extension `ltree`: label paths, and the patterns that match them.
 //!
-//! Labels follow PostgreSQL 16 and later, which allow more than 15: hyphens, and up to 1,000 characters. The binary and
+//! Labels follow PostgreSQL 16 and later, which unlike 15 allow hyphens and up to 1,000 characters. The binary and
 //! on-disk formats are a version byte and the text. Paths compare label by label, so a subtree is a range of keys.
 
 mod patterns;

@@ -24,7 +24,7 @@ const NUMERIC_NEG_INFINITY: u16 = 0xF000;
 /// Appends the binary form of a value. NULL appends nothing: its length is -1 in every message.
 ///
 /// # Errors
-/// XX000 for an array of elements that the type does not announce.
+/// XX000 for an array whose elements do not match its type.
 pub fn encode_binary(value: &Value, ty: &Type, out: &mut BytesMut) -> Result<(), Error> {
     match value {
         Value::Null => {}
@@ -37,7 +37,7 @@ pub fn encode_binary(value: &Value, ty: &Type, out: &mut BytesMut) -> Result<(),
         Value::Float4(value) => out.put_f32(*value),
         Value::Float8(value) => out.put_f64(*value),
         Value::Numeric(value) => encode_numeric(value, out),
-        // Always a byte: the empty one is zero.
+        // A `"char"` is always one byte, which is zero for the empty value.
         Value::Text(text) if *ty == Type::InternalChar && text.is_empty() => out.put_u8(0),
         Value::Text(text) | Value::Char(text) => out.put_slice(text.as_bytes()),
         Value::Bytes(bytes) => out.put_slice(bytes),
@@ -58,8 +58,7 @@ pub fn encode_binary(value: &Value, ty: &Type, out: &mut BytesMut) -> Result<(),
 /// Reads a value of a type and fits it to its length or precision, as assignment does.
 ///
 /// # Errors
-/// 22P03 for bytes of the wrong length or content, 22021 for text that is no UTF-8, 22008 for times out of range,
-/// 22001, 22003.
+/// 22P03 for bytes of the wrong length or content, 22021 for invalid UTF-8, 22008 for times out of range, 22001, 22003.
 pub fn decode_binary(bytes: &[u8], ty: &Type) -> Result<Value, Error> {
     let value = match ty {
         Type::Bool => Value::Bool(exactly::<1>(bytes, ty)?[0] != 0),
@@ -168,7 +167,7 @@ fn decode_numeric(mut bytes: &[u8]) -> Result<Numeric, Error> {
         }
         digits.extend([1000, 100, 10, 1].map(|unit| b'0' + (group / unit % 10) as u8));
     }
-    // As in PostgreSQL, digits beyond the announced scale are dropped.
+    // As in PostgreSQL, digits beyond the declared scale are dropped.
     Numeric::from_digits(sign == NUMERIC_NEGATIVE, &digits, (i64::from(weight) + 1) * 4, scale)
 }
 

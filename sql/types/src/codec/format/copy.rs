@@ -1,8 +1,7 @@
 //! The lines of COPY: text format with backslash escapes, and CSV.
 //!
-//! [`CopyReader`] is fed with pieces of the stream as they come and gives back whole records; the fields of a record
-//! are its text, unescaped, `None` for NULL. [`write_record`] is the other direction. Types and counts of columns are
-//! the caller's business.
+//! [`CopyReader`] takes the stream in arbitrary pieces and returns whole records. Each field is unescaped text, or
+//! `None` for NULL. [`write_record`] writes a record. The caller checks the number and types of the columns.
 //!
 //! Lines end with LF or CRLF, in any mixture, or all end with CR; the first line decides. Any other line end that is
 //! not quoted or escaped is an error: it may be data that its writer failed to escape.
@@ -93,7 +92,7 @@ impl CopyOptions {
         self.default.as_ref().is_some_and(|marker| marker.as_bytes() == field)
     }
 
-    /// Checks that the options go together.
+    /// Checks that the options are compatible.
     ///
     /// # Errors
     /// 22023 or 0A000, as PostgreSQL reports them.
@@ -189,7 +188,7 @@ impl<'a> Record<'a> {
         self.fields.len() == 1 && self.text.is_empty()
     }
 
-    /// The fields that ask for their columns' defaults.
+    /// The fields that select their columns' defaults.
     pub fn defaults(&self) -> &'a [usize] {
         self.defaults
     }
@@ -233,7 +232,7 @@ impl CopyReader {
         self.input.extend_from_slice(data);
     }
 
-    /// The number of the line last given out, from 1: for `COPY t, line 3`.
+    /// The number of the last line returned, from 1, for error contexts such as `COPY t, line 3`.
     pub fn line(&self) -> u64 {
         self.line
     }
@@ -243,7 +242,7 @@ impl CopyReader {
         self.finished
     }
 
-    /// Bytes held that are no whole record yet.
+    /// The number of buffered bytes that do not form a whole record yet.
     pub fn buffered(&self) -> usize {
         self.input.len() - self.start
     }
@@ -251,7 +250,7 @@ impl CopyReader {
     /// The next whole record; `None` when more input is needed, or at the end marker.
     ///
     /// # Errors
-    /// 22P04 for a malformed record, 22021 for text that is no UTF-8, 54000 for a record that is too long.
+    /// 22P04 for a malformed record, 22021 for invalid UTF-8, 54000 for a record that is too long.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>, Error> {
         loop {
             let Some(end) = self.find_end()? else { return Ok(None) };
@@ -315,7 +314,7 @@ impl CopyReader {
             loop {
                 let Some(byte) = input.get(at) else { break None };
                 if self.in_quotes && escape != quote && *byte == escape {
-                    // The byte after it is part of it; wait until it is there.
+                    // The next byte belongs to the escape sequence, so wait until it has arrived.
                     if at + 1 == input.len() {
                         break None;
                     }
@@ -354,7 +353,7 @@ impl CopyReader {
         Ok(found)
     }
 
-    /// Splits one line; `false` if it is no record (the header, the end marker).
+    /// Splits one line. Returns `false` for the header and the end marker, which are not records.
     fn take_line(&mut self, range: Range<usize>, next: usize) -> Result<bool, Error> {
         self.line += 1;
         self.start = next;
@@ -454,7 +453,7 @@ fn split_text(
     }
 }
 
-/// `\t` and the like, `\ooo` octal, `\xhh` hexadecimal; a backslash before anything else means just that.
+/// Decodes `\t` and the like, octal `\ooo` and hexadecimal `\xhh`. Any other escaped character stands for itself.
 fn unescape(raw: &[u8], out: &mut Vec<u8>) {
     let mut rest = raw;
     while let Some((&byte, tail)) = rest.split_first() {

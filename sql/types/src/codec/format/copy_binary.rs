@@ -1,7 +1,7 @@
 //! The binary format of COPY: a header, rows of length-prefixed fields, and a trailer.
 //!
-//! [`BinaryReader`] takes the stream in pieces cut anywhere. It allocates only for bytes that have arrived, never for a
-//! length that the stream announces. The contents of fields are the caller's business.
+//! [`BinaryReader`] takes the stream in arbitrary pieces. It allocates only for bytes that have arrived, never for a
+//! length that the stream announces. The caller decodes the fields.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The fields of date and time input: how a text is split before its parts are given a meaning.
+//! Splits date and time input into fields, before they are interpreted.
 
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
@@ -9,7 +9,7 @@ pub(super) enum InputError {
     Format,
     /// A field out of its range.
     Range,
-    /// The same, where another order of day and month would do.
+    /// A field out of its range, which another order of day and month would accept.
     Order,
     /// An offset from Greenwich that is too large.
     Displacement,

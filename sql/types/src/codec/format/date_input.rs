@@ -1,8 +1,8 @@
 //! Reading dates and times as PostgreSQL does: ISO 8601, names of months, numbers in the order of `DateStyle`, time
 //! zones, and the words `now`, `today`, `tomorrow`, `yesterday`, `epoch`, `infinity`.
 //!
-//! The input is split into fields as PostgreSQL's `ParseDateTime` splits it, and each field is given its meaning by
-//! what came before.
+//! The input is split into fields as by PostgreSQL's `ParseDateTime`. Each field is then interpreted according to the
+//! fields before it.
 
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
@@ -155,7 +155,7 @@ impl Reader {
 
     /// `1999-01-08`, `1/8/1999`, `08-Jan-1999`
     fn date(&mut self, text: &str) -> Result<(), InputError> {
-        // `040506-08` where the time is due: a packed time and a zone.
+        // `040506-08` where a time is expected: a packed time and a zone.
         if (self.time_next || self.seen == WHOLE_DATE)
             && self.time.is_none()
             && Correction::DateTimeInput.is_active()
@@ -212,7 +212,7 @@ impl Reader {
         if fraction.is_some() { Err(InputError::Format) } else { self.date_number(whole) }
     }
 
-    /// PostgreSQL's `DecodeNumber`: a lone number means what is still missing, in the order of `DateStyle`.
+    /// PostgreSQL's `DecodeNumber`: a bare number fills the next missing field, in the order of `DateStyle`.
     fn date_number(&mut self, text: &str) -> Result<(), InputError> {
         let value = digits(text)?;
         let long = text.len() >= 3;
@@ -545,7 +545,7 @@ fn timestamp_range(input: &str) -> Error {
     Error::new(SqlState::DATETIME_FIELD_OVERFLOW, format!("timestamp out of range: \"{input}\""))
 }
 
-/// The local time read, and the zone it is of if one is named.
+/// The local time in the input, and its zone if one is named.
 fn read_timestamp(input: &str, ty: &str, settings: &FormatSettings) -> Result<(i64, Option<Zone>), Error> {
     let fault = |fault: InputError| fault.error(ty, input);
     let reader = Reader::read(input, settings.date_order).map_err(fault)?;

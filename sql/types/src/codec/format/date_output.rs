@@ -110,7 +110,7 @@ pub(crate) fn write_offset(offset: i32, out: &mut impl std::fmt::Write) -> std::
     Ok(())
 }
 
-/// The parts of an interval as they are shown; all of one sign within months and within time.
+/// The parts of an interval as they are printed. Years and months share a sign, and so do the parts of the time.
 struct IntervalParts {
     year: i64,
     month: i64,

@@ -13,7 +13,7 @@ pub fn write_float8(value: f64, extra: i32, out: &mut impl std::fmt::Write) -> s
     write_shortest(value, &avoid_midpoint(shortest, value, 53, |digits| format!("{value:.digits$e}")), 15, out)
 }
 
-/// The same for `real`, of 6 digits.
+/// As [`write_float8`] for `real`, with 6 digits instead of 15.
 ///
 /// # Errors
 /// Those of `out`.

@@ -48,7 +48,7 @@ pub fn parse_interval(input: &str, style: IntervalStyle) -> Result<Interval, Err
     parse_styled(input, None, style)
 }
 
-/// Reads an interval without truncating it to its fields, which say what a number without a unit means.
+/// Reads an interval without truncating it to its fields. The fields only determine the unit of a bare number.
 pub(super) fn parse_styled(
     input: &str,
     fields: Option<IntervalFields>,
@@ -61,7 +61,7 @@ pub(super) fn parse_styled(
     read(input, fields, all_negative).map_err(|fault| fault.error(input))
 }
 
-/// Reads an interval literal with fields: they say what a lone number means, and smaller parts are cut off.
+/// Reads an interval literal with fields. They determine the unit of a bare number, and smaller parts are truncated.
 ///
 /// # Errors
 /// 22007, 22015.
@@ -97,7 +97,7 @@ fn default_unit(fields: Option<IntervalFields>) -> Unit {
     }
 }
 
-/// The sum of the parts, wider than an interval so that only the end is checked.
+/// The sum of the parts. It is wider than an interval, so that only the final result needs an overflow check.
 #[derive(Default)]
 struct Sum {
     months: i128,
@@ -202,7 +202,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
             if !any || !word.eq_ignore_ascii_case("ago") {
                 return Err(InputError::Format);
             }
-            // A lone number is no unit that could be ago.
+            // `ago` cannot follow a number without a unit.
             if seen_bare {
                 return Err(InputError::Format);
             }
@@ -252,7 +252,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
         let after = tail.trim_start();
         let (word, next) = take(after, |b| b.is_ascii_alphabetic());
         if word.is_empty() || word.eq_ignore_ascii_case("ago") {
-            // Before hours or a time of day it is days, at the end what the fields say.
+            // A bare number is days if hours or a time follow. At the end, the fields determine its unit.
             let time_follows = !after.is_empty()
                 && word.is_empty()
                 && take(after.trim_start_matches(['+', '-']), |b| b.is_ascii_digit() || b == b':').0.contains(':');
@@ -269,7 +269,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
             continue;
         }
         let (unit, factor) = unit(word).ok_or(InputError::Format)?;
-        // Decades and the like may stand beside years; everything else only once.
+        // Each unit may occur only once, but multiples such as decades may be combined with years.
         if factor == 1 {
             note(unit)?;
         }

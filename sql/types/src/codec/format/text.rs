@@ -20,8 +20,8 @@ use crate::value::{Numeric, Value};
 /// Longest `name`, in bytes.
 const NAME_BYTES: usize = 63;
 
-/// Appends the text of a value as PostgreSQL prints it. NULL appends nothing: each protocol has its own sign for it.
-/// The type matters for OIDs only, whose `regtype` is written as a name.
+/// Appends the text of a value as PostgreSQL prints it. NULL appends nothing, because each protocol has its own marker
+/// for it. The type matters only for OIDs: a `regtype` is written as a name.
 pub fn encode_text(value: &Value, ty: &Type, settings: &FormatSettings, out: &mut BytesMut) {
     let result = match value {
         Value::Null => Ok(()),
@@ -81,7 +81,7 @@ pub fn decode_text(text: &str, ty: &Type, settings: &FormatSettings) -> Result<V
     crate::value::fit(parse_value(text, ty, settings)?, ty)
 }
 
-/// The same without regard to length or precision.
+/// As [`decode_text`], but ignores length and precision.
 pub fn parse_value(text: &str, ty: &Type, settings: &FormatSettings) -> Result<Value, Error> {
     Ok(match ty {
         Type::Bool => Value::Bool(parse_bool(text)?),
@@ -94,7 +94,7 @@ pub fn parse_value(text: &str, ty: &Type, settings: &FormatSettings) -> Result<V
         Type::Text | Type::Varchar(_) | Type::Unknown => Value::text(checked(text)?),
         Type::Char(_) => Value::Char(checked(text)?.into()),
         Type::Name => Value::text(clip(checked(text)?, NAME_BYTES)),
-        // One byte in PostgreSQL; a character of more bytes would not survive, so it is kept whole.
+        // PostgreSQL keeps one byte. That would split a multibyte character, so the whole character is kept.
         Type::InternalChar => Value::text(parse_internal_char(checked(text)?)?),
         Type::Bytea => Value::bytes(parse_bytea(text)?),
         Type::Date => Value::Date(parse_date(text, settings)?),
@@ -189,7 +189,7 @@ fn parse_oid(text: &str) -> Result<u32, Error> {
     if unsigned.is_empty() || !unsigned.bytes().all(|b| b.is_ascii_digit()) {
         return Err(Error::invalid_input("oid", text));
     }
-    // PostgreSQL takes negative numbers of 32 bits too, as the OID with these bits.
+    // PostgreSQL also accepts negative 32-bit numbers, and reinterprets them as unsigned.
     let value = digits.parse::<i64>().ok().filter(|value| (i64::from(i32::MIN)..=i64::from(u32::MAX)).contains(value));
     value.map(|value| value as u32).ok_or_else(|| {
         Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value \"{text}\" is out of range for type oid"))
@@ -208,7 +208,7 @@ fn parse_regtype(text: &str) -> Result<u32, Error> {
 
 fn float_text<'a>(text: &'a str, name: &str) -> Result<&'a str, Error> {
     let digits = trim(text);
-    // Rust reads what C does, but for hexadecimal floats.
+    // Rust accepts the same syntax as C, except for hexadecimal floats.
     if digits.is_empty() { Err(Error::invalid_input(name, text)) } else { Ok(digits) }
 }
 
@@ -216,7 +216,7 @@ fn float_range(text: &str, name: &str) -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("\"{text}\" is out of range for type {name}"))
 }
 
-/// Whether the digits say that the number is not zero: then a float of zero has lost it.
+/// Whether the text has a significant digit. If so, a parsed value of zero means an underflow.
 fn nonzero_digits(text: &str) -> bool {
     text.bytes().take_while(|b| !matches!(b, b'e' | b'E')).any(|b| matches!(b, b'1'..=b'9'))
 }

@@ -6,7 +6,7 @@ use crate::types::Type;
 /// PostgreSQL's largest precision and scale of `numeric`. They are valid in a name, which keeps no modifier.
 const NUMERIC_MODIFIER_MAX: i64 = 1000;
 
-/// SQL's names of more than one word, each before those that it begins with, and the type's name in the catalog.
+/// SQL's type names of several words, each listed before its own prefixes, with the type's name in the catalog.
 const PHRASES: &[(&[&str], &str)] = &[
     (&["double", "precision"], "float8"),
     (&["national", "character", "varying"], "varchar"),

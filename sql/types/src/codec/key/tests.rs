@@ -232,7 +232,7 @@ fn prefix_range_ends_before_the_next_prefix() {
     assert!(range.contains(&inside) && !range.contains(&outside));
 }
 
-/// The figures below are on disks: if this test fails, the change under it loses data.
+/// These encodings are on disk. A change that fails this test loses data.
 #[test]
 fn encodings_and_slots_are_pinned() {
     let hex_of = |value: Value| hex::encode(encoded(&value));

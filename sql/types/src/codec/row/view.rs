@@ -1,6 +1,6 @@
 //! Reading the columns of a stored row in place, without making values of them.
 //!
-//! A view never reports a damaged column. It calls it [`Field::Unavailable`], and decoding it gives the error.
+//! A view returns no error for a damaged column, but [`Field::Unavailable`]. Decoding the column gives the error.
 
 use super::{Parts, RowCodec};
 use crate::error::Error;
@@ -39,7 +39,7 @@ impl RowCodec {
     /// Parses the header of a row.
     ///
     /// # Errors
-    /// XX001 for bytes that are no row of this table.
+    /// XX001 if the bytes are not a row of this table.
     #[inline]
     pub fn view<'a>(&self, row: &'a [u8]) -> Result<RowView<'a>, Error> {
         self.parts(row).map(RowView)

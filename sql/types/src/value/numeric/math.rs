@@ -245,7 +245,7 @@ impl Numeric {
     /// The number to a power.
     ///
     /// # Errors
-    /// 2201F for zero to a negative power or a negative number to a power that is no integer; 22003.
+    /// 2201F for zero to a negative power, or a negative number to a fractional power; 22003.
     pub fn power(&self, exponent: &Numeric) -> Result<Numeric, Error> {
         if self.is_nan() || exponent.is_nan() {
             return Ok(if exponent.is_zero() || *self == Numeric::ONE { Numeric::ONE } else { Numeric::NAN });
