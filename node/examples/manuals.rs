@@ -1,4 +1,5 @@
-//! Writes the manual pages and the completions of both programs, from their grammars, into a directory that is laid out as `/usr/share`.
+//! Writes the manual pages and the completions of both programs, from their grammars, into a directory that is laid out
+//! as `/usr/share`.
 
 use std::fs::{File, create_dir_all};
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Indexes, constraints and sequences against seeded chance. `QUORATE_RUNS` sets the number of seeds, `QUORATE_SEED` repeats one.
+//! Seeded random tests of indexes, constraints and sequences. `QUORATE_RUNS` sets the number of seeds, and
+//! `QUORATE_SEED` reruns one.
 
 mod access_paths;
 mod ctes;
@@ -28,7 +29,7 @@ fn seeds(usually: u64) -> std::ops::Range<u64> {
     number("QUORATE_SEED").map_or(0..number("QUORATE_RUNS").unwrap_or(usually), |seed| seed..seed + 1)
 }
 
-/// A pause is a turn for the others.
+/// A timer whose sleep only yields to the other tasks.
 struct YieldingTimer;
 
 impl Timer for YieldingTimer {

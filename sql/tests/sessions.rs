@@ -1,4 +1,4 @@
-//! What takes two sessions at once, or a client that takes its rows piece by piece: beyond the reach of the golden scripts.
+//! Tests that golden scripts cannot express: two concurrent statements, or a client that fetches rows in batches.
 
 use std::sync::Arc;
 use std::time::Duration;

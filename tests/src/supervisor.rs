@@ -65,7 +65,7 @@ impl Supervisor {
     pub fn command(&self) -> Command {
         let without_dns = |then: &str| {
             let mut shell = Command::new("unshare");
-            // Whoever opens a pipe without a writer waits for ever.
+            // Opening a pipe that has no writer blocks forever.
             let script = format!("{{ [ -p hosts ] || mkfifo hosts; }} && mount --bind hosts /etc/hosts && {then}");
             shell.args(["--map-root-user", "--mount", "sh", "-c", &script]).current_dir(&self.folder);
             shell

@@ -186,7 +186,7 @@ impl fmt::Display for Findings {
     }
 }
 
-/// The target's objection to a statement. A failure of the grid is an error, not a finding.
+/// The target's error for a statement. A failure of the grid is an error, not a finding.
 fn statement_error(result: Result<(), Error>) -> Result<Option<Report>, Error> {
     match result {
         Err(Error::Statement { report, .. }) if !matches!(report.code().get(..2), Some("08" | "40" | "57" | "58")) => {

@@ -27,13 +27,13 @@ pub async fn refuse_operator(mut stream: Stream, text: &str) -> io::Result<()> {
     frames.extend_from_slice(&(text.len() as u32 + 8).to_be_bytes()[1..]);
     frames.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 11]);
     frames.extend_from_slice(text.as_bytes());
-    let told = async {
+    let response = async {
         stream.write_all(&frames).await?;
         stream.shutdown().await?;
         // Closing with unread input would reset the connection and discard the refusal.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
     };
-    tokio::time::timeout(REFUSAL_TIMEOUT, told).await?
+    tokio::time::timeout(REFUSAL_TIMEOUT, response).await?
 }
 
 /// An operator's connection, which counts against the connection limit.

@@ -99,8 +99,8 @@ impl Connection {
         }
     }
 
-    /// Runs the session until it ends. `farewell` is the timeout for sending the final message.
-    pub async fn run(mut self, farewell: Duration) {
+    /// Runs the session until it ends. `close_timeout` is the timeout for sending the final message.
+    pub async fn run(mut self, close_timeout: Duration) {
         let close = loop {
             match self.next().await {
                 Ok(frame) => {
@@ -136,7 +136,7 @@ impl Connection {
         if let Close::Fatal(error) = close {
             tracing::debug!(code = %error.code, message = %error.message, "session ended");
             reply::error(&error, Severity::Fatal, charset, &mut io.output);
-            let last_words = async {
+            let send_final_error = async {
                 io.flush_at_end().await?;
                 // A client that is still sending an oversized message does not read until it has finished.
                 if [SqlState::PROGRAM_LIMIT_EXCEEDED, SqlState::OUT_OF_MEMORY].contains(&error.code) {
@@ -145,7 +145,7 @@ impl Connection {
                     Ok(())
                 }
             };
-            if let Ok(Err(error)) = tokio::time::timeout(farewell, last_words).await {
+            if let Ok(Err(error)) = tokio::time::timeout(close_timeout, send_final_error).await {
                 tracing::debug!(%error, "could not send the termination message");
             }
         }

@@ -208,7 +208,7 @@ impl Gateway {
     }
 
     async fn accept_until(self: Arc<Self>, listener: Listener, shutdown: CancellationToken) {
-        let (mut sessions, mut openings) = (JoinSet::new(), quorate_platform::PendingConnections::default());
+        let (mut sessions, mut pending) = (JoinSet::new(), quorate_platform::PendingConnections::default());
         let mut watch = tokio::time::interval(WATCH_INTERVAL);
         watch.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -220,9 +220,9 @@ impl Gateway {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, client)) => {
                         let crowded = sessions.len() >= self.config.max_connections + self.config.opening_connections_max;
-                        let (gateway, sent_away) = (self.clone(), openings.enter(client.ip(), |_| crowded));
+                        let (gateway, evicted) = (self.clone(), pending.enter(client.ip(), |_| crowded));
                         let priority = Arc::<QueryPriority>::default();
-                        let connection = gateway.connection(stream, client, sent_away, shutdown.clone(), priority.clone());
+                        let connection = gateway.connection(stream, client, evicted, shutdown.clone(), priority.clone());
                         sessions.spawn(priority_demotion::run(connection, priority, self.config.background.clone()));
                     }
                     Err(error) => {
@@ -276,13 +276,13 @@ impl Gateway {
 
     /// Ends all sessions of a database, waits until they are gone, and returns their number. It does not block new
     /// sessions: close the database first, so that [`Databases::open`] refuses them.
-    pub async fn disconnect_all(&self, database: &str, farewell: TerminationReason) -> usize {
+    pub async fn disconnect_all(&self, database: &str, reason: TerminationReason) -> usize {
         let connections = self.registry.connections();
         let present: HashSet<i32> =
             connections.iter().filter(|info| info.database == database).map(|info| info.process_id).collect();
         // A process id is reused only after a million others.
         let chosen = |info: &ConnectionInfo| present.contains(&info.process_id);
-        let end = || match farewell {
+        let end = || match reason {
             TerminationReason::AdminShutdown => self.registry.end(EndReason::Disconnected, chosen),
             TerminationReason::ConnectionCut => self.registry.force_disconnect(chosen),
         };
@@ -326,7 +326,7 @@ impl Gateway {
         self: Arc<Self>,
         socket: Socket,
         address: SocketAddr,
-        sent_away: oneshot::Receiver<()>,
+        evicted: oneshot::Receiver<()>,
         shutdown: CancellationToken,
         priority: Arc<QueryPriority>,
     ) {
@@ -339,7 +339,7 @@ impl Gateway {
             opened = tokio::time::timeout(self.config.startup_timeout, Box::pin(self.open(&mut client))) => opened.unwrap_or_else(|_| {
                 Err(message::violation("no complete startup packet and authentication within the startup timeout").into())
             }),
-            _ = sent_away => Err(self.too_many().into()),
+            _ = evicted => Err(self.too_many().into()),
             () = shutdown.cancelled() => Err(EndReason::Shutdown.error().into()),
         };
         let (parameters, authenticated, client) = match (opened, client) {

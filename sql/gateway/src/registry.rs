@@ -334,7 +334,7 @@ pub struct Registration {
 impl std::fmt::Debug for Registration {
     /// Omits the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Ticket").field("process_id", &self.process_id).finish_non_exhaustive()
+        f.debug_struct("Registration").field("process_id", &self.process_id).finish_non_exhaustive()
     }
 }
 

@@ -1,4 +1,4 @@
-//! A gateway that gives the others a turn before every step, loses answers to commits, and can have a fault planted in it.
+//! A gateway that yields before every step, loses responses to commits, and can have a fault injected.
 
 use std::any::Any;
 use std::ops::Range;
@@ -20,10 +20,10 @@ use quorate_sql::storage::{
     TransactionOptions, WriteMarks,
 };
 
-/// The storage id of the rows that tell of builds under way (`docs/internals/row-formats.md`).
+/// The storage id of the rows that record index builds in progress (`docs/internals/row-formats.md`).
 const BUILDS: u32 = 18;
 
-/// One of the things that constraints rest on, left out.
+/// Omits one mechanism that constraints depend on.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fault {
     TakenKeysAreOverwritten,
@@ -145,7 +145,7 @@ impl FaultyTransaction {
         self.gateway.fault == Some(fault)
     }
 
-    /// A writer looks at an entry of an unfinished index to see whose it is. Here it goes, whoever's it is.
+    /// Deletes an entry of an unfinished index without checking which row it belongs to.
     async fn get_and_remove_unfinished(
         &mut self,
         keys: &[(Placement, Bytes)],

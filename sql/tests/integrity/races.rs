@@ -1,5 +1,6 @@
-//! Sessions at gateways of their own race for few keys, step by step in a seeded order, while indexes are built and dropped, a column changes its type, and
-//! gateways are killed. Each has one of the isolation levels. With automatic placement, the tables also move.
+//! Sessions on separate gateways compete for a few keys in a seeded order, while indexes are built and dropped, a
+//! column changes its type, and gateways are killed. Each session has one of the isolation levels. With automatic
+//! placement, the tables also move.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;

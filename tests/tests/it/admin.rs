@@ -116,7 +116,7 @@ async fn details_readiness_and_watch_report_a_lost_instance() {
     let refused = admin.run(&["dbDestroy", DATABASE, "-instance", "localhost.instance2"]).await;
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.err.contains("Error 26"), "its elements are in the map: {refused:?}");
-    // Whoever watches sees it go.
+    // A watcher sees the change.
     let seen = tokio::join!(
         admin.run_until(&["dbStatus", DATABASE, "-watch=1", "-element"], |shown| {
             shown.contains(" opened ") && shown.contains(" down ") && shown.contains("start instance")

@@ -15,7 +15,7 @@ async fn a_connection_over_the_limit_is_refused_until_another_closes() {
     };
     let mut sessions = Vec::new();
     for _ in 0..5 {
-        // Whoever looked whether the grid works may not have left yet.
+        // The session that checked the grid's readiness may still be connected.
         sessions.push(eventually("there is a place", SETTLE, place).await);
     }
     let failure = grid.session(1).number("SELECT 1").await.unwrap_err();

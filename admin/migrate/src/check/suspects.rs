@@ -125,7 +125,7 @@ async fn find(
     Ok(found)
 }
 
-/// Tries the row at a `ctid`, and returns its key with the target's objection.
+/// Tries the row at a `ctid`, and returns its key with the target's error.
 async fn try_row(
     table: &Table,
     address: &str,

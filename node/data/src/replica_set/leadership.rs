@@ -20,7 +20,7 @@ use crate::store::element::Element;
 
 /// How often a leader considers a transfer.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
-/// A new leader keeps leading for this long, so that failures in quick succession do not make leadership flap.
+/// A new leader keeps leading for this long, so that frequent failures do not make leadership flap.
 const LEADER_TIME_MIN: Duration = Duration::from_secs(3);
 /// The same while leaders keep falling silent, as the preferred one may be about to do again.
 const LEADER_TIME_MIN_DURING_CHURN: Duration = Duration::from_secs(20);

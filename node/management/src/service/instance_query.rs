@@ -132,7 +132,7 @@ pub async fn with_locks(
     let mut locks = Vec::new();
     for (instance, response) in join_all(asked).await {
         match response {
-            Ok(InstanceResponse::Locks(told)) => locks.extend(told),
+            Ok(InstanceResponse::Locks(reported)) => locks.extend(reported),
             Ok(other) => reply.silent.push(unreachable_instance(instance, format!("unexpected answer {other:?}"))),
             // The instance is already listed if it did not return its sessions either.
             Err(reason) => {
@@ -243,11 +243,11 @@ pub(crate) async fn details(port: &dyn Port, model: &Model, name: &str) -> Resul
     let asked = hosts
         .map(|instance| async move { (instance, query(port, instance, InstanceRequest::Elements { database }).await) });
     let mut reply = pb::DbDetailsReply { database: name.to_owned(), as_of_ms: port.now_ms(), ..Default::default() };
-    let mut told: BTreeMap<u64, pb::ElementDetails> = BTreeMap::new();
+    let mut reported: BTreeMap<u64, pb::ElementDetails> = BTreeMap::new();
     for (instance, response) in join_all(asked).await {
         match response {
             Ok(InstanceResponse::Elements(elements)) => {
-                told.extend(elements.into_iter().map(|element| (element.number, element)));
+                reported.extend(elements.into_iter().map(|element| (element.number, element)));
             }
             Ok(other) => reply.silent.push(unreachable_instance(instance, format!("unexpected answer {other:?}"))),
             Err(reason) => reply.silent.push(unreachable_instance(instance, reason)),
@@ -262,7 +262,7 @@ pub(crate) async fn details(port: &dyn Port, model: &Model, name: &str) -> Resul
                 host: spec.host.clone(),
                 instance: spec.name.clone(),
                 recorded: element.status.as_str().to_owned(),
-                ..told.remove(&element.number).unwrap_or_default()
+                ..reported.remove(&element.number).unwrap_or_default()
             }
         })
         .collect();

@@ -242,11 +242,11 @@ impl AdminService {
         let hosts = model.instances.values().filter(|host| model.is_in_map(database.number, host.number));
         let request = InstanceRequest::SurvivingCopies { database: database.number, lost: lost.to_vec() };
         let responses = join_all(hosts.map(|host| instance_query::query(&*self.port, host, request.clone()))).await;
-        let told = responses.into_iter().filter_map(|response| match response {
+        let reported = responses.into_iter().filter_map(|response| match response {
             Ok(InstanceResponse::SurvivingCopies(surviving)) => Some(surviving),
             _ => None,
         });
-        told.flatten().map(|copy| (copy.element, copy)).collect()
+        reported.flatten().map(|copy| (copy.element, copy)).collect()
     }
 }
 

@@ -41,9 +41,9 @@ impl AdminService {
         match heard(instance.number) {
             PollResponse::Unreachable => row.up = false,
             PollResponse::State(_) if row.up => {
-                let told = query(&*self.port, instance, InstanceRequest::Stop { drain: request.drain }).await;
+                let response = query(&*self.port, instance, InstanceRequest::Stop { drain: request.drain }).await;
                 // The instance may exit before its response is sent.
-                if let Err(why) = told
+                if let Err(why) = response
                     && self
                         .port
                         .poll_peers()

@@ -143,7 +143,7 @@ async fn sessions_get_an_error_when_the_gateway_stops() {
     server.stop().await;
     for raw in [&mut idle, &mut working] {
         let responses = raw.until_ready().await;
-        let last = responses.last().expect("a farewell");
+        let last = responses.last().expect("a final_messages");
         assert_eq!((last.field('C').as_deref(), last.field('S').as_deref()), (Some("57P01"), Some("FATAL")));
     }
     assert!(tokio::net::TcpStream::connect(address).await.is_err(), "nobody listens any more");
@@ -181,8 +181,8 @@ async fn sessions_can_be_disconnected_after_their_transactions() {
     working.send(&query("COMMIT")).await;
     let responses = working.until_ready().await;
     assert_eq!(responses[0].kind, 'C', "the commit is answered before the end");
-    let farewell = working.until_ready().await;
-    assert_eq!(farewell.last().and_then(|last| last.field('C')).as_deref(), Some("57P01"));
+    let final_messages = working.until_ready().await;
+    assert_eq!(final_messages.last().and_then(|last| last.field('C')).as_deref(), Some("57P01"));
     let count = tokio::time::timeout(TEST_TIMEOUT, leaving).await.expect("it goes").expect("no panic");
     assert_eq!((count, server.gateway.connection_count()), (1, 1));
     idle.send(&query("SELECT 1")).await;

@@ -1,7 +1,7 @@
 //! References from a query to the rows of enclosing queries, and how they change when the query is moved.
 //!
 //! A reference counts how many levels out its row is, from the query that contains it. A subquery in an expression and
-//! the right side of a LATERAL join are one level deeper than their surroundings.
+//! the right side of a LATERAL join are one level deeper than the enclosing query.
 
 use super::expression::Expr;
 use super::relational::Node;

@@ -108,7 +108,7 @@ impl Network {
             self.set_between(*one, [*other], Link::Refused);
         }
         for sender in &senders {
-            // Whoever is refused is counted for a moment too; that passes.
+            // A refused connection is also counted, but only briefly.
             drop(sender.subscribe().wait_for(|count| *count == 0).await);
         }
         there

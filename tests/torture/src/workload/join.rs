@@ -1,7 +1,7 @@
 //! Families of a parent row and its child rows in two tables, read by lookup joins and through an ordinary index.
 //!
 //! Every writer keeps a family consistent at every isolation level: the parent counts its children, all members have
-//! the same version, and the founding children have the same number of stamps. Every read is one statement, so it must
+//! the same version, and the initial children have the same number of stamps. Every read is one statement, so it must
 //! see a consistent family, or none after the cascading delete of the parent.
 
 use std::collections::{BTreeSet, HashMap};
@@ -230,7 +230,7 @@ fn counters(family: i64, joined: bool, rows: &[Vec<i64>]) -> Result<Option<[i64;
     match versions.first() {
         None => Ok(None),
         Some(_) if versions.len() > 1 => fractured("in several versions"),
-        Some(_) if stamps.len() as i64 != INITIAL_CHILDREN => fractured("without one of its founding children"),
+        Some(_) if stamps.len() as i64 != INITIAL_CHILDREN => fractured("without one of its initial children"),
         Some(_) if stamps.iter().any(|count| *count != stamps[0]) => fractured("with only some children stamped"),
         Some(version) => Ok(Some([*version, stamps[0]])),
     }

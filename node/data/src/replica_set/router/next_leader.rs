@@ -53,7 +53,7 @@ impl NextLeaderSearch {
         let mut probing = std::pin::pin!(async {
             sleep_until(sent + PROBE_AFTER).await;
             let mut prober = self.prober.lock().await;
-            // Under overload the role passes from one call to the next in quick succession.
+            // Under overload the role passes quickly from one call to the next.
             if let Some(previous) = *prober {
                 sleep_until(previous + PROBE_PAUSE).await;
             }

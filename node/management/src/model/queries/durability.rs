@@ -73,19 +73,22 @@ impl Model {
         let has = |copy: &'m Element| {
             copy.recovery_state.as_ref().filter(|_| copy.status == Status::WaitingForSeed).map(|has| (copy, has))
         };
-        let told = Vec::from_iter(self.copies(set).filter_map(has).filter(|(_, has)| has.last.1 > 0));
-        let is_enough = (is_forced || told.len() * 2 > self.copies(set).count())
+        let reports = Vec::from_iter(self.copies(set).filter_map(has).filter(|(_, has)| has.last.1 > 0));
+        let is_enough = (is_forced || reports.len() * 2 > self.copies(set).count())
             && self.copies(set).all(|copy| has(copy).is_some() || !is_up(copy) || !copy.created);
-        told.into_iter().max_by_key(|(copy, has)| (has.last, copy.number == set.preferred_leader)).filter(|_| is_enough)
+        reports
+            .into_iter()
+            .max_by_key(|(copy, has)| (has.last, copy.number == set.preferred_leader))
+            .filter(|_| is_enough)
     }
 
     pub(crate) fn epoch_rollback_plan(&self, database: &Database, is_forced: bool) -> Option<Plan> {
         if database.durability.phase != Phase::RollingBack || database.target < Target::Loaded {
             return None;
         }
-        let told =
+        let reports =
             database.sets.iter().flat_map(|set| self.copies(set)).filter_map(|copy| copy.recovery_state.as_ref());
-        let newest = told.filter_map(|has| has.epochs.last()).max_by_key(|epoch| epoch.number);
+        let newest = reports.filter_map(|has| has.epochs.last()).max_by_key(|epoch| epoch.number);
         // A set that has since replaced an evicted one has nothing to roll back.
         let is_new = |set: &ReplicaSet| {
             database.distribution.is_recovering()
