@@ -70,7 +70,7 @@ pub(crate) fn time_of(time_ms: u64) -> i64 {
 }
 
 impl DatabaseState {
-    /// See [`storage::Database::await_epoch`].
+    /// See [`storage::History::await_epoch`].
     pub(crate) async fn await_epoch(&self) -> Result<(), Error> {
         let durability = &self.durability;
         let (committed, losses) = (durability.committed.load(Ordering::Relaxed), self.router.set_replacements().len());

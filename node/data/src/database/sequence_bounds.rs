@@ -81,7 +81,7 @@ impl DatabaseState {
         sets
     }
 
-    /// See [`quorate_sql::storage::Database::raise_sequence_bound`].
+    /// See [`quorate_sql::storage::SequenceStore::raise_sequence_bound`].
     pub(crate) async fn raise_sequence_bound(&self, counter: u128, request: BoundRequest) {
         for set in self.bounds_by_set().by_id.values_mut().filter(|set| !set.has(counter, request.threshold)) {
             let pending = set.pending.entry(counter).or_insert(request);

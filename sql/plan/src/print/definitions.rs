@@ -52,7 +52,7 @@ pub(crate) struct Printer<'a> {
 }
 
 impl Binder<'_> {
-    /// See [`crate::context::EvalContext::deparse`].
+    /// See [`crate::context::CatalogInfo::deparse`].
     pub fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> Option<String> {
         let is_of_domain = self.catalog.type_definition(table.id).is_some();
         let mut printer =
@@ -65,7 +65,7 @@ impl Binder<'_> {
         Some(printer.parenthesize(piece?, Precedence::Lowest))
     }
 
-    /// See [`crate::context::EvalContext::deparse_trigger_condition`].
+    /// See [`crate::context::CatalogInfo::deparse_trigger_condition`].
     pub fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> Option<String> {
         let mut binder = self.for_table(table, Clause::TriggerCondition);
         binder.level = trigger_level(table);

@@ -75,7 +75,7 @@ struct Item {
 }
 
 impl Binder<'_> {
-    /// See [`crate::context::EvalContext::view_definition`].
+    /// See [`crate::context::CatalogInfo::view_definition`].
     pub fn print_view(mut self, table: &Table, pretty: bool, width: Option<usize>) -> Option<String> {
         let view = table.view.as_ref()?;
         let query = stored_query(&view.query, &view.names).ok()?;
@@ -87,7 +87,7 @@ impl Binder<'_> {
         Some(with_line_breaks(&text) + ";")
     }
 
-    /// See [`crate::context::EvalContext::policy_definition`].
+    /// See [`crate::context::CatalogInfo::policy_definition`].
     pub fn print_policy(mut self, table: &Table, condition: &PolicyCondition) -> Option<String> {
         let parsed = parse_condition(condition).ok()?;
         (self.mode.pinned, self.mode.is_describe_only) = (Some(condition.names.clone().into()), true);
