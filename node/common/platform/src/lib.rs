@@ -19,7 +19,7 @@ use std::time::Duration;
 
 pub use net::{Listener, Socket};
 pub use pending::PendingConnections;
-pub use retry::{Backoff, Pause, RetryPolicy, retry, retry_with_timer};
+pub use retry::{Backoff, Pause, RetryPolicy, retry};
 use simulation::installed;
 pub use tasks::{OnPanic, TaskResult, TaskStatus, Tasks};
 use tokio::task::JoinHandle;
