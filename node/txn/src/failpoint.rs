@@ -149,6 +149,12 @@ pub fn is_rule_disabled(name: &'static str) -> bool {
     matches!(armed(name), Some(Action::DisableRule))
 }
 
+/// Whether to check invariants that are too costly for production. True in the simulation of the whole grid, unless a
+/// rule is disabled: a canary must be detected by the anomaly that its rule prevents.
+pub fn should_check_invariants() -> bool {
+    quorate_platform::is_simulated() && !RULE_POINTS.iter().copied().any(is_rule_disabled)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_txn::failpoint;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -213,6 +214,13 @@ impl LockTableState {
         });
         blockers.collect()
     }
+
+    /// Panics if a user conflicts with a claim. Granted locks may have users here, if their claim did not arrive.
+    fn check(&self) {
+        for (owner, state) in self.owners.iter().filter(|(_, state)| state.stage == Stage::Claimed) {
+            assert_eq!(self.users(*owner, &state.requested), [0; 0], "users conflict with the claim of {owner}");
+        }
+    }
 }
 
 /// The table locks of one database at this gateway.
@@ -238,6 +246,10 @@ impl TableLocks {
     /// Changes the state, and wakes those who wait.
     fn change<T>(&self, change: impl FnOnce(&mut LockTableState) -> T) -> T {
         let mut state = self.state.lock();
+        // Before the change, so that the check also covers the usages that were granted since the last one.
+        if failpoint::should_check_invariants() {
+            state.check();
+        }
         let result = change(&mut state);
         let had_ddl_locks = self.has_ddl_locks.swap(!state.owners.is_empty(), Ordering::Relaxed);
         drop(state);
@@ -312,16 +324,15 @@ impl TableLocks {
         });
     }
 
-    /// Panics if an invariant is broken. Assumes that no claim was lost on its way to this gateway.
+    /// Panics if an invariant is broken. Assumes that no claim was lost on its way to this gateway, and that no owner
+    /// is in [`TableHolder::await_current_users`], whose request may repeat a granted lock.
     #[cfg(test)]
     fn check(&self) {
         let state = self.state.lock();
         assert_eq!(self.has_ddl_locks(), !state.owners.is_empty(), "the flag must match the owners");
-        for (owner, OwnerState { granted, requested, stage, .. }) in &state.owners {
+        state.check();
+        for (owner, OwnerState { granted, requested, .. }) in &state.owners {
             assert_eq!(state.users(*owner, granted), [0; 0], "users conflict with the granted locks of {owner}");
-            if *stage == Stage::Claimed {
-                assert_eq!(state.users(*owner, requested), [0; 0], "users conflict with the claim of {owner}");
-            }
             let missing = missing_ddl_locks(granted, requested.clone());
             assert_eq!(missing, *requested, "a request of {owner} must be stronger than the lock that it replaces");
         }

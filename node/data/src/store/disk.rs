@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_raft::log::LogStore;
+use quorate_txn::failpoint;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -127,6 +128,9 @@ impl Disk {
                 log.probe();
             }
             log.check_files();
+            if failpoint::should_check_invariants() {
+                log.check();
+            }
             if self.space_level() > SpaceLevel::Ample
                 && let Some(_permit) = stop.run_until_cancelled(self.compacting.lock()).await
             {

@@ -296,6 +296,7 @@ fn open_replica(
                 quorate_raft::fatal(&fatal.to_string());
             })
         },
+        checks_invariants: failpoint::should_check_invariants(),
         ..Options::default()
     };
     let location = StoreLocation::Directory { path: path.to_owned(), memory: memory.clone(), create };
