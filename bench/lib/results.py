@@ -4,7 +4,8 @@ It takes about an hour on two cores, and under ten minutes with --short. The mac
 
 The output of each finished run is kept in a folder that is named after the binary's checksum. After an interruption or
 a failure, the same command continues with the missing runs. To repeat a run, delete its file. The page is written only
-when no run is missing. Its last section, on build time, is measured separately and is kept.
+when no run is missing. Only the sections that were run are replaced. The others, such as the one on build time, are
+measured separately and are kept.
 """
 
 import argparse
@@ -26,21 +27,26 @@ from peers import BenchmarkError
 
 BENCH = Path(__file__).parent.parent
 PAGE = BENCH / "RESULTS.md"
-KEPT_SECTION = "## Build time"
 # The options for each layout. The default is what dbCreate makes on three instances.
 LAYOUTS = {"Default": "--placement auto --replica-sets 1", "Hashed": "--placement hash --replica-sets 3"}
 
 INTRODUCTION = """
-`make bench NAME=results` writes these tables from one run of one build.
+`make bench NAME=results` writes the sections that begin with a command, from one run of one build. The sections that
+begin with a version were measured separately, on a build from the development of that release.
 [Performance](../docs/internals/performance.md) explains the results and lists the benchmark tools.
 
 **Method.** The clients and all servers share one machine, and fsync is on. Unless a section says otherwise, Quorate
 runs three instances with three copies of each row, and PostgreSQL runs with two standbys and waits for one of them.
-Absolute figures vary between runs and machines, so each benchmark measures PostgreSQL in the same run. A *ratio* is
-Quorate's figure divided by PostgreSQL's. The command under each heading repeats that benchmark with the first layout.
+For pgbench, the ORM-style queries, TPC-H, TPC-C and online schema changes, each server has a cache of 512 MiB.
+Elsewhere Quorate has a `memory_limit` of 512 MiB, with a 64 MiB block cache.
+
+Absolute figures vary by up to a factor of two between runs, and ratios by 20% or more, so compare figures only within a
+table. A *ratio* is Quorate's figure divided by the other system's. *CPU* is the CPU time of all server processes, in
+milliseconds per transaction. *PG* is PostgreSQL.
 
 **Layouts.** *Default* is what `dbCreate` makes without options: one replica set, with the tables at
-[home](../docs/sql/schema.md#home-placement). *Hashed* spreads every table over three replica sets.
+[home](../docs/sql/schema.md#home-placement). *Hashed* spreads every table over three replica sets, and applies to the
+sections that name no layout. The command under a heading repeats that benchmark with the first layout.
 """
 
 
@@ -49,8 +55,8 @@ class Benchmark:
     """A script of bench/, and the part of its output that becomes a section.
 
     The section shows the script's first table that has all `keys` and `columns`. `keys` name a row, and `columns` are
-    repeated for each layout. Both map patterns for the script's headings to the page's. `summary` is a pattern for a
-    line of the output, with a label and a value for the last column.
+    repeated for each layout. Both map patterns for the script's headings to the page's. `summary` is a pattern for
+    the parts of the output that are listed below the table.
     """
 
     name: str
@@ -69,18 +75,19 @@ def unchanged(*headings: str) -> dict[str, str]:
     return {it: it for it in headings}
 
 
-GEOMETRIC_MEAN = r"(Geometric mean of \d+ ratios): ([\d.]+)"
+GEOMETRIC_MEAN = r"Geometric mean of \d+ ratios: [\d.]+"
 LATENCIES = {"PostgreSQL ms": "PostgreSQL ms", "Quorate ms": "ms", "Ratio": "ratio"}
 BENCHMARKS = (
     Benchmark(
         "run",
-        "pgbench and sysbench",
+        "pgbench and key-value loads",
         "Transactions per second with prepared statements, as medians of alternating runs. Quorate runs at "
         "SERIALIZABLE, and PostgreSQL at READ COMMITTED. `upsert` and `get` write and read one value by its key, and "
         "`read_write` is sysbench's. The clients use one gateway, or are spread over all. PostgreSQL's clients always "
         "use the primary.",
         {"workload": "Workload", "clients": "Clients", "gateway": "Gateways"},
-        unchanged("tps", "ratio", "p99 ms"),
+        unchanged("tps", "ratio", "p99 ms", "failed")
+        | {"PostgreSQL after p99 ms": "PG p99 ms", "ratio after PostgreSQL": "CPU ratio"},
         minutes=18,
         options="--workloads select-only,simple-update,tpcb-like,upsert,get,read_write --reps 3 --seconds 3",
         short_options="--workloads select-only --clients 8 --gateways one --short --quiet-wait 0",
@@ -113,13 +120,15 @@ BENCHMARKS = (
     Benchmark(
         "tpcc",
         "TPC-C",
-        "The unmodified schema with two warehouses, and eight clients on all gateways, at READ COMMITTED and without "
-        "think time. The consistency checks pass on both servers. These are not official TPC-C results.",
+        "The unmodified schema with two warehouses, a tenth of the rows and eight clients, at READ COMMITTED and "
+        "without think time or foreign keys. The clients use all gateways, or one. The consistency checks "
+        "pass on both servers. These are not official TPC-C results.",
         unchanged("Server"),
         {"tps": "tps", "Ratio": "ratio", "Log entries a transaction": "log entries per transaction"},
-        minutes=3,
+        minutes=5,
         options="--percent 10 --rounds 4 --seconds 6",
         short_options="--percent 1 --rounds 1 --seconds 1 --warm-up 1",
+        layouts=(*LAYOUTS.items(), ("Default, one gateway", f"{LAYOUTS['Default']} --one-gateway")),
     ),
     Benchmark(
         "neighbours",
@@ -128,7 +137,7 @@ BENCHMARKS = (
         "the same table and another. Their latencies are recorded until the background cleanup ends. A SQLSTATE in "
         "brackets marks a statement that failed, as `string_agg` must.",
         {"server": "Server", "one session does": "The session runs"},
-        {"seconds": "seconds", "of all": "others' p99 ms", "longest": "others' maximum ms"},
+        {"seconds": "seconds", "of all": "others' p99 ms", "longest": "others' maximum ms", "their errors": "errors"},
         minutes=10,
         options="--rows 1000000 --lines 9",
         short_options="--rows 10000 --lines 2 --undisturbed 4",
@@ -158,7 +167,7 @@ BENCHMARKS = (
     ),
     Benchmark(
         "scaling",
-        "Cost per transaction",
+        "Cost in larger grids",
         "The CPU time of all instances, and the messages between them, for one transaction at READ COMMITTED. In both "
         "layouts, each grid has one replica set per instance. One client at a time uses the instances in turn, so "
         "transactions share no messages. The cost of the idle grid is subtracted.",
@@ -182,6 +191,7 @@ BENCHMARKS = (
         options="--instances 3 12 --seconds 15",
         short_options="--instances 3 --seconds 1 --workloads tenant-column",
         layouts=(("", ""),),
+        summary=r"(?m)^.*projected speedup.*?: [\d.]+",
     ),
     Benchmark(
         "vectors",
@@ -207,7 +217,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--tpch-rows", metavar="PROGRAM", help="the row generator, which make bench-results builds")
     parser.add_argument("--commit", help="the binary's source, if that is not this clone")
     parser.add_argument("--short", action="store_true", help="check with tiny runs; the page stays among their files")
-    parser.add_argument("--skip", nargs="+", choices=names, default=[], help="leave these out of the page")
+    parser.add_argument("--skip", nargs="+", choices=names, default=[], help="keep the page's figures for these")
     parser.add_argument("--runs", type=Path, default=CACHE / "results", metavar="DIR", help="default: %(default)s")
     arguments = parser.parse_args()
     if not arguments.tpch_rows and "tpch" not in arguments.skip:
@@ -232,13 +242,12 @@ def read_table(benchmark: Benchmark, output: str) -> list[list[str]]:
     wanted = benchmark.keys | benchmark.columns
     for text in re.findall(r"(?m)(?:^\|.*\n)+", output):
         headings, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in text.splitlines())
-        # A heading may occur twice, and then means its first column.
-        matches = [[match for it in dict.fromkeys(headings) if (match := re.fullmatch(key, it))] for key in wanted]
+        # A repeated heading is identified by the one before it.
+        headings = [f"{it} after {headings[n - 1]}" if it in headings[:n] else it for n, it in enumerate(headings)]
+        matches = [[match for it in headings if (match := re.fullmatch(key, it))] for key in wanted]
         if all(matches) and rows:
             found = [(it, name) for some, name in zip(matches, wanted.values(), strict=True) for it in some]
             table = [[row[headings.index(it[0])].removesuffix(" (no target)") for it, _ in found] for row in rows]
-            if summary := benchmark.summary and re.search(benchmark.summary, output):
-                table.append([summary[1], *[""] * (len(found) - 2), summary[2]])
             return [[it.expand(name) for it, name in found], *table]
     raise BenchmarkError(f"bench/{benchmark.name} printed no table with the columns {', '.join(wanted)}")
 
@@ -280,7 +289,19 @@ def section(benchmark: Benchmark, options: str, outputs: list[str]) -> str:
     rule = "|" + "---|" * keys + "--:|" * (len(lines[0]) - keys)
     options = f"{options} {benchmark.layouts[0][1]}".strip()
     command = f'`make bench NAME={benchmark.name} ARGS="{options}"`'
-    return "\n".join([f"## {benchmark.title}", "", wrap(f"{command}. {benchmark.method}"), "", heading, rule, *rows])
+    summary = [
+        f"- {it} ({layout.lower()})" if layout else f"- {it}"
+        for (layout, _), output in zip(benchmark.layouts, outputs, strict=True)
+        for it in (re.findall(benchmark.summary, output) if benchmark.summary else [])
+    ]
+    method = wrap(f"{command}. {benchmark.method}")
+    return "\n".join([f"## {benchmark.title}", "", method, "", heading, rule, *rows, "", *summary])
+
+
+def replace_sections(page: str, sections: list[str]) -> list[str]:
+    """Returns the sections of `page`, with those of the same titles replaced. The manual links to the others too."""
+    by_title = {it.partition("\n")[0]: it.strip() for it in (*re.split(r"(?m)^(?=## )", page)[1:], *sections)}
+    return list(by_title.values())
 
 
 def main() -> bool:
@@ -313,10 +334,10 @@ def main() -> bool:
             print(f"{error}: see {path.with_suffix('.partial')}", flush=True)
             failed += 1
     if failed:
-        raise BenchmarkError(f"{failed} runs failed. Repeat the command to retry them, or leave them out with --skip")
+        raise BenchmarkError(f"{failed} runs failed. Repeat the command to retry them, or --skip them")
     sections = [section(it, options[it.name], [path.read_text() for path in paths[it.name]]) for it in selected]
-    kept = "".join(PAGE.read_text().partition(KEPT_SECTION)[1:])
-    parts = ["# Benchmark results", INTRODUCTION.strip(), wrap(setup.read_text()), *sections, kept]
+    sections = replace_sections(PAGE.read_text(), sections)
+    parts = ["# Benchmark results", INTRODUCTION.strip(), wrap(setup.read_text()), *sections]
     page = folder / PAGE.name if arguments.short else PAGE
     page.write_text("\n\n".join(parts).rstrip() + "\n")
     print(f"Wrote {page}")
