@@ -1,5 +1,5 @@
 //! `quorate-torture` finds no anomaly in Quorate, detects each disabled rule, and finds the known anomalies of
-//! PostgreSQL's isolation levels.
+//! PostgreSQL's isolation levels. The tool's manual is `docs/operating/torture.md`.
 //!
 //! Rules that show only after several changes of leader are left to `make torture`.
 

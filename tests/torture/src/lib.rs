@@ -5,7 +5,7 @@
 //! and shown as a [`report`].
 //!
 //! The tool is a black-box test: it knows the binaries, their configuration and the wire protocol, and shares no logic
-//! with the server.
+//! with the server. Its manual is `docs/operating/torture.md`.
 
 pub mod check;
 pub mod client;
