@@ -382,6 +382,7 @@ mod tests {
     use super::*;
     use crate::catalog::ObjectDescriptor;
     use crate::catalog::testing::table;
+    use crate::context::SessionInfo;
     use crate::context::testing::test_context;
     use crate::session_registry::LockTarget;
 
