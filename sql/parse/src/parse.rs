@@ -23,18 +23,23 @@ mod data_type;
 pub mod database;
 pub mod ddl;
 mod explain;
+mod grant;
 mod identifiers;
 mod index;
 mod insert;
 mod merge;
 mod modifying;
+mod names;
 pub mod plpgsql;
+mod positions;
 pub mod privileges;
 pub mod qualified;
 pub mod qualify;
+mod reader;
 pub mod roles;
 mod routine;
 mod sequence;
+mod set;
 mod source;
 mod statement;
 mod storage_options;
@@ -47,8 +52,7 @@ use std::sync::Arc;
 
 use quorate_budget::RetainedMemory;
 use sqlparser::keywords::Keyword;
-use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 pub use adapter::as_of::AsOf;
 pub use adapter::compat::split_lock_clause;
@@ -57,86 +61,32 @@ pub use adapter::marker::Marker;
 pub use adapter::nested_clauses::FrameExclusion;
 pub use adapter::returning::split_returning;
 pub use adapter::target_subscripts::target_subscript;
-pub use adapter::{cte_clauses, depth, long_list, sql_json, syntax, unicode_escapes};
+pub use adapter::{cte_clauses, depth, long_list, parse_expression, sql_json, syntax, unicode_escapes};
 pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use collation::{collation_name, is_byte_order};
 pub use column_name::column_name;
-pub use coordination::{LockTables, Maintenance, Role, SetDefault, TableLock};
+pub use coordination::{LockTables, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
-pub use ddl::Ddl;
+pub use ddl::{Ddl, Maintenance};
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
 pub use identifiers::{MAX_NAME_BYTES, fold};
 pub use insert::Insert;
 pub use merge::{Merge, MergeAction, MergeClause, MergeMatch};
-pub use modifying::{has_modifying_cte, is_modifying, modifying_statement};
+pub use modifying::modifying_statement;
+pub use names::TableName;
+pub use positions::Positions;
 pub use roles::{RoleStatement, Verifier};
+pub use set::{SetScope, SetValue};
 pub use source::Source;
-pub use statement::{Declare, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
+pub use statement::{Declare, Fetch, Statement, TransactionModes, has_modifying_cte, is_modifying};
 
 use self::adapter::dialect::QuorateDialect;
 use self::adapter::words::{first_word, is_word};
 use self::adapter::{Stage, as_of, compat, grammar_error, run_passes, strings, token_checks};
+use self::positions::{END_OF_INPUT, START, at, unexpected};
+use self::reader::{ParseError, Reader};
 use crate::error::Error;
-
-/// The error message for a statement that ends too early.
-const END_OF_INPUT: &str = "syntax error at end of input";
-/// The location of a text's first character.
-const START: Location = Location { line: 1, column: 1 };
-
-/// Maps the parser's line and column to a character position, and holds the statement's AS OF SYSTEM TIME clauses.
-#[derive(Debug)]
-pub struct Positions {
-    /// Characters before each line.
-    line_starts: Option<Arc<[u32]>>,
-    /// Characters in all.
-    length: u32,
-    as_of: Vec<AsOf>,
-    /// The position and text of a CREATE statement, while it is parsed.
-    definition: Option<(u32, Box<str>)>,
-}
-
-impl Default for &Positions {
-    fn default() -> Self {
-        Positions::NONE
-    }
-}
-
-impl Positions {
-    /// For syntax that is not part of a statement's text.
-    pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new(), definition: None };
-
-    pub fn new(text: &str) -> Positions {
-        let mut line_starts = vec![0];
-        let mut length = 0;
-        for (after, character) in (1u32..).zip(text.chars()) {
-            length = after;
-            if character == '\n' {
-                line_starts.push(after);
-            }
-        }
-        Positions { line_starts: Some(line_starts.into()), length, as_of: Vec::new(), definition: None }
-    }
-
-    /// The text of a CREATE statement from `start` to `end`, or to its own end. It may end in a comment.
-    fn written(&self, start: Option<u32>, end: Option<u32>) -> String {
-        let Some(((first, text), start)) = self.definition.as_ref().zip(start) else { return String::new() };
-        let rest = text.chars().skip(start.saturating_sub(*first) as usize);
-        let part = rest.take(end.map_or(usize::MAX, |end| end.saturating_sub(start) as usize));
-        part.filter(|character| *character != strings::GAP_FILLER).collect::<String>().trim_end().to_owned()
-    }
-
-    /// The statement's clauses AS OF SYSTEM TIME.
-    pub fn as_of(&self) -> &[AsOf] {
-        &self.as_of
-    }
-
-    /// The 1-based character at `location`; `None` for the parser's empty locations.
-    pub fn at(&self, location: Location) -> Option<u32> {
-        let line = usize::try_from(location.line.checked_sub(1)?).ok()?;
-        Some(self.line_starts.as_ref()?.get(line)? + u32::try_from(location.column).ok()?)
-    }
-}
 
 /// One statement of a text.
 #[derive(Clone, Debug)]
@@ -238,44 +188,6 @@ fn locate_end_of_input(error: Error, semicolon: Option<TokenWithSpan>, positions
     }
 }
 
-/// Parses a lone expression, such as a stored default.
-///
-/// # Errors
-/// 42601, 54001.
-pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
-    let failed = |error: ParserError| Error::syntax(error.to_string());
-    let dialect = QuorateDialect::new(text.len());
-    let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    run_passes(&mut tokens, Stage::StoredExpression)?;
-    let mut parser = dialect.parser(tokens);
-    let expression = parser.parse_expr().map_err(failed)?;
-    match parser.peek_token_ref().token {
-        Token::EOF => Ok(expression),
-        _ => Err(Error::syntax("a single expression was expected")),
-    }
-}
-
-/// The reason why parsing a statement failed.
-pub(crate) enum ParseError {
-    /// A syntax error from the library.
-    Grammar(ParserError),
-    /// A complete error of our own.
-    Rejected(Error),
-}
-
-impl From<ParserError> for ParseError {
-    fn from(error: ParserError) -> ParseError {
-        ParseError::Grammar(error)
-    }
-}
-
-impl From<Error> for ParseError {
-    fn from(error: Error) -> ParseError {
-        ParseError::Rejected(error)
-    }
-}
-
 /// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
 fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
     if let Some(refusal) = unsupported::by_first_words(&tokens) {
@@ -310,144 +222,6 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
         };
         unsupported::name_feature(error, &tokens, positions)
     })
-}
-
-/// The token reader with what the grammar's files share.
-pub(crate) struct Reader<'a> {
-    pub(crate) parser: Parser<'a>,
-    dialect: &'a QuorateDialect,
-    pub positions: &'a Positions,
-}
-
-impl Reader<'_> {
-    /// A syntax error that points at the next token.
-    pub(crate) fn unexpected<T>(&self) -> Result<T, ParseError> {
-        Err(ParseError::Rejected(unexpected(self.parser.peek_token_ref(), self.positions)))
-    }
-
-    /// Whether `word` comes next.
-    fn peek_word(&self, word: &str) -> bool {
-        is_word(self.parser.peek_token_ref(), word)
-    }
-
-    fn peek_parenthesis(&self) -> bool {
-        self.parser.peek_token_ref().token == Token::LParen
-    }
-
-    fn in_parentheses<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
-        self.parser.expect_token(&Token::LParen)?;
-        let inside = read(self)?;
-        self.parser.expect_token(&Token::RParen)?;
-        Ok(inside)
-    }
-
-    /// One or more, with commas between them.
-    fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Result<T, ParseError>) -> Result<Vec<T>, ParseError> {
-        let mut items = vec![read(self)?];
-        while self.parser.consume_token(&Token::Comma) {
-            items.push(read(self)?);
-        }
-        Ok(items)
-    }
-
-    /// Continues at the start of `tokens`, and returns all previous tokens.
-    fn replace_tokens(&mut self, tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-        let parser = self.dialect.parser(tokens);
-        std::mem::replace(&mut self.parser, parser).into_tokens()
-    }
-
-    /// Consumes `word` in any case if it comes next; for words that need not be keywords of the library.
-    pub fn word(&mut self, word: &str) -> bool {
-        let found = self.peek_word(word);
-        if found {
-            self.parser.next_token();
-        }
-        found
-    }
-
-    /// Consumes `words` one after another, or nothing.
-    pub fn words(&mut self, words: &[&str]) -> bool {
-        for (n, word) in words.iter().enumerate() {
-            if !self.word(word) {
-                for _ in 0..n {
-                    self.parser.prev_token();
-                }
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Like [`Reader::word`], but its absence is a syntax error.
-    pub(crate) fn expect_word(&mut self, word: &str) -> Result<(), ParseError> {
-        if self.word(word) { Ok(()) } else { self.unexpected() }
-    }
-
-    /// Whether nothing is left of the statement.
-    pub(crate) fn at_end(&self) -> bool {
-        self.parser.peek_token_ref().token == Token::EOF
-    }
-
-    /// The position of the next token.
-    pub fn position(&self) -> Option<u32> {
-        self.positions.at(self.parser.peek_token_ref().span.start)
-    }
-
-    /// The text of a CREATE statement from `start` up to the next token.
-    fn written_since(&self, start: Option<u32>) -> String {
-        self.positions.written(start, self.position())
-    }
-
-    /// An identifier, folded.
-    pub fn identifier(&mut self) -> Result<String, ParseError> {
-        Ok(fold(&self.parser.parse_identifier()?))
-    }
-
-    /// The value of an option: a word, as it is written, or a string.
-    pub fn text(&mut self) -> Result<String, ParseError> {
-        let text = match &self.parser.peek_token_ref().token {
-            Token::Word(word) => Some(word.value.clone()),
-            token => strings::text_of(token).map(str::to_owned),
-        };
-        let Some(text) = text else { return self.unexpected() };
-        self.parser.next_token();
-        Ok(text)
-    }
-
-    /// The truth value of an option in parentheses; nothing is true.
-    pub fn boolean(&mut self) -> Result<bool, ParseError> {
-        let text = match &self.parser.peek_token_ref().token {
-            Token::Comma | Token::RParen => return Ok(true),
-            Token::Number(text, _) => text.clone(),
-            Token::Word(word) => word.value.to_lowercase(),
-            token => strings::text_of(token).unwrap_or_default().to_lowercase(),
-        };
-        let value = match text.as_str() {
-            "1" | "true" | "on" => true,
-            "0" | "false" | "off" => false,
-            _ => return self.unexpected(),
-        };
-        self.parser.next_token();
-        Ok(value)
-    }
-}
-
-fn at(error: Error, token: Option<&TokenWithSpan>, positions: &Positions) -> Error {
-    match token.and_then(|token| positions.at(token.span.start)) {
-        Some(position) => error.at(position),
-        None => error,
-    }
-}
-
-/// PostgreSQL's error for an unexpected token.
-fn unexpected(found: &TokenWithSpan, positions: &Positions) -> Error {
-    match &found.token {
-        Token::EOF => Error::syntax(END_OF_INPUT),
-        token => {
-            let shown = strings::as_written(token);
-            at(Error::syntax(format!("syntax error at or near \"{shown}\"")), Some(found), positions)
-        }
-    }
 }
 
 #[cfg(test)]

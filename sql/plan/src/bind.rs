@@ -17,6 +17,7 @@ pub(crate) mod mode;
 pub(crate) mod outputs;
 pub(crate) mod privileges;
 pub(crate) mod row_security;
+pub(crate) mod state;
 pub(crate) mod statement;
 pub(crate) mod writes;
 
@@ -24,3 +25,4 @@ mod chains;
 mod init_calls;
 mod name_hints;
 mod stored;
+mod typed_expr;

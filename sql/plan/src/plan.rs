@@ -9,9 +9,10 @@ mod effects;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bind::expressions::domains::{ParameterDomains, declared_types};
+use crate::bind::expressions::domains::declared_types;
 use crate::bind::names::NameLookups;
 use crate::bind::privileges::RequiredPrivilege;
+use crate::bind::state::ParameterDomains;
 use crate::bind::variables::NestedPlan;
 use crate::catalog::{Catalog, SearchPath, Sequence, Table};
 use crate::context::{EvalContext, RoutineCall};

@@ -8,10 +8,13 @@
 //! objects ([`Selection`]).
 
 mod activity;
+mod arrays;
 mod casts;
 mod collations;
 mod constraints;
+mod context;
 mod database_statistics;
+mod definition;
 mod dependencies;
 mod empty;
 mod extension_members;
@@ -42,63 +45,21 @@ mod user_types;
 mod views;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use quorate_sql_catalog::replication::SlotStatus;
-
+pub use context::{Gateways, IndexBuildProgress, Selection, TableContext};
+pub use definition::Definition;
+pub(crate) use definition::{Growth, Key};
 pub use markers::{Marker, awaits_key, split_marker};
 pub use resolve::{Resolved, relation_name, resolve, search};
-pub(crate) use selection::Key;
-pub use selection::Selection;
 pub use server::operator_class_name;
 pub use types::declared_type;
 
-use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
-use crate::context::EvalContext;
+use self::arrays::{array, text_array, vector};
+use self::definition::{Builder, system_table};
+use crate::catalog::PUBLIC;
 use crate::error::Error;
-use crate::parse::privileges::ObjectKind;
-use crate::session_registry::{Lock, SessionDefault};
-use crate::settings::SettingsSnapshot;
-use crate::statistics::advice::PlacementAdvice;
-use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
-use crate::storage::Epoch;
 use crate::types::Type;
-use crate::value::{Row, Value};
-
-/// A table of the system with its columns and where its rows come from.
-pub struct Definition {
-    /// `pg_catalog` or `information_schema`.
-    schema: &'static str,
-    name: &'static str,
-    /// As in PostgreSQL, where it has a fixed one; unique among these tables.
-    oid: u32,
-    /// Names and types: `oid oid, relname name`.
-    columns: &'static str,
-    /// `None` for tables that never have rows.
-    rows: Option<Builder>,
-}
-
-/// Gets a flag for each column, and leaves NULL in those that are not required.
-type MakeRows = fn(&TableContext<'_>, &[bool]) -> Result<Vec<Row>, Error>;
-
-#[derive(Clone, Copy)]
-struct Builder {
-    build: MakeRows,
-    /// By column: its key if it is a lookup column.
-    keys: &'static [&'static [Key]],
-    /// At most one; none stands for [`Growth::Fixed`].
-    growth: &'static [Growth],
-}
-
-/// How the number of a table's rows depends on the catalog, for estimates.
-#[derive(Clone, Copy)]
-pub(crate) enum Growth {
-    Fixed,
-    PerSchema,
-    /// With the typical number of rows.
-    PerObject(u8),
-}
+use crate::value::Row;
 
 thread_local! {
     static ROWS_BUILT: Cell<usize> = const { Cell::new(0) };
@@ -122,124 +83,6 @@ impl std::fmt::Debug for VirtualTable {
         write!(f, "{}.{}", self.0.schema, self.0.name)
     }
 }
-
-/// The inputs from which the rows are computed.
-pub struct TableContext<'a> {
-    /// The tables.
-    pub catalog: &'a Catalog,
-    /// The objects that a lookup has found; `None` for all.
-    pub selection: Option<&'a Selection>,
-    /// The session's settings.
-    pub settings: &'a SettingsSnapshot,
-    /// The database's name.
-    pub database: &'a str,
-    /// The roles, and the session's.
-    pub rights: &'a Rights,
-    /// Prints expressions, and reads sequences.
-    pub context: &'a dyn EvalContext,
-    /// Reads the builds of indexes.
-    pub builds: &'a dyn Fn() -> Result<Vec<IndexBuildProgress>, Error>,
-    /// Reads the epochs.
-    pub epochs: &'a dyn Fn() -> Result<Vec<Epoch>, Error>,
-    pub gateways: &'a dyn Gateways,
-}
-
-/// Collects data from all gateways of the database.
-pub trait Gateways {
-    fn sessions(&self) -> Result<Vec<SessionActivity>, Error>;
-    /// The settings of ALTER DATABASE and ALTER ROLE.
-    fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
-    fn locks(&self) -> Result<Vec<Lock>, Error>;
-    fn statements(&self) -> Result<Vec<StatementStats>, Error>;
-    fn database_usage(&self) -> Result<DatabaseCounters, Error>;
-    fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error>;
-    fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error>;
-    /// By the ids of tables and indexes.
-    fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error>;
-}
-
-/// The build of an index.
-pub struct IndexBuildProgress {
-    pub table: u32,
-    pub index: u32,
-    pub process_id: i32,
-    pub rows_done: u64,
-}
-
-impl TableContext<'_> {
-    /// OID and name.
-    fn owner(&self, acl: Option<&Acl>) -> (u32, &str) {
-        self.rights.displayed_owner(acl.and_then(|acl| acl.owner.as_deref()))
-    }
-
-    /// See [`Acl::items`]; NULL if nothing was granted.
-    fn acl_items(&self, acl: Option<&Acl>, of: Result<ObjectKind, usize>) -> Value {
-        // NULL stands for the owner's privileges, so an owner without any needs an empty array.
-        let is_explicit = of.is_ok() && acl.is_some_and(|acl| !acl.withheld.is_empty());
-        let items =
-            acl.map(|acl| acl.items(self.owner(Some(acl)).1, of)).filter(|items| is_explicit || !items.is_empty());
-        items.map_or(Value::Null, |items| array(Type::Text, items.into_iter().map(Value::from)))
-    }
-
-    /// The items of an object on which PUBLIC starts with privileges, so that NULL cannot stand for "none granted".
-    /// PostgreSQL lists PUBLIC first, except on schemas.
-    fn explicit_acl_items(acl: &Acl, owner: &str, kind: ObjectKind) -> Value {
-        let mut items = acl.items(owner, Ok(kind));
-        if items.is_empty() {
-            items.push(format!("{0}={1}/{0}", crate::keywords::quote_ident(owner), kind.privileges().letters()));
-        }
-        items.sort_by_key(|item| kind == ObjectKind::Schema || !item.starts_with('='));
-        text_array(items)
-    }
-
-    /// `None` as long as it is as in any database; that of another one is not known here.
-    fn database_acl(&self, name: &str) -> Option<&Acl> {
-        Some(&self.catalog.acl().database)
-            .filter(|acl| name == self.database && **acl != DatabaseAcl::default().database)
-    }
-
-    fn show(&self, table: &Table, text: &str) -> String {
-        self.context.deparse(table, text, None, false)
-    }
-
-    fn default_of(&self, table: &Table, column: &Column) -> Option<String> {
-        Some(self.context.deparse(table, column.displayed_default()?, Some(&column.ty), false))
-    }
-}
-
-/// Defines a table: columns with their types, and beside each what a row has in it.
-///
-/// A [`Growth`] may follow the OID. `by` and a [`Key`] after a type declare a lookup column.
-macro_rules! system_table {
-    (
-        $name:ident = $schema:literal . $table:literal ($oid:literal $(, $growth:ident $(($each:literal))?)?),
-        |$sources:ident| $rows:expr,
-        |$row:pat_param| { $($column:literal $ty:literal $(by $key:ident)? = $value:expr;)* }
-    ) => {
-        pub(super) static $name: $crate::virtual_tables::Definition =
-            $crate::virtual_tables::Definition {
-                schema: $schema,
-                name: $table,
-                oid: $oid,
-                columns: concat!($($column, " ", $ty, ",",)*),
-                rows: Some($crate::virtual_tables::Builder {
-                    build: |$sources, wanted| {
-                        $rows.into_iter().map(|$row| {
-                            let mut wanted = wanted.iter();
-                            Ok(vec![$(if wanted.next() == Some(&true) {
-                                $crate::value::Value::from($value)
-                            } else {
-                                $crate::value::Value::Null
-                            }),*])
-                        }).collect()
-                    },
-                    keys: &[$(&[$($crate::virtual_tables::Key::$key)?]),*],
-                    growth: &[$($crate::virtual_tables::Growth::$growth $(($each))?)?],
-                }),
-            };
-    };
-}
-pub(crate) use system_table;
 
 /// All tables with names.
 fn definitions() -> impl Iterator<Item = &'static Definition> {
@@ -274,33 +117,6 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         information_schema::TABLES,
     ];
     filled.into_iter().flatten().copied().chain(empty::TABLES)
-}
-
-impl Definition {
-    /// The OID in `tableoid`, in columns such as `pg_depend.classid`, and from a cast of its name to `regclass`.
-    /// Clients have PostgreSQL's OIDs compiled in.
-    fn class(&self) -> u32 {
-        if self.oid < oids::FIRST_USER_OBJECT { self.oid } else { oids::system_table(self.oid) }
-    }
-
-    /// The OID in `pg_class`. A relation from before feature level 3 may have taken [`Definition::class`].
-    fn relation_oid(&self, catalog: &Catalog) -> u32 {
-        let is_taken = catalog.relation_address(self.class()).is_some();
-        if is_taken { oids::system_table(self.oid) } else { self.class() }
-    }
-
-    fn columns(&self) -> impl Iterator<Item = (&'static str, Type)> {
-        self.columns.split(',').filter_map(|column| {
-            let (name, ty) = column.trim().split_once(' ')?;
-            // In these tables `char` is the type of one byte.
-            let ty = match ty {
-                "char" => Type::InternalChar,
-                "char[]" => Type::Array(Box::new(Type::InternalChar)),
-                ty => Type::from_name(ty, &[]).unwrap_or(Type::Text),
-            };
-            Some((name, ty))
-        })
-    }
 }
 
 impl VirtualTable {
@@ -363,28 +179,23 @@ impl VirtualTable {
     }
 }
 
-/// A list of values as an array.
-fn vector(kind: crate::types::Extended, values: impl IntoIterator<Item = Value>) -> Value {
-    Value::of(crate::extended::reg::Vector::new(kind, values))
-}
-
-/// NULL for an empty list.
-fn text_array(items: Vec<String>) -> Value {
-    (!items.is_empty()).then(|| array(Type::Text, items.into_iter().map(Value::from))).into()
-}
-
-fn array(element: Type, values: impl IntoIterator<Item = Value>) -> Value {
-    Value::Array(Arc::new(crate::value::Array::new(element, values.into_iter().collect())))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use quorate_sql_catalog::replication::SlotStatus;
+
     use super::*;
-    use crate::catalog::ObjectDescriptor;
     use crate::catalog::testing::table;
+    use crate::catalog::{Catalog, ObjectDescriptor, Rights};
     use crate::context::SessionInfo;
     use crate::context::testing::test_context;
-    use crate::session_registry::LockTarget;
+    use crate::session_registry::{Lock, LockTarget, SessionDefault};
+    use crate::settings::SettingsSnapshot;
+    use crate::statistics::advice::PlacementAdvice;
+    use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
+    use crate::storage::Epoch;
+    use crate::value::Value;
 
     /// Whether a value is one that a column of this type holds.
     fn fits(value: &Value, ty: &Type) -> bool {

@@ -2,66 +2,12 @@
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
-
-use super::PartitionKey;
 use super::{Catalog, Index, Role, Table, oids};
-use crate::corrections::Semantics;
+use super::{Check, ForeignKey, PartitionKey};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::Indexed;
-use crate::parse::ddl::{Action, Timing};
+use crate::parse::ddl::Timing;
 use crate::value::Value;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Check {
-    pub id: u32,
-    pub name: String,
-    pub expression: String,
-    /// The rows that predate the constraint satisfy it too.
-    pub valid: bool,
-    /// The oldest semantics under which a row may have passed it.
-    #[serde(skip)]
-    pub semantics: Semantics,
-    /// NOT ENFORCED. Such a check is never `valid`.
-    #[serde(skip)]
-    pub is_unenforced: bool,
-}
-
-/// A foreign key, kept with the child table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ForeignKey {
-    pub id: u32,
-    pub name: String,
-    pub columns: Vec<usize>,
-    pub parent: u32,
-    /// The parent's columns, one for each of `columns`.
-    pub referenced: Vec<usize>,
-    /// The parent's index whose entries prove that a key exists.
-    pub index: u32,
-    pub match_full: bool,
-    pub on_update: Action,
-    pub on_delete: Action,
-    /// The columns that ON DELETE SET changes; empty for all.
-    pub set_on_delete: Vec<usize>,
-    pub timing: Timing,
-    /// The rows that predate the constraint satisfy it too.
-    pub valid: bool,
-    /// NOT ENFORCED. Such a key is never `valid`.
-    #[serde(skip)]
-    pub is_unenforced: bool,
-}
-
-/// A foreign key as its parent table records it. A new child thus changes the parent's descriptor, which invalidates
-/// statements planned with the old one (rule 14, catalog validation).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reference {
-    pub child: u32,
-    pub foreign_key: u32,
-    pub referenced: Vec<usize>,
-    /// A copy of [`ForeignKey::is_unenforced`].
-    #[serde(skip)]
-    pub is_unenforced: bool,
-}
 
 /// A foreign key with its tables and its index resolved.
 #[derive(Clone, Copy)]

@@ -1,5 +1,6 @@
 //! Prints catalog objects as SQL, like PostgreSQL's `pg_get_*def` functions.
 
+pub use super::schema::qualified_name;
 use super::{Catalog, Constraint, Index, Role, Table};
 use crate::keywords::quote_ident;
 use crate::parse::ddl::{Action, Indexed, Timing, option_list};
@@ -32,11 +33,6 @@ fn word(there: bool, word: &str) -> &str {
 /// `before (a, b)`, or nothing without columns.
 fn column_clause(before: &str, table: &Table, ids: &[usize]) -> String {
     if ids.is_empty() { String::new() } else { format!("{before} ({})", column_list(table, ids)) }
-}
-
-/// `schema.name`, quoted where needed.
-pub fn qualified_name(schema: &str, name: &str) -> String {
-    format!("{}.{}", quote_ident(schema), quote_ident(name))
 }
 
 /// The table's name, with its schema unless the session finds it without.

@@ -6,15 +6,9 @@
 mod descriptor;
 mod positional;
 
-use std::sync::Arc;
-
 use quorate_levels::Feature;
-use serde::{Deserialize, Serialize};
 
-use super::{
-    DatabaseAcl, Extension, Publication, Role, Routine, Schema, SchemaName, Sequence, Statistics, Table,
-    TypeDefinition, oids,
-};
+use super::{DatabaseAcl, Extension, ObjectDescriptor, Role, Schema, SchemaName, Table, oids};
 use crate::corrections::Semantics;
 use crate::error::Error;
 use positional::{take, write};
@@ -34,50 +28,6 @@ const INITIAL_SCHEMA_DROPPED: u8 = 9;
 const EXTENDED_ACL: u8 = 12;
 /// As [`DESCRIPTOR`], for a table whose placement depends on fields that earlier binaries would ignore.
 const PLACED_DESCRIPTOR: u8 = 10;
-
-/// The content of one catalog row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ObjectDescriptor {
-    /// A table with its indexes and constraints.
-    Table(Table),
-    /// A sequence.
-    Sequence(Sequence),
-    /// Stored under an id behind those of all tables.
-    Statistics(TableStatistics),
-    /// The privileges that are not about single relations.
-    Acl(DatabaseAcl),
-    /// A schema.
-    Schema(Schema),
-    /// Takes the place of the initial schema's row, whose absence means that the schema exists.
-    InitialSchemaDropped,
-    /// The objects that have a name.
-    Names(NameRow),
-    /// An enum, a composite type or a domain.
-    Type(TypeDefinition),
-    /// An installed extension.
-    Extension(Extension),
-    /// A function or a procedure.
-    Routine(Box<Routine>),
-    /// A publication, without its tables.
-    Publication(Publication),
-}
-
-/// The schemas, tables and sequences whose names hash to one id ([`oids::name_row`]).
-///
-/// The row changes whenever such a name is taken or released. A statement that relies on the absence of a name compares
-/// the row like that of a table. Only the change matters: objects from below feature level 3 are in no stored row.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NameRow {
-    pub(super) id: u32,
-    pub(super) objects: Vec<u32>,
-}
-
-/// The statistics that ANALYZE collected for the indexes of a table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TableStatistics {
-    pub(super) table: u32,
-    pub(super) by_index: Vec<(u32, Arc<Statistics>)>,
-}
 
 fn feature_of_level_2(table: &Table) -> Option<&'static str> {
     let features = [

@@ -9,26 +9,6 @@ use super::Column;
 use super::{Catalog, Check, Distribution, Partition, Partitioning, Table};
 use crate::parse::ddl::{PartitionBound, PartitionStrategy};
 
-/// The place of a table in an inheritance tree. The default is a table outside any.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Inheritance {
-    /// The ids of its direct parents, in the order in which they were declared.
-    #[prost(uint32, repeated, tag = "1")]
-    pub parents: Vec<u32>,
-    /// The ids of its direct children.
-    #[prost(uint32, repeated, tag = "2")]
-    pub children: Vec<u32>,
-    /// The ids of the columns that it has only because a parent has them.
-    #[prost(uint32, repeated, tag = "3")]
-    pub nonlocal_columns: Vec<u32>,
-    /// The ids of the checks that it has only because a parent has them.
-    #[prost(uint32, repeated, tag = "4")]
-    pub nonlocal_checks: Vec<u32>,
-    /// The ids of its NO INHERIT checks.
-    #[prost(uint32, repeated, tag = "5")]
-    pub private_checks: Vec<u32>,
-}
-
 impl Table {
     /// Whether it has a parent or a child by INHERITS.
     pub fn is_in_inheritance_tree(&self) -> bool {

@@ -1,13 +1,15 @@
-//! The properties that all kinds of catalog objects share, and addresses for objects and their parts.
+//! The properties that all kinds of catalog objects share.
 //!
 //! An *object* has an id and a stored row of its own. Columns, defaults, indexes and constraints are *parts* of their
 //! table, and are stored in its row.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::{
-    Acl, Extension, ObjectDescriptor, Publication, Routine, Schema, SchemaName, Sequence, Table, TypeDefinition,
+    Acl, Address, Comments, DatabaseAcl, Extension, Part, Publication, Routine, Schema, SchemaName, Sequence,
+    Statistics, Table, TypeDefinition,
 };
 use crate::parse::privileges::ObjectKind;
 
@@ -23,37 +25,48 @@ pub enum Object {
     Publication(Arc<Publication>),
 }
 
-/// An object as a whole, or one of its parts by that part's id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
-    Whole,
-    Column(usize),
-    /// The default or generation expression of a column.
-    Default(usize),
-    Index(u32),
-    Constraint(u32),
-    Trigger(u32),
-    Policy(u32),
-    /// A table's entry in a publication.
-    Membership(u32),
-    /// The query of a view. The view cannot exist without it.
-    Query,
+/// The content of one catalog row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObjectDescriptor {
+    /// A table with its indexes and constraints.
+    Table(Table),
+    /// A sequence.
+    Sequence(Sequence),
+    /// Stored under an id behind those of all tables.
+    Statistics(TableStatistics),
+    /// The privileges that are not about single relations.
+    Acl(DatabaseAcl),
+    /// A schema.
+    Schema(Schema),
+    /// Takes the place of the initial schema's row, whose absence means that the schema exists.
+    InitialSchemaDropped,
+    /// The objects that have a name.
+    Names(NameRow),
+    /// An enum, a composite type or a domain.
+    Type(TypeDefinition),
+    /// An installed extension.
+    Extension(Extension),
+    /// A function or a procedure.
+    Routine(Box<Routine>),
+    /// A publication, without its tables.
+    Publication(Publication),
 }
 
-/// Identifies anything that can have a comment or a dependency.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
-    pub object: u32,
-    pub part: Part,
+/// The schemas, tables and sequences whose names hash to one id ([`super::oids::name_row`]).
+///
+/// The row changes whenever such a name is taken or released. A statement that relies on the absence of a name compares
+/// the row like that of a table. Only the change matters: objects from below feature level 3 are in no stored row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NameRow {
+    pub(super) id: u32,
+    pub(super) objects: Vec<u32>,
 }
 
-/// The comments on an object and its parts.
-pub type Comments = BTreeMap<Part, String>;
-
-impl Address {
-    pub fn whole(object: u32) -> Address {
-        Address { object, part: Part::Whole }
-    }
+/// The statistics that ANALYZE collected for the indexes of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableStatistics {
+    pub(super) table: u32,
+    pub(super) by_index: Vec<(u32, Arc<Statistics>)>,
 }
 
 impl Object {

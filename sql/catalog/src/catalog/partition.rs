@@ -9,71 +9,11 @@ mod hash;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::{Catalog, Index, Table, oids};
-use crate::collation::KeyOrder;
+use super::{BoundValue, Catalog, Index, Partition, Partitioning, Table, oids};
 use crate::error::Error;
-use crate::parse::ddl::{Indexed, PartitionBound, PartitionStrategy, RangeLimit};
+use crate::parse::ddl::{PartitionBound, PartitionStrategy, RangeLimit};
 use crate::types::Type;
 use crate::value::Value;
-
-/// The key and the partitions of a partitioned table.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Partitioning {
-    pub strategy: PartitionStrategy,
-    pub keys: Vec<PartitionKey>,
-    /// In the order of their bounds, the default partition last.
-    pub partitions: Vec<Partition>,
-}
-
-/// One column or expression of a partition key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionKey {
-    /// A column by its id, or an expression.
-    pub source: Indexed<usize>,
-    pub ty: Type,
-    /// Only ranges follow a collation.
-    pub order: KeyOrder,
-}
-
-/// A partition as its parent lists it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Partition {
-    pub table: u32,
-    pub bound: PartitionBound<BoundValue>,
-}
-
-/// A value in a partition bound.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BoundValue {
-    /// In the key encoding.
-    pub encoded: Vec<u8>,
-    /// For display where the key encoding loses detail.
-    pub text: String,
-}
-
-/// The link from a partition to its parent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionParent {
-    pub table: u32,
-    /// The id of each inherited index, check, foreign key and trigger, with the id of the parent's.
-    pub inherited: Vec<(u32, u32)>,
-}
-
-impl BoundValue {
-    /// The encoding of NULL. It sorts after every value, so it also ends the keys that begin with a prefix.
-    pub const NULL: &[u8] = &[0xFF];
-
-    /// The key encoding of a value.
-    pub fn encode(value: &Value, order: &KeyOrder) -> Result<Vec<u8>, Error> {
-        let mut encoded = Vec::new();
-        order.encode(value, &mut encoded).map(|()| encoded)
-    }
-
-    /// Whether it is NULL.
-    pub fn is_null(&self) -> bool {
-        self.encoded == BoundValue::NULL
-    }
-}
 
 /// One end of a range partition, which compares with the concatenated encodings of a row's key.
 pub fn range_end(limits: &[RangeLimit<BoundValue>]) -> Vec<u8> {

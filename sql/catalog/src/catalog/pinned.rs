@@ -4,9 +4,6 @@
 //! follows every rename, and does not see objects or columns that were created later. These are stored messages:
 //! never reuse a tag.
 
-use super::{Catalog, text_in_new_version};
-use crate::format::{FormatSettings, decode_text};
-
 /// The resolved names and literals of one text.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PinnedNames {
@@ -81,17 +78,5 @@ impl PinnedNames {
     /// The relation that a name meant.
     pub fn relation(&self, qualifier: Option<&str>, name: &str) -> Option<&PinnedName> {
         self.relations.iter().find(|pinned| pinned.is_written(qualifier, name))
-    }
-
-    /// Rewrites the literals so that they keep their values when the labels of an enum change.
-    pub fn follow_labels(&mut self, before: &Catalog, after: &Catalog) {
-        for literal in &mut self.literals {
-            let Some(old) = literal.user_type.and_then(|oid| before.type_by_oid(oid)) else { continue };
-            let old = old.value_type();
-            let value = decode_text(&literal.text, &old, &FormatSettings::default()).ok();
-            if let Some(text) = value.and_then(|value| text_in_new_version(&value, &old, &after.current_type(&old))) {
-                literal.text = text;
-            }
-        }
     }
 }

@@ -1,37 +1,7 @@
 //! Row-level security policies, which are parts of their table.
 
-use super::{Catalog, PinnedName, PinnedNames, Rights, Table};
+use super::{Catalog, Policy, PolicyCondition, Rights, Table};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::PolicyCommand;
-
-/// A policy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Policy {
-    /// Its OID.
-    pub id: u32,
-    pub name: String,
-    pub is_permissive: bool,
-    pub command: PolicyCommand,
-    /// The roles that it applies to; empty for PUBLIC.
-    pub roles: Vec<String>,
-    pub using: Option<PolicyCondition>,
-    pub check: Option<PolicyCondition>,
-}
-
-/// USING or WITH CHECK. This is a stored message: never reuse a tag.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct PolicyCondition {
-    /// It never changes. Its names have the meaning that `names` and `table` give them.
-    #[prost(string, tag = "1")]
-    pub text: String,
-    #[prost(message, required, tag = "2")]
-    pub names: PinnedNames,
-    /// The policy's own table, under the names that it and its columns had.
-    #[prost(message, required, tag = "3")]
-    pub table: PinnedName,
-    #[prost(bool, tag = "4")]
-    pub has_subquery: bool,
-}
 
 impl Policy {
     /// Whether it names the role, a role whose privileges that one inherits, or PUBLIC.

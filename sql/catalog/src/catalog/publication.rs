@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Acl, Catalog, Comments, DatabaseAcl, Index, IndexKey, Object, ObjectDescriptor, Role, Table};
+use super::{Acl, Catalog, Comments, DatabaseAcl, Index, IndexKey, Membership, Object, ObjectDescriptor, Role, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{ReplicaIdentity, Timing};
 
@@ -30,17 +30,6 @@ pub struct Publication {
     pub actions: PublishedActions,
     /// `publish_via_partition_root`.
     pub is_via_root: bool,
-}
-
-/// A table's entry in a publication.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Membership {
-    /// Its OID.
-    pub id: u32,
-    pub publication: u32,
-    /// The ids of the published columns in ascending order; none for all.
-    pub columns: Vec<usize>,
-    pub filter: Option<String>,
 }
 
 impl Membership {

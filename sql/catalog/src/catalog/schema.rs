@@ -5,9 +5,13 @@
 
 use std::sync::Arc;
 
-use super::{Acl, Comments, PUBLIC, Part, oids};
+use super::{Acl, Comments, Part, oids};
 use crate::error::{Error, SqlState};
+use crate::keywords::quote_ident;
 use crate::parse::privileges::ObjectKind;
+
+/// The name of the schema that a database starts with.
+pub const PUBLIC: &str = "public";
 
 /// The OIDs and names of the schemas that hold the system tables.
 pub const SYSTEM_SCHEMAS: [(u32, &str); 2] =
@@ -74,4 +78,9 @@ pub fn system_schema(name: &str) -> Option<u32> {
 /// 3F000.
 pub fn undefined_schema(name: &str) -> Error {
     Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))
+}
+
+/// `schema.name`, quoted where needed.
+pub fn qualified_name(schema: &str, name: &str) -> String {
+    format!("{}.{}", quote_ident(schema), quote_ident(name))
 }

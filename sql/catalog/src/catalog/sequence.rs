@@ -87,7 +87,7 @@ impl Sequence {
 
     /// Its name with its schema, quoted as `setval` needs it.
     pub fn qualified_name(&self) -> String {
-        super::definition::qualified_name(&self.schema.name, &self.name)
+        super::schema::qualified_name(&self.schema.name, &self.name)
     }
 
     /// Applies all options but the owner. Errors: 22023.

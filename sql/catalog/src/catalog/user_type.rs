@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::definition::qualified_name;
-use super::{Acl, Catalog, Column, Extension, Labels, Object, SearchPath, Table, oids, undefined_schema};
+use super::schema::qualified_name;
+use super::{Acl, Catalog, Column, Extension, Labels, Object, PinnedNames, SearchPath, Table, oids, undefined_schema};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, decode_text, parse_type_name, to_text};
 use crate::keywords::quote_ident;
@@ -81,6 +81,20 @@ pub fn text_in_new_version(value: &Value, old: &Type, new: &Type) -> Option<Stri
     let mut stored = Vec::new();
     write_item(old, value, &mut stored).ok()?;
     Some(to_text(&read_item(new, &mut &stored[..]).ok()?, &FormatSettings::default()))
+}
+
+impl PinnedNames {
+    /// Rewrites the literals so that they keep their values when the labels of an enum change.
+    pub fn follow_labels(&mut self, before: &Catalog, after: &Catalog) {
+        for literal in &mut self.literals {
+            let Some(old) = literal.user_type.and_then(|oid| before.type_by_oid(oid)) else { continue };
+            let old = old.value_type();
+            let value = decode_text(&literal.text, &old, &FormatSettings::default()).ok();
+            if let Some(text) = value.and_then(|value| text_in_new_version(&value, &old, &after.current_type(&old))) {
+                literal.text = text;
+            }
+        }
+    }
 }
 
 /// Whether two versions of a type differ at most in the names of types and in enum labels.

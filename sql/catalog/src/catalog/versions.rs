@@ -12,22 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_levels::Feature;
 
-use super::{Catalog, DatabaseAcl, NameRow, Object, ObjectDescriptor, Schema, Table, TableStatistics, oids};
+use super::{Catalog, DatabaseAcl, Edit, NameRow, Object, ObjectDescriptor, Schema, Table, TableStatistics, oids};
 use crate::parse::ddl::RelationKind;
 
 static STAMPS: AtomicU64 = AtomicU64::new(1);
 
 fn new_stamp() -> u64 {
     STAMPS.fetch_add(1, Ordering::Relaxed)
-}
-
-/// One call of [`Catalog::with`] or [`Catalog::without`].
-#[derive(Debug)]
-pub(super) struct Edit {
-    /// The stamp of the catalog that was edited.
-    base: u64,
-    /// The ids of the rows that may have changed.
-    rows: Vec<u32>,
 }
 
 /// The ids of the name rows for an object and its indexes.

@@ -1,71 +1,7 @@
 //! Views. A view is a [`Table`] with a query; only a materialized one has rows and indexes.
 
-use std::sync::Arc;
-
-use serde::{Deserialize, Serialize};
-
-use super::{Catalog, PinnedNames, Table};
+use super::{Catalog, Table, Updatability, View};
 use crate::parse::ddl::{CheckOption, RelationKind, TriggerEvent, TriggerTime};
-
-/// The query and options of a view. Its dependencies are those of [`Part::Query`](super::Part::Query).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
-    /// As it was written. Its names have the meaning that `names` gives them.
-    pub query: String,
-    pub names: Arc<PinnedNames>,
-    pub updatability: Updatability,
-    pub is_materialized: bool,
-    /// False for a materialized view WITH NO DATA.
-    pub is_populated: bool,
-    pub check_option: Option<CheckOption>,
-    pub security_barrier: Option<bool>,
-    pub security_invoker: Option<bool>,
-    /// The names of its options, in the order in which they were last set.
-    pub option_order: Vec<String>,
-}
-
-/// Whether a view is automatically updatable, or the reason why not. Stored by variant index: only append.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Updatability {
-    #[default]
-    NotOneTable,
-    /// It selects from this table or view. Each column has the id of the column there that it shows unchanged.
-    Through {
-        table: u32,
-        columns: Vec<Option<usize>>,
-    },
-    Distinct,
-    GroupBy,
-    Having,
-    SetOperation,
-    With,
-    Limit,
-    Aggregates,
-    WindowFunctions,
-    SetReturningFunctions,
-}
-
-impl Updatability {
-    /// The reason why a command cannot write through the view, as the detail of an error.
-    pub fn not_updatable_reason(&self, assigns_columns: bool) -> Option<&'static str> {
-        Some(match self {
-            Self::Through { columns, .. } if !assigns_columns || columns.iter().any(Option::is_some) => return None,
-            Self::Through { .. } => "Views that have no updatable columns are not automatically updatable.",
-            Self::NotOneTable => {
-                "Views that do not select from a single table or view are not automatically updatable."
-            }
-            Self::Distinct => "Views containing DISTINCT are not automatically updatable.",
-            Self::GroupBy => "Views containing GROUP BY are not automatically updatable.",
-            Self::Having => "Views containing HAVING are not automatically updatable.",
-            Self::SetOperation => "Views containing UNION, INTERSECT, or EXCEPT are not automatically updatable.",
-            Self::With => "Views containing WITH are not automatically updatable.",
-            Self::Limit => "Views containing LIMIT or OFFSET are not automatically updatable.",
-            Self::Aggregates => "Views that return aggregate functions are not automatically updatable.",
-            Self::WindowFunctions => "Views that return window functions are not automatically updatable.",
-            Self::SetReturningFunctions => "Views that return set-returning functions are not automatically updatable.",
-        })
-    }
-}
 
 /// The commands that can change a relation.
 #[derive(Clone, Copy, Debug, Default)]

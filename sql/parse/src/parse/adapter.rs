@@ -88,6 +88,24 @@ pub(super) fn run_passes(tokens: &mut Vec<TokenWithSpan>, stage: Stage) -> Resul
     Ok(())
 }
 
+/// Parses a lone expression, such as a stored default.
+///
+/// # Errors
+/// 42601, 54001.
+pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
+    let failed = |error: ParserError| Error::syntax(error.to_string());
+    let dialect = QuorateDialect::new(text.len());
+    let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    run_passes(&mut tokens, Stage::StoredExpression)?;
+    let mut parser = dialect.parser(tokens);
+    let expression = parser.parse_expr().map_err(failed)?;
+    match parser.peek_token_ref().token {
+        Token::EOF => Ok(expression),
+        _ => Err(Error::syntax("a single expression was expected")),
+    }
+}
+
 /// Tokenizes a text that begins at `start`, and drops whitespace and comments.
 pub(super) fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
     let mut tokens = Vec::new();

@@ -7,7 +7,8 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::adapter::strings::text_of;
 use super::ddl::{Change, Ddl};
-use super::statement::{SetScope, SetValue, Statement, TransactionModes};
+use super::set::{SetScope, SetValue};
+use super::statement::{Statement, TransactionModes};
 use super::type_references::type_or_reference;
 use super::{ParseError, Reader, is_word};
 use crate::error::{Error, SqlState};

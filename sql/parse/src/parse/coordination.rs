@@ -4,9 +4,12 @@ use sqlparser::tokenizer::Token;
 
 use super::adapter::strings::text_of;
 use super::ddl::Change;
-use super::privileges::{OwnerTarget, ddl};
+use super::grant::ddl;
+use super::names::TableName;
+use super::privileges::OwnerTarget;
 use super::roles::RoleName;
-use super::statement::{SetValue, Statement, TableName};
+use super::set::SetValue;
+use super::statement::Statement;
 use super::{ParseError, Reader};
 use crate::error::Error;
 
@@ -18,15 +21,6 @@ pub struct LockTables {
     /// How.
     pub mode: TableLock,
     /// No NOWAIT.
-    pub waits: bool,
-}
-
-/// The targets of VACUUM or ANALYZE.
-#[derive(Clone, Debug)]
-pub struct Maintenance {
-    /// Each table with the columns named for it. If there is none, all tables are meant.
-    pub tables: Vec<(TableName, Vec<String>)>,
-    /// No SKIP_LOCKED.
     pub waits: bool,
 }
 

@@ -5,7 +5,8 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
 use super::adapter::strings::text_of;
-use super::statement::{Statement, TableName};
+use super::names::TableName;
+use super::statement::Statement;
 use super::{ParseError, Reader};
 use crate::error::{Error, SqlState};
 use crate::format::Charset;

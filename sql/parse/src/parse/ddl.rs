@@ -13,6 +13,8 @@ mod trigger;
 mod types;
 mod view;
 
+use std::sync::Arc;
+
 pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
@@ -22,17 +24,17 @@ pub use routine::{
     RoutineAction, RoutineBody, RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility,
     SettingClause, WrittenType,
 };
-pub use schema::SchemaElement;
 use serde::{Deserialize, Serialize};
+use sqlparser::ast;
 pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
 pub use types::{
     AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement,
 };
-pub use view::{CheckOption, CreateView, ViewOption};
 
 use super::TableName;
 use super::privileges::{Grant, OwnerTarget};
 use super::roles::RoleName;
+use crate::error::Error;
 use crate::types::Type;
 
 /// Names, each with its position in the text.
@@ -97,7 +99,7 @@ pub enum Change {
         feature: &'static str,
         table: Option<TableName>,
     },
-    Analyze(super::Maintenance),
+    Analyze(Maintenance),
     Grant(Grant),
     Owner(OwnerTarget, RoleName),
     DropOwned {
@@ -488,4 +490,64 @@ pub struct TypeChange {
     pub ty: Type,
     pub collation: Option<String>,
     pub using: Option<String>,
+}
+
+/// The targets of VACUUM or ANALYZE.
+#[derive(Clone, Debug)]
+pub struct Maintenance {
+    /// Each table with the columns named for it. If there is none, all tables are meant.
+    pub tables: Vec<(TableName, Vec<String>)>,
+    /// No SKIP_LOCKED.
+    pub waits: bool,
+}
+
+/// A statement inside CREATE SCHEMA.
+#[derive(Clone, Debug)]
+pub struct SchemaElement {
+    pub statement: Ddl,
+    /// The number of characters before it. Its own positions count from its first word.
+    pub offset: u32,
+}
+
+impl SchemaElement {
+    /// Makes the position of an element's error one in the whole text.
+    pub fn locate(offset: u32, mut error: Error) -> Error {
+        error.position = error.position.map(|position| position + offset);
+        error
+    }
+}
+
+/// CREATE VIEW or CREATE MATERIALIZED VIEW.
+#[derive(Clone, Debug)]
+pub struct CreateView {
+    /// Qualified with `pg_temp` after TEMPORARY.
+    pub name: TableName,
+    pub is_materialized: bool,
+    pub or_replace: bool,
+    pub if_not_exists: bool,
+    pub column_names: Names,
+    pub options: Vec<ViewOption>,
+    /// A recursive view is already rewritten to WITH RECURSIVE. Its positions then refer to `text`.
+    pub query: Arc<ast::Query>,
+    /// The query as it was written.
+    pub text: String,
+    /// The position of `text` in the statement; `None` for a recursive view.
+    pub text_position: Option<u32>,
+    pub with_data: bool,
+    pub distribute_by: Option<DistributeBy>,
+}
+
+/// WITH CHECK OPTION. Stored in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CheckOption {
+    Local,
+    Cascaded,
+}
+
+/// An option of a view; `None` resets it.
+#[derive(Clone, Copy, Debug)]
+pub enum ViewOption {
+    Check(Option<CheckOption>),
+    SecurityBarrier(Option<bool>),
+    SecurityInvoker(Option<bool>),
 }

@@ -6,17 +6,7 @@ use super::syntax::DeepCopy;
 use super::{Insert, Statement, parse, stored};
 use crate::error::Error;
 
-/// Whether the query is a data-modifying statement.
-pub fn is_modifying(query: &ast::Query) -> bool {
-    matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_))
-}
-
-/// Whether the query's own WITH clause has a data-modifying statement.
-pub fn has_modifying_cte(query: &ast::Query) -> bool {
-    query.with.iter().flat_map(|with| &with.cte_tables).any(|cte| is_modifying(&cte.query))
-}
-
-/// The statement that a query [is](is_modifying), without its WITH clause.
+/// The statement that a query [is](super::is_modifying), without its WITH clause.
 ///
 /// # Errors
 /// 42601.

@@ -3,6 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::adapter::strings::text_of;
+pub use super::names::RoleName;
 use super::{ParseError, Reader, Statement};
 use crate::error::{Error, SqlState};
 
@@ -51,15 +52,6 @@ impl Verifier {
     pub fn of(password: &str) -> Verifier {
         Verifier::read(&quorate_password::verifier(password)).expect("the library writes this form")
     }
-}
-
-/// A role as a statement names it.
-#[derive(Clone, Debug)]
-pub enum RoleName {
-    Named(String),
-    Current,
-    Session,
-    Public,
 }
 
 /// A statement that changes the grid's roles.

@@ -5,24 +5,15 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast;
+use sqlparser::ast::{self, SetExpr};
 
 use super::copy::Copy;
 use super::database::DatabaseStatement;
+use super::names::TableName;
+use super::set::{SetScope, SetValue};
 use super::syntax::DeepCopy;
 use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault, fold};
 use crate::types::Type;
-
-/// A table as a statement names it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TableName {
-    /// The schema, if one was written.
-    pub schema: Option<String>,
-    /// The table.
-    pub name: String,
-    /// Its position in the text.
-    pub position: Option<u32>,
-}
 
 /// One parsed statement.
 #[derive(Clone, Debug)]
@@ -184,7 +175,7 @@ impl Statement {
             return explain.options.analyze && explain.statement.may_write();
         }
         if let Statement::Query(query) = self {
-            return super::has_modifying_cte(query);
+            return has_modifying_cte(query);
         }
         matches!(
             self,
@@ -200,6 +191,16 @@ impl Statement {
                 | Statement::Execute { .. }
         )
     }
+}
+
+/// Whether the query is a data-modifying statement.
+pub fn is_modifying(query: &ast::Query) -> bool {
+    matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_))
+}
+
+/// Whether the query's own WITH clause has a data-modifying statement.
+pub fn has_modifying_cte(query: &ast::Query) -> bool {
+    query.with.iter().flat_map(|with| &with.cte_tables).any(|cte| is_modifying(&cte.query))
 }
 
 /// The parts of the name that an argument consists of.
@@ -254,22 +255,4 @@ pub struct TransactionModes {
     pub read_only: Option<bool>,
     /// `[NOT] DEFERRABLE`.
     pub deferrable: Option<bool>,
-}
-
-/// How long a SET lasts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SetScope {
-    /// Until the session ends; undone if the transaction is rolled back.
-    Session,
-    /// Until the transaction ends.
-    Local,
-}
-
-/// The value of a SET.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SetValue {
-    /// TO DEFAULT.
-    Default,
-    /// The values as text; several only for list settings.
-    Values(Vec<String>),
 }

@@ -3,8 +3,8 @@
 use sqlparser::ast;
 
 use super::ddl::{Change, Ddl, Names, RelationKind};
+use super::names::TableName;
 use super::qualified::{check_parts, follows_database};
-use super::statement::TableName;
 use super::{ParseError, Positions, Reader, fold};
 use crate::error::Error;
 use crate::keywords;

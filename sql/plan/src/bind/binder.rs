@@ -9,10 +9,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
 use super::chains::ChainDepth;
-use super::expressions::collation::Collation;
 use super::expressions::conjunct_order::move_safe_first;
-use super::expressions::domains::{Declaration, ParameterDomains};
-use super::expressions::records::RowLiterals;
 use super::init_calls::Laziness;
 use super::level::Level;
 use super::mode::BindMode;
@@ -20,10 +17,9 @@ use super::name_hints::column_hint;
 use super::name_scope::{Clause, NameScope};
 use super::names::as_table;
 use super::outputs::{Dependencies, Recorded};
-use super::queries::untyped::UntypedColumns;
-use super::queries::with::CteBinding;
-use super::queries::with::materialization::InlinedCopies;
-use super::views::ViewState;
+use super::state::{CteBinding, InlinedCopies, ParameterDomains, RowLiterals, UntypedColumns, ViewState};
+pub use super::typed_expr::TypedExpr;
+use super::typed_expr::{Collation, Declaration};
 use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::{Catalog, Sequence, Table, user_type_of};
 use crate::context::EvalContext;
@@ -55,28 +51,6 @@ const STACK_LEFT: usize = 256 << 10;
 const STACK_MORE: usize = 2 << 20;
 /// The highest parameter number, as in the protocol.
 const MAX_PARAMETERS: usize = 65_535;
-
-/// An expression with its type.
-#[derive(Clone, Debug)]
-pub struct TypedExpr {
-    /// The expression.
-    pub expr: Expr,
-    /// Its type; `Unknown` for literals and parameters whose type the context has to give.
-    pub ty: Type,
-    /// The position of a literal in the text, for errors in parsing it.
-    pub at: Option<u32>,
-    /// The collation of a string.
-    pub collation: Collation,
-    /// Whether it is of a domain.
-    pub declaration: Declaration,
-}
-
-impl TypedExpr {
-    /// An expression of a known type.
-    pub fn new(expr: Expr, ty: Type) -> TypedExpr {
-        TypedExpr { expr, ty, at: None, collation: Collation::default(), declaration: Declaration::Unknown }
-    }
-}
 
 /// Binds one statement.
 pub struct Binder<'a> {
@@ -546,6 +520,14 @@ impl<'a> Binder<'a> {
                 .with_hint("You will need to rewrite or cast the expression.")
         })
     }
+}
+
+/// The expression inside any parentheses.
+pub fn strip_parentheses(mut expr: &ast::Expr) -> &ast::Expr {
+    while let ast::Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    expr
 }
 
 /// Where an expression begins, found along its left side without recursion.

@@ -1,19 +1,14 @@
 //! One level of a query while it is bound: its relations, their used columns, and the aggregates and windows found so
 //! far.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use sqlparser::ast;
 
-use super::binder::TypedExpr;
-use super::expressions::collation::Collation;
-use super::expressions::domains::Declaration;
 use super::name_scope::{Clause, NameScope};
-use super::names::ambiguous_table;
 use super::privileges::ReferencedColumns;
-use super::queries::joins::aliases::JoinAlias;
-use super::queries::search_cycle::UNEXPANDED;
-use super::views::updatable::Overlay;
+use super::typed_expr::{Collation, Declaration, TypedExpr};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::logical::relational::{AggregateCall, WindowCall};
@@ -77,10 +72,25 @@ pub struct Relation {
     pub overlay: Option<Overlay>,
 }
 
+/// The columns of a view over a relation that has the rows of the base table.
+#[derive(Clone, Debug)]
+pub struct Overlay {
+    pub(crate) columns: Vec<RelationColumn>,
+    /// Over the base table's row.
+    pub(crate) values: Vec<Expr>,
+    /// The columns of lower layers whose privileges a read of any column needs.
+    pub(crate) reads: Vec<(ReferencedColumns, Vec<usize>)>,
+    /// The conditions of each layer, the lowest first, and whether that layer is a security barrier.
+    pub(super) conditions: Vec<(Vec<Expr>, bool)>,
+}
+
 /// The `number` of the hidden column that is true in every row of its relation.
 const PRESENCE: i16 = -1;
 /// The `number` of the hidden column with the key of a table's rows.
 const ROW_KEY: i16 = -2;
+
+/// The column number of an added column in the work table. `*` skips it there.
+pub(crate) const UNEXPANDED: i16 = -3;
 
 impl RelationColumn {
     /// A result column with its name, type and collation.
@@ -158,6 +168,18 @@ pub enum Star {
         /// The column in it.
         column: usize,
     },
+}
+
+/// The name of a join, and those of its columns.
+#[derive(Clone, Debug)]
+pub(crate) struct JoinAlias {
+    pub(crate) name: String,
+    pub(crate) relations: Range<usize>,
+    pub(crate) columns: Vec<(String, Star)>,
+    /// False for the alias after USING, which only qualifies the merged columns.
+    pub(crate) hides_relations: bool,
+    /// The names and schemas of the relations inside it, then those of the aliases inside it.
+    pub(super) hidden: Vec<(String, Option<String>)>,
 }
 
 /// One query level.
@@ -441,4 +463,9 @@ impl Level {
         let relation = &self.relations[used.relation];
         (relation, &relation.columns[used.column])
     }
+}
+
+/// 42P09.
+pub(crate) fn ambiguous_table(name: &str) -> Error {
+    Error::new(SqlState::AMBIGUOUS_ALIAS, format!("table reference \"{name}\" is ambiguous"))
 }

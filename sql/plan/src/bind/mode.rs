@@ -7,11 +7,14 @@
 use std::sync::Arc;
 
 use super::privileges::CheckedAs;
-use super::variables::Variables;
 use crate::catalog::PinnedNames;
 use crate::logical::expression::Expr;
 use crate::parse::Positions;
+use crate::parse::plpgsql::VariableConflict;
+use crate::response::Column;
 use crate::storage::HistoricalSnapshot;
+use crate::types::Type;
+use crate::value::{Row, Value};
 
 /// The settings under which a part of a statement is bound.
 #[derive(Clone, Default)]
@@ -48,4 +51,51 @@ pub(crate) struct BindMode<'a> {
     pub(crate) selects_fields: bool,
     /// In a subquery that is bound for one column of a row comparison.
     pub(crate) is_in_compared_subquery: bool,
+}
+
+/// The variables that one statement can see, each known by its slot.
+pub trait Variables: Sync {
+    /// The slot of the variable that a folded name begins with, and the number of parts that name it: two with a
+    /// label. `$1` is a name too.
+    fn resolve(&self, parts: &[String]) -> Option<(usize, usize)>;
+    /// The current type. For a record this includes its fields, unless it has not been assigned.
+    fn ty(&self, slot: usize) -> Type;
+    /// The id of its domain, if it is declared with one.
+    fn domain(&self, _slot: usize) -> Option<u32> {
+        None
+    }
+    /// The current value.
+    fn value(&self, slot: usize) -> Value;
+    /// A field of a record, by its ordinal.
+    fn field(&self, slot: usize, ordinal: usize) -> Value {
+        match self.value(slot) {
+            Value::Record(record) => record.values().get(ordinal).cloned().unwrap_or(Value::Null),
+            _ => Value::Null,
+        }
+    }
+    /// The meaning of a name that is both a variable and a column.
+    fn conflict(&self) -> VariableConflict {
+        VariableConflict::UseColumn
+    }
+    /// The in-memory relation with this name. It hides a table, and a CTE hides it.
+    fn relation(&self, _name: &str) -> Option<NamedRelation> {
+        None
+    }
+    /// Whether the statement names every user-defined object with its schema, as in an SQL-standard body.
+    fn has_qualified_names(&self) -> bool {
+        false
+    }
+    /// The meaning of the statement's names, if it is part of an SQL-standard body that has recorded them.
+    fn pinned_names(&self) -> Option<&Arc<PinnedNames>> {
+        None
+    }
+    /// Reports that the search path led to `schema` for the unqualified name at this position.
+    fn found_on_path(&self, _position: Option<u32>, _schema: &str) {}
+}
+
+/// Rows that statements can read by name, such as a trigger's transition table.
+#[derive(Clone, Debug)]
+pub struct NamedRelation {
+    pub columns: Arc<[Column]>,
+    pub rows: Arc<Vec<Row>>,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::binder::Binder;
+use super::level::ambiguous_table;
 use super::row_security::PolicyUse;
 use crate::catalog::{Catalog, ObjectDescriptor, Rights, SearchPath, Table};
 use crate::context::EvalContext;
@@ -175,11 +176,6 @@ impl<'a> Binder<'a> {
     pub fn with_visible_names(&self, text: &str) -> String {
         stored::with_relations(text, |literal| self.context.relation_name(self.catalog.stored_relation(literal)?))
     }
-}
-
-/// 42P09.
-pub(crate) fn ambiguous_table(name: &str) -> Error {
-    Error::new(SqlState::AMBIGUOUS_ALIAS, format!("table reference \"{name}\" is ambiguous"))
 }
 
 /// The table that a statement names, for callers that make no plan.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::names::NameLookups;
 use super::privileges::RequiredPrivilege;
-use super::stored::references::Reference;
-use super::variables::{UsedRelation, UsedVariable};
 use crate::catalog::{PinnedNames, Routine, Table};
+use crate::response::Column;
+use crate::types::Type;
 use crate::value::Value;
 
 /// The objects and privileges that a statement depends on.
@@ -38,4 +38,31 @@ pub(crate) struct Recorded {
     pub(crate) literals: Vec<(u32, Value)>,
     /// With `records_literals`: the positions of its calls and field selections.
     pub(crate) references: Vec<(u32, Reference)>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct UsedVariable {
+    pub(super) slot: usize,
+    /// Of the whole variable.
+    pub(super) ty: Type,
+    pub(super) field: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(crate) struct UsedRelation {
+    pub(super) name: String,
+    pub(super) columns: Arc<[Column]>,
+    /// Its index among the plan's InitPlans.
+    pub(super) init_plan: usize,
+}
+
+/// A part of an expression whose meaning only binding reveals.
+#[derive(Debug)]
+pub(crate) enum Reference {
+    /// The call of a routine. For each argument, the OID of the type that a cast would need to match it exactly.
+    Call(u32, Vec<Option<u32>>),
+    /// The selection of a field, from a value of the type with this OID.
+    Field(u32, String),
+    /// A literal of a user-defined type.
+    Literal(Value),
 }

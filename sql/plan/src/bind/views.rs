@@ -8,10 +8,7 @@ pub mod definition;
 pub(crate) mod pinned;
 pub(crate) mod updatable;
 
-use std::sync::Arc;
-
 use sqlparser::ast;
-use updatable::WrittenView;
 
 use super::binder::Binder;
 use super::level::Level;
@@ -26,16 +23,6 @@ use crate::logical::query::BoundQuery;
 const MAX_DEPTH: usize = 100;
 /// The most expansions in one statement. Views that name another twice double their number at each level.
 const MAX_EXPANSIONS: usize = 10_000;
-
-/// The part of a binder's state that concerns views and other stored queries.
-#[derive(Default)]
-pub(crate) struct ViewState {
-    /// The views that the statement writes or locks through.
-    written: Vec<Arc<WrittenView>>,
-    /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
-    pub(crate) open: Vec<u32>,
-    expansions: usize,
-}
 
 impl Binder<'_> {
     /// 54001 if one more view, or policy with a subquery, is too many.

@@ -6,9 +6,9 @@
 use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
 
 use super::query::Layout;
-use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::bind::expressions::domains::Declaration;
-use crate::bind::expressions::operators::{all_of, binary_operator, like_operator, strip_parentheses};
+use crate::bind::expressions::operators::{all_of, binary_operator, like_operator};
 use crate::bind::expressions::records::row_items;
 use crate::bind::name_scope::Clause;
 use crate::bind::writes::triggers::trigger_level;

@@ -14,8 +14,7 @@ use names::LevelNames;
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
 use super::definitions::{Precedence, Printer};
-use crate::bind::binder::Binder;
-use crate::bind::expressions::operators::strip_parentheses;
+use crate::bind::binder::{Binder, strip_parentheses};
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
 use crate::bind::name_scope::Clause;

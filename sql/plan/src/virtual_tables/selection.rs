@@ -7,59 +7,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::context::Selection;
+use super::definition::Key;
 use super::types::{built_in_types, pseudo_types};
 use super::{Definition, TableContext, definitions};
 use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, TypeDefinition, oids};
 use crate::name_pattern::NamePattern;
-
-/// The meaning of a lookup column, which determines how to find the objects for a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Key {
-    /// The OID of the object or part that the row describes.
-    Oid,
-    /// The OID of the relation or type that the row belongs to. 0 stands for none.
-    OwnerOid,
-    /// The OID of the object, of one that it depends on, or of a part of these. 0 stands for none.
-    ReferencedOid,
-    /// The name of the relation that the row describes.
-    Name,
-    /// The name of the relation that the row belongs to.
-    OwnerName,
-    /// The name of the table, of one that it refers to, or of an index of these.
-    ReferencedName,
-    ConstraintName,
-    /// The OID of the schema that contains the object.
-    SchemaOid,
-    /// The name of the schema that contains the object.
-    SchemaName,
-    /// The name of the schema that the row describes.
-    OwnSchemaName,
-    /// The OID of the type that the row describes.
-    TypeOid,
-    /// The name of the type that the row describes.
-    TypeName,
-}
-
-impl Key {
-    pub(crate) fn is_schema(self) -> bool {
-        matches!(self, Key::SchemaOid | Key::SchemaName)
-    }
-
-    pub(crate) fn is_reference(self) -> bool {
-        matches!(self, Key::ReferencedOid | Key::ReferencedName)
-    }
-}
-
-/// The objects whose rows are built.
-#[derive(Debug, Default)]
-pub struct Selection {
-    /// Ids of stored objects.
-    stored: BTreeSet<u32>,
-    /// OIDs of system tables and of other built-in objects, except types.
-    system: BTreeSet<u32>,
-    /// OIDs of built-in types.
-    types: BTreeSet<u32>,
-}
 
 impl Selection {
     /// Adds the objects for an OID; `None` if any object may have a row with it.

@@ -10,11 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::positional::take;
-use super::{DESCRIPTOR, ObjectDescriptor, PLACED_DESCRIPTOR};
+use super::{DESCRIPTOR, PLACED_DESCRIPTOR};
 use crate::catalog::{
     Acl, AclItem, Check, Column, Comments, Distribution, Extension, ForeignKey, Index, IndexKey, LabelEntry, Labels,
-    NewPlacement, Part, PrimaryKey, Publication, Reference, Routine, Schema, SchemaName, Sequence, SequenceParams,
-    ShadowTable, Table, TypeDefinition, TypeKind,
+    NewPlacement, ObjectDescriptor, Part, PrimaryKey, Publication, Reference, Routine, Schema, SchemaName, Sequence,
+    SequenceParams, ShadowTable, Table, TypeDefinition, TypeKind,
 };
 use crate::collation::{Collation, KeyOrder};
 use crate::error::Error;

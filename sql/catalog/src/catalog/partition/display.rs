@@ -1,7 +1,6 @@
 //! Partition keys, bounds and constraints as SQL text.
 
-use super::{BoundValue, PartitionKey};
-use crate::catalog::{Catalog, Table};
+use crate::catalog::{BoundValue, Catalog, PartitionKey, Table};
 use crate::format::{FormatSettings, to_text};
 use crate::key;
 use crate::keywords::quote_ident;

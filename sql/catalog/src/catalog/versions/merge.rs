@@ -6,8 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Edit;
-use crate::catalog::{Catalog, DatabaseAcl, Object, ObjectDescriptor, Schema, Table, oids};
+use crate::catalog::{Catalog, DatabaseAcl, Edit, Object, ObjectDescriptor, Schema, Table, oids};
 
 /// The catalog rows that some edits change or rely on, by their ids. A table's id covers its statistics.
 #[derive(Debug, Default)]

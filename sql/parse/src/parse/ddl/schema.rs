@@ -2,26 +2,10 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::{Change, Ddl, TriggerAction};
+use super::{Change, Ddl, SchemaElement, TriggerAction};
 use crate::error::{Error, SqlState};
 use crate::parse::privileges::OwnerTarget;
 use crate::parse::{ParseError, Reader, Statement, is_word, parse, unexpected};
-
-/// A statement inside CREATE SCHEMA.
-#[derive(Clone, Debug)]
-pub struct SchemaElement {
-    pub statement: Ddl,
-    /// The number of characters before it. Its own positions count from its first word.
-    pub offset: u32,
-}
-
-impl SchemaElement {
-    /// Makes the position of an element's error one in the whole text.
-    pub fn locate(offset: u32, mut error: Error) -> Error {
-        error.position = error.position.map(|position| position + offset);
-        error
-    }
-}
 
 /// The elements run by kind, so that one can use an object that is written later. `None` for other statements.
 fn rank(change: &Change) -> Option<u8> {

@@ -1,51 +1,12 @@
 //! CREATE VIEW, CREATE and REFRESH MATERIALIZED VIEW, and the options of views. ALTER and DROP are those of relations.
 
-use serde::{Deserialize, Serialize};
-use std::sync::Arc;
-
-use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::{AlterOperation, Change, DistributeBy, Names};
+use super::{AlterOperation, Change, CheckOption, CreateView, ViewOption};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::parse::syntax::DeepCopy;
-use crate::parse::{ParseError, Reader, Statement, TableName, is_word, parse};
-
-/// CREATE VIEW or CREATE MATERIALIZED VIEW.
-#[derive(Clone, Debug)]
-pub struct CreateView {
-    /// Qualified with `pg_temp` after TEMPORARY.
-    pub name: TableName,
-    pub is_materialized: bool,
-    pub or_replace: bool,
-    pub if_not_exists: bool,
-    pub column_names: Names,
-    pub options: Vec<ViewOption>,
-    /// A recursive view is already rewritten to WITH RECURSIVE. Its positions then refer to `text`.
-    pub query: Arc<ast::Query>,
-    /// The query as it was written.
-    pub text: String,
-    /// The position of `text` in the statement; `None` for a recursive view.
-    pub text_position: Option<u32>,
-    pub with_data: bool,
-    pub distribute_by: Option<DistributeBy>,
-}
-
-/// WITH CHECK OPTION. Stored in the catalog.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CheckOption {
-    Local,
-    Cascaded,
-}
-
-/// An option of a view; `None` resets it.
-#[derive(Clone, Copy, Debug)]
-pub enum ViewOption {
-    Check(Option<CheckOption>),
-    SecurityBarrier(Option<bool>),
-    SecurityInvoker(Option<bool>),
-}
+use crate::parse::{ParseError, Reader, Statement, is_word, parse};
 
 fn invalid(message: String) -> ParseError {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into()

@@ -9,13 +9,12 @@ use super::records::row_items;
 use super::sql_json::has_json_syntax;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
-use crate::bind::queries::table_functions::is_set_returning;
 use crate::cast::{CastContext, resolve_cast};
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, resolve_binary,
-    resolve_call,
+    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, overloads,
+    resolve_binary, resolve_call,
 };
 use crate::logical::corrections::regex::regex_flags;
 use crate::logical::expression::{Comparison, Expr};
@@ -668,4 +667,9 @@ impl Binder<'_> {
         let found = Expr::Subquery(Box::new(Subquery { kind, plan, ty: Type::Bool }));
         Ok(TypedExpr::new(if negated { Expr::Not(Box::new(found)) } else { found }, Type::Bool))
     }
+}
+
+/// Whether a function returns a set.
+pub(crate) fn is_set_returning(name: &str) -> bool {
+    matches!(name, "generate_series" | "unnest") || overloads(name).iter().any(|procedure| procedure.returns_set)
 }

@@ -11,6 +11,8 @@ use sqlparser::ast;
 use super::records::field;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::RelationColumn;
+pub use crate::bind::typed_expr::Collation;
+use crate::bind::typed_expr::{BYTE_ORDER, DEFAULT, DerivedCollation, INDETERMINATE, is_collatable};
 use crate::collation::require_icu_collation;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -19,121 +21,8 @@ use crate::logical::expression::Expr;
 use crate::logical::feature_level;
 use crate::parse::{collation_name, is_byte_order};
 use crate::response::Column;
-use crate::types::{Category, Type};
+use crate::types::Type;
 use crate::value::Value;
-
-const COLLATION_MISMATCH: SqlState = SqlState::new("42P21");
-/// The name of the collation of a result column whose operands disagree. Ordering by it is an error.
-const INDETERMINATE: &str = "";
-const BYTE_ORDER: &str = "C";
-const DEFAULT: &str = "default";
-
-/// The collation of an expression. It is one pointer wide, since a statement may have millions of literals.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collation(Option<Arc<DerivedCollation>>);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct DerivedCollation {
-    name: Arc<str>,
-    is_icu: bool,
-    is_explicit: bool,
-    /// It comes from a field of a record operand, and passes only to results that are records.
-    is_of_record: bool,
-    /// Another operand's collation that is just as strong.
-    conflict: Option<Arc<str>>,
-}
-
-impl Collation {
-    /// That of a column with this collation, or with none.
-    pub(crate) fn of_column(name: Option<&Arc<str>>) -> Collation {
-        let derived = |name: &Arc<str>| DerivedCollation {
-            name: name.clone(),
-            is_icu: !is_byte_order(name),
-            is_explicit: false,
-            is_of_record: false,
-            conflict: None,
-        };
-        Collation(name.map(derived).map(Arc::new))
-    }
-
-    /// The collation that a result column passes on to a query around it.
-    pub(crate) fn for_column(&self) -> Option<Arc<str>> {
-        match self.icu() {
-            Ok(None) => self.0.as_ref().filter(|derived| &*derived.name != DEFAULT).map(|_| BYTE_ORDER.into()),
-            Ok(name) => name.cloned(),
-            Err(_) => Some(INDETERMINATE.into()),
-        }
-    }
-
-    /// As [`Collation::for_column`], but `None` for byte order.
-    pub(crate) fn unless_byte_order(&self) -> Option<Arc<str>> {
-        self.for_column().filter(|name| !is_byte_order(name))
-    }
-
-    /// The collation that a result of type `ty` takes from operands with this one.
-    pub(crate) fn for_result_type(self, ty: &Type) -> Collation {
-        Collation(self.0.filter(|derived| ty.is_record() || (is_collatable(ty) && !derived.is_of_record)))
-    }
-
-    fn of_record_operand(&self) -> Collation {
-        Collation(self.0.as_deref().map(|derived| Arc::new(DerivedCollation { is_of_record: true, ..derived.clone() })))
-    }
-
-    /// Byte order if `is_bytewise`, or else this collation.
-    pub(crate) fn byte_order_if(self, is_bytewise: bool) -> Collation {
-        if is_bytewise { Collation::of_column(Some(&BYTE_ORDER.into())) } else { self }
-    }
-
-    /// The collation of an expression with both as operands.
-    pub(crate) fn merge(&self, other: &Collation) -> Collation {
-        let (Some(left), Some(right)) = (&self.0, &other.0) else {
-            return Collation(self.0.clone().or_else(|| other.0.clone()));
-        };
-        if left.is_of_record != right.is_of_record {
-            return if left.is_of_record { other.clone() } else { self.clone() };
-        }
-        if left.is_explicit != right.is_explicit {
-            return if left.is_explicit { self.clone() } else { other.clone() };
-        }
-        // Released versions let a column's ICU collation win over "C", where PostgreSQL fails.
-        if !(left.is_explicit || (left.is_icu && right.is_icu)) {
-            return if left.is_icu { self.clone() } else { other.clone() };
-        }
-        let mut names = left.conflict.iter().chain([&right.name]).chain(&right.conflict);
-        let conflict = names.find(|name| **name != left.name).cloned();
-        Collation(Some(Arc::new(DerivedCollation { name: left.name.clone(), conflict, ..**left })))
-    }
-
-    /// The collation of an expression with these operands.
-    pub(crate) fn of_all<'a>(operands: impl IntoIterator<Item = &'a TypedExpr>) -> Collation {
-        operands.into_iter().fold(Collation::default(), |merged, operand| merged.merge(&operand.collation))
-    }
-
-    /// The name of its own ICU collation.
-    ///
-    /// # Errors
-    /// 42P21 or 42P22 if the operands disagree.
-    fn icu(&self) -> Result<Option<&Arc<str>>, Error> {
-        let Some(derived) = &self.0 else { return Ok(None) };
-        match &derived.conflict {
-            None if &*derived.name != INDETERMINATE => Ok(derived.is_icu.then_some(&derived.name)),
-            Some(other) if derived.is_explicit => {
-                let message =
-                    format!("collation mismatch between explicit collations \"{}\" and \"{other}\"", derived.name);
-                Err(Error::new(COLLATION_MISMATCH, message))
-            }
-            _ => Err(Error::new(
-                SqlState::INDETERMINATE_COLLATION,
-                "could not determine which collation to use for string comparison",
-            )
-            .with_hint("Use the COLLATE clause to set the collation explicitly.")),
-        }
-    }
-}
-
-fn is_collatable(ty: &Type) -> bool {
-    matches!(ty.element().unwrap_or(ty).category(), Category::String | Category::Unknown)
-}
 
 fn not_collatable(ty: &Type) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", ty.plain_name()))

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
+use crate::bind::state::ParameterDomains;
+pub use crate::bind::typed_expr::Declaration;
 use crate::catalog::{Object, Table};
 use crate::error::{Error, SqlState};
 use crate::functions::{Volatility, domain_type_of};
@@ -16,36 +18,6 @@ use crate::logical::routine_call::Callee;
 use crate::parse::type_references::by_oid;
 use crate::types::Type;
 use crate::value::Value;
-
-/// Whether PostgreSQL would give an expression a domain as its type. Here, its type is always the base type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Declaration {
-    /// Not known. Only casts, parameters, columns, fields of composite types and choices among those keep track.
-    Unknown,
-    /// It is not of a domain.
-    Plain,
-    /// The id of its domain.
-    Domain(u32),
-}
-
-impl Declaration {
-    pub(crate) fn of(domain: Option<u32>) -> Declaration {
-        domain.map_or(Declaration::Plain, Declaration::Domain)
-    }
-
-    /// That of a value which is one of these: their domain if all have the same.
-    pub(crate) fn of_all(values: &[TypedExpr]) -> Declaration {
-        let first = values.first().and_then(|value| value.declaration.domain()).map(Declaration::Domain);
-        first.filter(|first| values.iter().all(|value| value.declaration == *first)).unwrap_or(Declaration::Unknown)
-    }
-
-    pub(crate) fn domain(self) -> Option<u32> {
-        if let Declaration::Domain(id) = self { Some(id) } else { None }
-    }
-}
-
-/// The ids of the domains that parameters were declared with, by the index of the parameter.
-pub(crate) type ParameterDomains = BTreeMap<usize, u32>;
 
 /// The types with which a statement must be bound again, so that its parameters keep their domains.
 pub(crate) fn declared_types(

@@ -7,7 +7,7 @@ use super::collation::{Collation, key_of};
 use super::domains::Declaration;
 use super::literals::{coalesce_to_empty, number, text_of};
 use super::records::row_items;
-use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::bind::writes::assignment::has_several_columns;
 use crate::bind::writes::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
@@ -644,14 +644,6 @@ fn compares_fields(left: &ast::Expr, query: &ast::Query) -> bool {
 
 fn is_ordering(op: BinaryOp) -> bool {
     matches!(op, BinaryOp::Less | BinaryOp::LessEqual | BinaryOp::Greater | BinaryOp::GreaterEqual)
-}
-
-/// The expression inside any parentheses.
-pub fn strip_parentheses(mut expr: &ast::Expr) -> &ast::Expr {
-    while let ast::Expr::Nested(inner) = expr {
-        expr = inner;
-    }
-    expr
 }
 
 /// Functions that SQL writes without parentheses and the library reads as names.

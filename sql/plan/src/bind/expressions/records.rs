@@ -6,12 +6,12 @@ use sqlparser::ast::{self, AccessExpr, FunctionArg, FunctionArgExpr, FunctionArg
 
 use super::collation::Collation;
 use super::domains::Declaration;
-use super::operators::strip_parentheses;
 use super::user_types::row_type;
-use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::bind::level::{Level, Relation, RelationColumn};
 use crate::bind::mode::BindMode;
-use crate::bind::stored::references::Reference;
+use crate::bind::outputs::Reference;
+use crate::bind::state::RowLiterals;
 use crate::cast::CastContext;
 use crate::catalog::Catalog;
 use crate::catalog::Table;
@@ -25,16 +25,6 @@ use crate::value::Value;
 
 /// The most fields of a row constructor, as in PostgreSQL.
 const MAX_FIELDS: usize = 1664;
-
-/// The untyped literals of a row constructor, in text that is to be stored. They are bound as text, and show their
-/// meaning only when the row is converted.
-pub(crate) struct RowLiterals {
-    /// The position of the first one. With `ty`, it identifies the row.
-    at: u32,
-    ty: Type,
-    /// Each with the ordinal of its field. A nested row counts as one.
-    literals: Vec<(usize, TypedExpr)>,
-}
 
 /// The items of `(a, b)` or `ROW(a, b)`; `None` for any other expression.
 pub(crate) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {

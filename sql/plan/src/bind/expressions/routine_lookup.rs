@@ -12,7 +12,7 @@ use super::text_results::or_with_text_results;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::mode::BindMode;
 use crate::bind::name_scope::Clause;
-use crate::bind::stored::references::Reference;
+use crate::bind::outputs::Reference;
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, Routine, RoutineParameter, SignatureType};

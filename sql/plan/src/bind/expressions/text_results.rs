@@ -8,8 +8,7 @@ use std::cell::Cell;
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::operators::strip_parentheses;
-use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::cast::CastContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};

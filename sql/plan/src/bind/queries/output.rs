@@ -3,11 +3,11 @@
 use sqlparser::ast::{self, SelectItem};
 
 use super::grouping::Keys;
-use super::untyped::UntypedColumns;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::collation::{Collation, value_of_key};
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
+use crate::bind::state::UntypedColumns;
 use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
 use crate::logical::conditions::same;

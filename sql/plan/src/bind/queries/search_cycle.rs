@@ -7,6 +7,7 @@ use sqlparser::ast::{self, SetExpr, TableFactor};
 
 use super::recursion::RecursiveUnion;
 use crate::bind::binder::Binder;
+use crate::bind::level::UNEXPANDED;
 use crate::error::{Error, SqlState};
 use crate::logical::query::BoundQuery;
 use crate::parse::cte_clauses::{Cycle, SearchAndCycle};
@@ -14,8 +15,6 @@ use crate::parse::syntax::DeepCopy;
 use crate::parse::{Statement, fold, parse};
 use crate::response::Column;
 
-/// The column number of an added column in the work table. `*` skips it there.
-pub(crate) const UNEXPANDED: i16 = -3;
 /// The name by which a projection reads its term.
 const TERM: &str = "term";
 

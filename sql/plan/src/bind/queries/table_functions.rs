@@ -6,7 +6,7 @@ use sqlparser::ast::{self, FunctionArg};
 
 use super::from::rename;
 use crate::bind::binder::{Binder, TypedExpr};
-use crate::bind::expressions::calls::Arguments;
+use crate::bind::expressions::calls::{Arguments, is_set_returning};
 use crate::bind::expressions::collation::Collation;
 use crate::bind::expressions::routine_lookup::{FunctionName, Resolution};
 use crate::bind::level::{Level, Relation};
@@ -28,11 +28,6 @@ use crate::value::Value;
 struct SrfCall {
     array: Expr,
     element: Type,
-}
-
-/// Whether a function returns a set.
-pub(crate) fn is_set_returning(name: &str) -> bool {
-    matches!(name, "generate_series" | "unnest") || overloads(name).iter().any(|procedure| procedure.returns_set)
 }
 
 /// 42601 unless a function with this result takes a column definition list.

@@ -3,24 +3,13 @@
 //! Such a column is first bound as text. A literal is converted afterwards. If a parameter gets another type, the whole
 //! statement is bound again with that type, because the plan of the arm expects text.
 
-use std::collections::BTreeMap;
-
 use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::state::{Untyped, UntypedColumns};
 use crate::cast::CastContext;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::types::Type;
 use crate::value::Value;
-
-/// The columns by their ordinals.
-pub(crate) type UntypedColumns = BTreeMap<usize, Untyped>;
-
-/// The value of an untyped column.
-pub(crate) enum Untyped {
-    Literal(Box<TypedExpr>),
-    /// With its index.
-    Parameter(usize),
-}
 
 impl Untyped {
     pub(super) fn literal(&self) -> Option<&Value> {

@@ -10,14 +10,13 @@ use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
 use super::recursion::counts::reference_counts;
 use super::recursion::{RecursiveUnion, refers_to};
-use super::search_cycle::{UNEXPANDED, step_with_work_columns};
-use super::untyped::UntypedColumns;
+use super::search_cycle::step_with_work_columns;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::collation::Collation;
-use crate::bind::level::Relation;
+use crate::bind::level::{Relation, UNEXPANDED};
+use crate::bind::state::{CteBinding, UntypedColumns};
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
-use crate::logical::cte::LocalCte;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::limits::{admit_copy, session_memory};
@@ -27,25 +26,6 @@ use crate::parse::cte_clauses::SearchAndCycle;
 use crate::parse::{TableName, fold, is_modifying};
 use crate::response::Column;
 use crate::types::Type;
-
-/// A CTE that a name refers to.
-#[derive(Clone, Debug)]
-pub(crate) struct CteBinding {
-    name: String,
-    columns: Vec<Column>,
-    /// Each reference gets a copy.
-    source: BoundSource,
-    /// The size of the other CTEs that are inlined in `source`.
-    copied_bytes: usize,
-    /// The query of `source`, if it is a local CTE.
-    local: Option<LocalCte>,
-    /// How many levels were around it where it was planned.
-    levels: usize,
-    /// Of its name in the text.
-    position: Option<u32>,
-    /// The InitPlan of a data-modifying statement. It has no columns if it lacks RETURNING.
-    part: Option<usize>,
-}
 
 impl Binder<'_> {
     /// Binds the CTEs of a WITH clause. Their names are visible until [`Binder::end_with`]. Only the clause of

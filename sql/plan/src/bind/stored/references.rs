@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::bind::binder::Binder;
 use crate::bind::name_scope::Clause;
+use crate::bind::outputs::Reference;
 use crate::bind::writes::triggers::trigger_level;
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
@@ -18,18 +19,6 @@ use crate::keywords::quote_ident;
 use crate::parse::type_references::{Name, with_names};
 use crate::parse::{Positions, stored};
 use crate::types::{Extended, Type};
-use crate::value::Value;
-
-/// A part of an expression whose meaning only binding reveals.
-#[derive(Debug)]
-pub(crate) enum Reference {
-    /// The call of a routine. For each argument, the OID of the type that a cast would need to match it exactly.
-    Call(u32, Vec<Option<u32>>),
-    /// The selection of a field, from a value of the type with this OID.
-    Field(u32, String),
-    /// A literal of a user-defined type.
-    Literal(Value),
-}
 
 /// A stored expression, bound in some catalog.
 pub struct BoundText<'a> {

@@ -10,11 +10,12 @@ use sqlparser::ast;
 
 use super::definition::single_table;
 use crate::bind::binder::Binder;
-use crate::bind::level::{Level, Relation, RelationColumn};
+use crate::bind::level::{Level, Overlay, Relation};
 use crate::bind::name_scope::Clause;
-use crate::bind::privileges::{CheckedAs, PrivilegeScope, ReferencedColumns};
+use crate::bind::privileges::{PrivilegeScope, ReferencedColumns};
 use crate::bind::queries::joins::FromTree;
 use crate::bind::queries::output::Output;
+use crate::bind::state::{Layer, WrittenView};
 use crate::bind::writes::assignment::target::AssignmentTarget;
 use crate::bind::writes::partitions::is_only;
 use crate::bind::writes::upsert::with_columns_renamed;
@@ -28,43 +29,6 @@ use crate::parse::ddl::{CheckOption, IndexDefinition, TriggerEvent};
 use crate::parse::privileges::Privileges;
 
 const WITH_CHECK_OPTION_VIOLATION: SqlState = SqlState::new("44000");
-
-/// A view, or the base table, on the way from a statement to the rows.
-#[derive(Debug)]
-pub(crate) struct Layer {
-    pub(crate) table: Arc<Table>,
-    pub(crate) role: CheckedAs,
-    /// For each of its columns, the position in the base table if the column is updatable.
-    pub(crate) positions: Vec<Option<usize>>,
-    /// The columns that the view above reads.
-    read: Vec<usize>,
-    /// The conjuncts of its WHERE clause, over the base table's row.
-    conditions: Vec<Expr>,
-}
-
-/// A view, resolved down to its base table.
-#[derive(Debug)]
-pub(crate) struct WrittenView {
-    /// From the view that the statement names down to the base table.
-    pub(crate) layers: Vec<Layer>,
-    base: Arc<Table>,
-    /// The view's columns, over the base table's row.
-    values: Vec<Expr>,
-    /// `None` if the rows are only locked. Of several changes, one that makes new rows.
-    event: Option<TriggerEvent>,
-}
-
-/// The columns of a view over a relation that has the rows of the base table.
-#[derive(Clone, Debug)]
-pub struct Overlay {
-    pub(crate) columns: Vec<RelationColumn>,
-    /// Over the base table's row.
-    pub(crate) values: Vec<Expr>,
-    /// The columns of lower layers whose privileges a read of any column needs.
-    pub(crate) reads: Vec<(ReferencedColumns, Vec<usize>)>,
-    /// The conditions of each layer, the lowest first, and whether that layer is a security barrier.
-    conditions: Vec<(Vec<Expr>, bool)>,
-}
 
 /// Keeps an expression that is used twice from being turned into a join, which would discard its subquery's InitPlan.
 fn prevent_semi_join(expr: Expr) -> Expr {

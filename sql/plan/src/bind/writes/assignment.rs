@@ -9,8 +9,7 @@ use std::borrow::Cow;
 use sqlparser::ast::{self, SetExpr};
 use target::AssignmentTarget;
 
-use crate::bind::binder::{Binder, TypedExpr};
-use crate::bind::expressions::operators::strip_parentheses;
+use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::bind::mode::BindMode;
 use crate::error::Error;
 use crate::logical::expression::Expr;

@@ -3,8 +3,7 @@
 use sqlparser::ast::{self, AccessExpr, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::direction;
-use crate::bind::binder::TypedExpr;
-use crate::bind::expressions::operators::strip_parentheses;
+use crate::bind::binder::{TypedExpr, strip_parentheses};
 use crate::bind::expressions::records::{is_all_fields, row_items};
 use crate::catalog::definition::qualified_name;
 use crate::functions::{BinaryOp, overloads};

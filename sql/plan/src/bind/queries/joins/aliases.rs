@@ -7,21 +7,9 @@ use std::ops::Range;
 
 use sqlparser::ast;
 
-use crate::bind::level::{Level, Star};
+use crate::bind::level::{JoinAlias, Level, Star};
 use crate::error::{Error, SqlState};
 use crate::parse::fold;
-
-/// The name of a join, and those of its columns.
-#[derive(Clone, Debug)]
-pub(crate) struct JoinAlias {
-    pub(crate) name: String,
-    pub(crate) relations: Range<usize>,
-    pub(crate) columns: Vec<(String, Star)>,
-    /// False for the alias after USING, which only qualifies the merged columns.
-    pub(crate) hides_relations: bool,
-    /// The names and schemas of the relations inside it, then those of the aliases inside it.
-    hidden: Vec<(String, Option<String>)>,
-}
 
 fn contains(outer: &Range<usize>, inner: &Range<usize>) -> bool {
     outer.start <= inner.start && inner.end <= outer.end

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, CteAsMaterialized, SetExpr};
 
-use super::CteBinding;
 use crate::bind::binder::Binder;
+use crate::bind::state::{CteBinding, InlinedCopies};
 use crate::logical::cte::{CteHeader, CteId, CteScan, LocalCte, MaterializedCte};
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
@@ -25,13 +25,6 @@ pub(crate) enum WithOwner<'q> {
     Change(&'q Statement),
     /// Only the names and types of the CTEs are needed.
     None,
-}
-
-/// The copies of inlined CTEs that a binder has made.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct InlinedCopies {
-    pub count: usize,
-    pub bytes: usize,
 }
 
 /// A read-only CTE whose query is bound.
