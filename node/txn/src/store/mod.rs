@@ -10,6 +10,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
+mod error;
 mod gaps;
 pub(crate) mod journal;
 pub(crate) mod kv;
@@ -36,6 +37,7 @@ use crate::codec::{self, DecodeError, Reader};
 use crate::protocol::{GatewayId, LogIndex, Outcome, SetReplacement, TxnId};
 use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
 pub use changes::compared_rows;
+pub use error::StoreError;
 use gaps::Gaps;
 use journal::{Journal, PREFIX_JOURNAL, Windows};
 use kv::{Batch, Family, InitStore, KeyRange, Kv, MemoryDisk, MemoryKv};
@@ -60,49 +62,6 @@ const KEY_REVOKED: &[u8] = b"revoked";
 const PREFIX_WATERMARK: u8 = b'F';
 const PREFIX_INCARNATION: u8 = b'S';
 const PREFIX_STAGED: u8 = b'T';
-
-/// Why a store cannot be used. The element is then rebuilt from its peers, and never continues with partial data.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    /// There is no store where one was expected.
-    #[error("there is no element store at {0}")]
-    Missing(PathBuf),
-    /// The directory holds something else.
-    #[error("{path} is not an element store: {cause}")]
-    Foreign {
-        /// The directory.
-        path: PathBuf,
-        /// What was found.
-        cause: String,
-    },
-    /// The store was written by another version.
-    #[error("the element store {path} has format version {found}, this program reads versions up to {NEWEST_LEVEL}")]
-    Version {
-        /// The directory.
-        path: PathBuf,
-        /// The version found.
-        found: u32,
-    },
-    /// A file is damaged, or reading or writing failed; the cause names the file where RocksDB knows it.
-    #[error("the element store {path} is damaged or unusable: {cause}")]
-    Damaged {
-        /// The directory or file.
-        path: PathBuf,
-        /// What is wrong.
-        cause: String,
-    },
-    /// A record does not follow its format.
-    #[error("the element store {path} is damaged: a record of {family} cannot be decoded")]
-    Record {
-        /// The directory.
-        path: PathBuf,
-        /// The column family.
-        family: &'static str,
-    },
-    /// This kind of store does not support the operation.
-    #[error("{0}")]
-    Unsupported(&'static str),
-}
 
 /// Where a store lives.
 #[derive(Clone)]
