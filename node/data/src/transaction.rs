@@ -3,7 +3,7 @@
 //! `statement`, `catalog`, `row_locks`, `table_locks`, `marks` and `backfill` implement the other parts of
 //! [`Transaction`]. `catalog_rows` validates catalog rows and `ddl` changes them; `lock_log` releases table locks at a
 //! savepoint. `routing` and `keys` place reads and writes, `scan` reads pages, `foreign_keys` locks parents, and
-//! `isolation` implements the weaker isolation levels.
+//! `isolation` implements the weaker isolation levels. `state` has the data that they share.
 
 mod backfill;
 mod bulk_writes;
@@ -23,6 +23,7 @@ mod routing;
 mod row_locks;
 mod scan;
 mod snapshot_scope;
+mod state;
 mod statement;
 mod table_locks;
 
@@ -47,13 +48,9 @@ use crate::database::errors::session_error;
 use crate::database::state::{Access, DatabaseState};
 use crate::store::catalog::{CatalogSnapshot, transaction_key};
 use bulk_writes::BulkWrites;
-use catalog::CatalogChecks;
-use ddl::DdlState;
 use isolation::{WeakIsolation, catalog_changed_error};
 use lock_log::LockMark;
-use row_locks::RowLockState;
-use snapshot_scope::StatementScope;
-use statement::StatementState;
+use state::{CatalogChecks, DdlState, RowLockState, StatementScope, StatementState};
 use table_locks::TableLockState;
 
 /// The transaction of a session.

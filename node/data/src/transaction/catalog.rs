@@ -10,24 +10,9 @@ use quorate_sql::storage::changes::append_ddl;
 use quorate_sql::storage::{CatalogAccess, Isolation};
 
 use super::SessionTransaction;
-use super::id_set::IdSet;
 use super::isolation::catalog_changed_error;
 use crate::database::errors::map_changed_error;
 use crate::store::catalog::VersionRow;
-
-/// The catalog rows that the transaction relies on.
-#[derive(Default)]
-pub(super) struct CatalogChecks {
-    /// Tables whose catalog rows were compared.
-    pub(super) compared: IdSet,
-    /// Tables whose catalog rows must be compared with the next read, or before the commit. They remain here until
-    /// then, since the transaction may continue after a cancelled statement.
-    pub(super) pending: IdSet,
-    /// Other rows to compare along with the pending ones, and their expected values.
-    pub(super) expected: Vec<(Bytes, Option<Bytes>)>,
-    /// A row that changes with the map has been compared, or is pending.
-    pub(super) compares_map: bool,
-}
 
 #[async_trait]
 impl CatalogAccess for SessionTransaction {

@@ -29,30 +29,6 @@ use crate::store::catalog::{
 /// How often the catalog is read before a conflict with other commits is reported.
 const REFRESH_ATTEMPTS: usize = 10;
 
-/// The state of a transaction's DDL that savepoints do not restore.
-#[derive(Default)]
-pub(super) struct DdlState {
-    /// Its changes are merged at the commit.
-    pub(super) merges: bool,
-    /// DDL has begun to work on its catalog, which must not be replaced unnoticed.
-    pub(super) has_begun: bool,
-    exclusive: BTreeSet<u32>,
-    shared: BTreeSet<u32>,
-    /// Some change has left rows behind for the cleanup.
-    releases_storage: bool,
-    /// Above every id that it was given.
-    next_storage_id: u32,
-}
-
-impl DdlState {
-    /// Notes that the DDL locks on these keys have been released.
-    pub(super) fn forget_locks(&mut self, released: &BTreeSet<Bytes>) {
-        for locked in [&mut self.exclusive, &mut self.shared] {
-            locked.retain(|id| !released.contains(&object_lock_key(*id)));
-        }
-    }
-}
-
 /// Catalog rows as they are stored, by id; `None` deletes.
 type EncodedRows = Vec<(u32, Option<Bytes>)>;
 

@@ -349,7 +349,7 @@ impl SessionTransaction {
     }
 
     /// Resets the tables of a statement that is retried, and validates everything before it.
-    pub(super) async fn restart(&mut self) -> Result<(), Error> {
+    pub(super) async fn reset_for_retry(&mut self) -> Result<(), Error> {
         let Some(weak) = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) else {
             return Ok(());
         };

@@ -12,27 +12,10 @@ use quorate_txn::coordinator::IfHeld;
 use quorate_txn::protocol::{LockMode, SetId};
 
 use super::SessionTransaction;
+use super::state::{FastPath, Optimistic};
 
 /// A statement that locks more keys waits for the others, because its retry would waste too much.
 const KEYS_MAX: usize = 1024;
-
-/// How a single-statement transaction may start at this instance's own element.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FastPath {
-    /// A read that needs no message if the element has a lease.
-    Lease,
-    /// It changes a row without locking it first, so that its commit is its only message.
-    Optimistic,
-}
-
-/// The state of a statement that runs optimistically.
-#[derive(Default)]
-pub(super) struct Optimistic {
-    /// The number of keys that it has locked.
-    keys: usize,
-    /// At READ COMMITTED, the key that was read without its lock, and the mode of that lock.
-    skipped_lock: Option<(SetId, Bytes, LockMode)>,
-}
 
 impl SessionTransaction {
     /// Whether the running statement may become optimistic.

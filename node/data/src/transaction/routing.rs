@@ -5,7 +5,6 @@
 
 mod batch;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,34 +14,17 @@ use futures::stream::FuturesUnordered;
 use quorate_sql::error::Error;
 use quorate_sql::storage::Placement;
 use quorate_sql::storage::changes::STORAGE_IDS;
-use quorate_txn::coordinator::{Coordinator, Omissions, Options, TxnError};
+use quorate_txn::coordinator::{Coordinator, Options, TxnError};
 use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
 
 use super::SessionTransaction;
-use super::id_set::IdSet;
 use crate::database::errors::{map_changed_error, recovering_error, require_disk_space};
 use crate::database::state::Access;
-use crate::store::catalog::MAP;
-use crate::store::catalog::VersionRow;
+use crate::store::catalog::{MAP, VersionRow};
 
 /// How long only the nearest set is asked, when any set would do.
 const HEAD_START: Duration = Duration::from_millis(100);
-
-/// The state of a transaction that may return partial results.
-#[derive(Default)]
-pub(super) struct PartialResults {
-    /// The running statement may omit sets.
-    pub(super) allowed: bool,
-    /// Whether a set has answered when it was first needed. One that fails later fails the statement.
-    responded: BTreeMap<SetId, bool>,
-    /// Omitted sets that have not been reported to the client.
-    pub(super) omitted_sets: Vec<SetId>,
-    /// In-doubt transactions whose rows are left out.
-    omissions: Omissions,
-    /// The set numbers reported to the client in this statement.
-    pub(super) reported: IdSet,
-}
 
 impl SessionTransaction {
     /// The set in which copies of duplicate rows are read: one in use already or about to be, else one led nearby.

@@ -8,22 +8,9 @@ use quorate_async_trait::async_trait;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{LockStrength, Placement, RowLocks};
 use quorate_txn::coordinator::LockWaitLimit;
-use quorate_txn::protocol::{SetId, Span};
+use quorate_txn::protocol::Span;
 
 use super::SessionTransaction;
-
-/// The state of a transaction's row locks. The locks themselves are in the coordinator.
-#[derive(Default)]
-pub(super) struct RowLockState {
-    /// See [`quorate_txn::coordinator::Options::detects_deadlocks`].
-    pub(super) queues: bool,
-    /// All leaders know the four row lock modes.
-    pub(super) has_lock_modes: bool,
-    /// See [`quorate_sql::storage::StatementOptions::strict_locks`].
-    pub(super) strict_locks: bool,
-    /// The sets and storage ids of the parent tables that foreign key checks have locked as a whole.
-    pub(super) locked_parents: Vec<(SetId, u32)>,
-}
 
 #[async_trait]
 impl RowLocks for SessionTransaction {

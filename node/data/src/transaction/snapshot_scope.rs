@@ -6,73 +6,12 @@
 use std::sync::atomic::Ordering;
 
 use quorate_levels::Feature;
-use quorate_sql::catalog::Table;
 use quorate_sql::error::Error;
-use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::ReadView;
-use quorate_txn::protocol::SetId;
 
 use super::SessionTransaction;
 use crate::database::state::Access;
-use crate::store::catalog::{CatalogSnapshot, VersionRow};
-
-/// The replica sets that the running statement can read.
-#[derive(Default)]
-pub(super) struct StatementScope {
-    /// Its snapshot serves no later statement.
-    has_own_snapshot: bool,
-    /// See [`quorate_sql::storage::Declarations::planned_tables_only`].
-    pub(super) is_complete: bool,
-    sets: Sets,
-    /// The set in which it reads duplicated rows, if it reads no others.
-    pub(super) duplicates_set: Option<SetId>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Sets {
-    /// Only duplicated rows, if any.
-    #[default]
-    Any,
-    One(SetId),
-    Several,
-}
-
-impl StatementScope {
-    pub(super) fn new(has_own_snapshot: bool) -> StatementScope {
-        StatementScope { has_own_snapshot, ..StatementScope::default() }
-    }
-
-    pub(super) fn add(&mut self, table: &Table, catalog_snapshot: &CatalogSnapshot) {
-        self.sets = match (Placement::of_all(table), self.sets) {
-            // Partitions and children are opened while the statement runs.
-            _ if table.is_partitioned() || table.has_children() => Sets::Several,
-            (placement, sets) if placement == Placement::Duplicate || !table.has_storage() => sets,
-            (Placement::Slot(slot), Sets::Any) => Sets::One(catalog_snapshot.map.owner(slot)),
-            (Placement::Slot(slot), Sets::One(set)) if catalog_snapshot.map.owner(slot) == set => Sets::One(set),
-            _ => Sets::Several,
-        };
-    }
-
-    /// Notes a table whose rows it may lock. Duplicated rows are locked in every set.
-    pub(super) fn add_locked(&mut self, table: &Table) {
-        if Placement::of_all(table) == Placement::Duplicate {
-            self.sets = Sets::Several;
-        }
-    }
-
-    /// Whether its snapshot serves only reads of duplicated rows, which any set has.
-    pub(super) fn reads_only_duplicates(&self) -> bool {
-        self.sets == Sets::Any && self.has_own_snapshot && self.is_complete
-    }
-
-    fn only_set(&self) -> Option<SetId> {
-        if let Sets::One(set) = self.sets {
-            Some(set).filter(|_| self.has_own_snapshot && self.is_complete)
-        } else {
-            None
-        }
-    }
-}
+use crate::store::catalog::VersionRow;
 
 impl SessionTransaction {
     /// Gives the read view, or else the transaction, a read snapshot. Without one, reads are validated.

@@ -9,27 +9,8 @@ use quorate_sql::error::Error;
 use quorate_sql::storage::{Declarations, DetachedReadView, Isolation, ReadOnlyScope, StatementControl};
 use quorate_txn::coordinator::LockWaitLimit;
 
-use super::optimistic::{FastPath, Optimistic};
-use super::routing::PartialResults;
-use super::snapshot_scope::StatementScope;
+use super::state::FastPath;
 use super::{GlobalSnapshotAt, SessionTransaction};
-
-/// The state of the running statement.
-#[derive(Default)]
-pub(super) struct StatementState {
-    /// A statement has begun.
-    pub(super) has_begun: bool,
-    /// The statement is the whole transaction, and is not a retry.
-    pub(super) is_first_attempt: bool,
-    /// The statement uses a table.
-    pub(super) has_table: bool,
-    /// How its first read by key may bypass the leader.
-    pub(super) fast_path: Option<FastPath>,
-    pub(super) optimistic: Option<Optimistic>,
-    pub(super) lock_timeout: Option<Duration>,
-    pub(super) scope: StatementScope,
-    pub(super) partial: PartialResults,
-}
 
 impl SessionTransaction {
     fn declare_read_only(&mut self, scope: ReadOnlyScope) {
@@ -109,7 +90,7 @@ impl StatementControl for SessionTransaction {
     }
 
     async fn restart(&mut self) -> Result<(), Error> {
-        self.restart().await
+        self.reset_for_retry().await
     }
 
     async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
