@@ -29,8 +29,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
 use super::distributor::Throttle;
+use super::panics::{self, END_PROCESS};
 use super::uploads::LeaderUploads;
-use super::{END_PROCESS, panics};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 

@@ -15,7 +15,7 @@ use quorate_platform::Tasks;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
-use super::{END_PROCESS, panics};
+use super::panics::{self, END_PROCESS};
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::membership::ManagementMembership;
 

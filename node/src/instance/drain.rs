@@ -12,7 +12,8 @@ use quorate_gateway::Gateway;
 use quorate_raft::Group;
 use tokio_util::sync::CancellationToken;
 
-use super::{Services, presence};
+use super::presence;
+use super::services::Services;
 
 /// The polling interval for remaining sessions and leaderships.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -13,8 +13,8 @@ use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Peers, Service};
 use tokio::sync::watch;
 
-use super::Services;
 use super::databases::DatabaseRegistry;
+use super::services::Services;
 use crate::config::Config;
 
 /// The peer service for instance queries.

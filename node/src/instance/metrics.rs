@@ -16,10 +16,10 @@ use quorate_proto::admin::{DatabaseStatus, ElementDetails};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
 
-use super::Services;
 use super::databases::DatabaseRegistry;
 use super::directory::DataDirectory;
 use super::presence::{Phase, ProbeResponse};
+use super::services::Services;
 use crate::config::Config;
 use crate::management::bootstrap_protocol::BootstrapService;
 use crate::metrics::{self, Metric};

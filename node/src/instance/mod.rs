@@ -28,6 +28,7 @@ mod panics;
 mod port;
 mod roles;
 mod runtimes;
+mod services;
 mod spill;
 mod uploads;
 mod verify;
@@ -47,7 +48,7 @@ use futures::future::BoxFuture;
 use quorate_data::{Disk, Elements, TransactionSettings};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
-use quorate_platform::OnPanic::{self, EndTask};
+use quorate_platform::OnPanic::EndTask;
 use quorate_platform::{Listener, Tasks};
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{Identity as PeerIdentity, Peers};
@@ -73,30 +74,13 @@ use directory::{DataDirectory, GridMembership, Identity};
 use distributor::Distributor;
 use file_limits::FileLimits;
 use memory::MemoryLimit;
+use panics::END_PROCESS;
 use port::OperatorPort;
 use runtimes::Runtimes;
+use services::Services;
 
 /// How long operators' requests may take to finish when the instance stops.
 const OPERATOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The panic rule for tasks without which the instance must not run.
-const END_PROCESS: OnPanic = OnPanic::EndProcess(quorate_raft::fatal);
-
-/// The services that run once the instance belongs to a grid.
-pub(crate) struct Services {
-    pub membership: GridMembership,
-    pub peers: Peers,
-    pub elements: Arc<Elements>,
-    pub management: Arc<ManagementMembership>,
-    pub raft: RaftHost,
-    pub distributor: Arc<Distributor>,
-    /// Works on backups and restores while this instance is the active manager.
-    backups: Arc<backups::Backups>,
-    failovers: Arc<failovers::Failovers>,
-    /// The source of the configuration.
-    origin: crate::config::ConfigArgs,
-    pub stop: Stop,
-}
 
 /// Runs an instance until `stop`. The future is boxed, so that the calling crate need not compile it again.
 pub fn run(config: Config, stop: Stop) -> BoxFuture<'static, anyhow::Result<()>> {

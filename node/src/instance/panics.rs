@@ -2,12 +2,15 @@
 //!
 //! A job holds no replicated state: it works through transactions and resumes from what is stored, as it does after a
 //! change of the active manager. Ending the process would only pass the same job, and the same panic, to the next
-//! manager. Work that does change a replica runs with [`quorate_platform::OnPanic::EndProcess`] or
-//! [`quorate_raft::abort_on_panic`] instead.
+//! manager. Work that does change a replica runs with [`END_PROCESS`] or [`quorate_raft::abort_on_panic`] instead.
 
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt as _;
+use quorate_platform::OnPanic;
+
+/// The panic rule for tasks without which the instance must not run.
+pub(super) const END_PROCESS: OnPanic = OnPanic::EndProcess(quorate_raft::fatal);
 
 /// A job panicked. The panic hook has logged where.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

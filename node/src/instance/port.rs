@@ -24,9 +24,9 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 use uuid::Uuid;
 
-use super::Services;
 use super::databases::DatabaseRegistry;
 use super::directory::{DataDirectory, GridMembership};
+use super::services::Services;
 use super::{backups, instance_query, verify};
 use crate::config::check::{self, CheckedConfig};
 use crate::management::bootstrap_protocol::{self, BootstrapService, InitialInstances};

@@ -18,7 +18,7 @@ use quorate_txn::protocol::{Failure, Operation, Refusal, Reply, Request, Sender,
 use quorate_txn::traits::{CallError as SetError, SetRouter as _};
 use tokio::time::Instant;
 
-use super::Services;
+use super::services::Services;
 
 /// Requests an element's hash at a mark.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 3;
