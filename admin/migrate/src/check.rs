@@ -12,12 +12,13 @@ use std::fmt;
 use quorate_shell::wire::Report;
 
 use self::stub_table::StubTable;
+use crate::Args;
+use crate::error::{Error, describe};
 use crate::locale::Locale;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan, Step, view_of_rule};
 use crate::session::{Session, identifier};
 use crate::source::{Source, read_tsvector_columns};
 use crate::staging::Staging;
-use crate::{Args, Error, describe};
 
 /// The part of a statement that a report quotes.
 const EXCERPT_CHARS: usize = 200;

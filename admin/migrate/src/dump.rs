@@ -10,8 +10,9 @@ use quorate_shell::wire::Target;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
+use crate::Args;
+use crate::error::Error;
 use crate::source::Source;
-use crate::{Args, Error};
 
 /// The first pg_restore that accepts `--file=-`.
 const OLDEST_CLIENT: u32 = 12;

@@ -26,11 +26,14 @@ pub(crate) use self::publisher::check;
 use self::apply::{Applier, Stop};
 use self::publisher::Publisher;
 use self::state::State;
+use crate::copy::{self, CheckedSource, EXIT_REFUSED};
+use crate::error::Error;
 use crate::load::Load;
 use crate::session::{Session, identifier};
 use crate::source;
 use crate::staging::{self, Staging};
-use crate::{Args, CheckedSource, EXIT_REFUSED, Error, dump, interruptible, print_line};
+use crate::terminal::{interruptible, print_line};
+use crate::{Args, dump};
 
 /// The servers and names of one migration.
 struct Migration<'a> {
@@ -156,7 +159,7 @@ async fn follow(mut applier: Applier<'_>) -> Result<(), Error> {
 
 /// Creates the following database. Returns false if the check refuses something.
 async fn copy(args: &Args, from: &Target, staging: &mut Staging) -> Result<bool, Error> {
-    let Some(checked) = interruptible(crate::read_and_check(args, from, staging)).await? else { return Ok(false) };
+    let Some(checked) = interruptible(copy::read_and_check(args, from, staging)).await? else { return Ok(false) };
     let slot = publisher::slot_name(from, staging.target());
     let mut guard = Publisher::connect(from, slot.clone()).await?;
     guard.lock().await?;
@@ -191,18 +194,18 @@ async fn copy_at_slot(
     publisher.remove().await?;
     publisher.publish(&tables).await?;
     let snapshot = publisher::export_snapshot(from, source::SIDE, Some(slot)).await?;
-    let mut source = crate::open_source(args, from, Some(&snapshot.name)).await?;
+    let mut source = copy::open_source(args, from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
     let state = State::read(args, &plan, &entries, &mut source, &mut publisher).await?;
     publisher.close().await;
     state.require_same_schema(&dump::read(args, from, &source).await?)?;
 
-    let (table_count, rows) = crate::fill(&Load { plan: &plan, from, jobs: args.jobs.into() }, source, staging).await?;
+    let (table_count, rows) = copy::fill(&Load { plan: &plan, from, jobs: args.jobs.into() }, source, staging).await?;
     let mut target = staging.connect_to_load().await?;
     state.store(&mut target, snapshot.position).await?;
     target.close().await;
     staging.publish(&staging.following_name()).await?;
-    crate::remind_of_warnings(warnings);
+    copy::remind_of_warnings(warnings);
     print_line(&format!("The copy is complete. Tables: {table_count}. Rows: {rows}. All counts and checksums match."));
     Ok(())
 }

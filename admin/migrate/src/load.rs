@@ -10,12 +10,13 @@ use std::collections::{BTreeMap, VecDeque};
 use futures::future::try_join_all;
 use quorate_shell::wire::Target;
 
+use crate::error::Error;
 use crate::plan::{Phase, Plan, Step};
 use crate::rows::{self, Outcome};
 use crate::session::Session;
 use crate::source::{Source, Table, set_sequences};
 use crate::staging::{Progress, Staging};
-use crate::{Error, print_line};
+use crate::terminal::print_line;
 
 pub(crate) struct Load<'a> {
     pub(crate) plan: &'a Plan,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::Error;
 use crate::dump::Entry;
+use crate::error::Error;
 use crate::session::identifier;
 use crate::settings::Setting;
 use crate::source::Source;

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use quorate_platform::{Pause, RetryPolicy};
 
+use crate::error::Error;
 use crate::session::Session;
-use crate::{Error, print_line};
+use crate::terminal::print_line;
 
 /// The total pause after which a statement is given up.
 const TOTAL_PAUSE_MAX: Duration = Duration::from_secs(60);

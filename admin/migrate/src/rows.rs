@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::error::Error;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::Session;
 use crate::source::Table;
 use crate::staging::Progress;
-use crate::{Error, pluralize, print_line};
+use crate::terminal::{pluralize, print_line};
 
 /// Each batch is a transaction, so only one is retried after a conflict or failover.
 const BATCH_BYTES: usize = 4 << 20;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_shell::wire::{Connection, Event, Failure, Server, Target};
 
-use crate::Error;
+use crate::error::Error;
 
 /// The first ones fix the text of values, and the others are those that a dump expects. JIT compilation would add
 /// seconds to the catalog queries in a cutover's pause.

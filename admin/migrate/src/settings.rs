@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::Error;
+use crate::error::Error;
 use crate::session::{Session, literal};
 
 const ISOLATION: &str = "default_transaction_isolation";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_shell::wire::Target;
 
-use crate::Error;
+use crate::error::Error;
 use crate::locale::{Collation, Locale};
 use crate::session::{Session, literal};
 use crate::settings::Settings;

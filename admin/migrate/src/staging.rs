@@ -13,10 +13,11 @@ use quorate_shell::wire::Target;
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::error::Error;
 use crate::locale::Locale;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
-use crate::{Error, print_line};
+use crate::terminal::print_line;
 
 pub(crate) const SIDE: &str = "target";
 /// Leaves space for the rest of a temporary name within an identifier.

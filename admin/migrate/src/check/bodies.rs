@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::statement_error;
-use crate::Error;
+use crate::error::Error;
 use crate::plan::Step;
 use crate::session::Session;
 use crate::tokens::{self, Kind, Token};

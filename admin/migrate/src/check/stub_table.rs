@@ -6,7 +6,7 @@
 use quorate_shell::wire::Report;
 
 use super::attempt;
-use crate::Error;
+use crate::error::Error;
 use crate::session::Session;
 use crate::tokens::{self, Token};
 

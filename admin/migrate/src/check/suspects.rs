@@ -7,11 +7,11 @@
 use quorate_shell::wire::Report;
 
 use super::{Findings, skip_option, statement_error};
+use crate::error::{Error, describe};
 use crate::plan::Plan;
 use crate::rows::{key_of, without_last_fields};
 use crate::session::{Session, literal};
 use crate::source::{Source, Table};
-use crate::{Error, describe};
 
 /// A quarter of the target's limits, because a value can be larger than its text.
 const SUSPECT_ROW_BYTES: usize = 4 << 20;

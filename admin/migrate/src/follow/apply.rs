@@ -16,8 +16,9 @@ use super::batch::Batch;
 use super::publisher::Publisher;
 use super::state::{self, State};
 use super::stream::Changes;
+use crate::error::Error;
 use crate::session::{Session, identifier};
-use crate::{Error, pluralize, print_line};
+use crate::terminal::{pluralize, print_line};
 
 /// Changes are written once their messages have this size.
 const BATCH_BYTES: usize = 2 << 20;

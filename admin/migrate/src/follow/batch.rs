@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use quorate_replication::Malformed;
 use quorate_replication::pgoutput::{Cell, Change};
 
-use crate::Error;
+use crate::error::Error;
 use crate::session::{Session, literal};
 
 /// The keys in one DELETE.

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 
 use super::publisher::Publisher;
 use super::state::State;
+use crate::error::Error;
+use crate::rows;
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Table};
-use crate::{Error, print_line, rows};
+use crate::terminal::print_line;
 
 struct Version {
     /// The publication has all changes of all rows and columns.

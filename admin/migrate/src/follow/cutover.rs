@@ -23,11 +23,13 @@ use super::reverse::{self, ReverseReplication};
 use super::schema::{self, Schema};
 use super::state::{self, State};
 use super::stream::Changes;
+use crate::error::Error;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
 use crate::source::{SIDE, Sequence, read_sequences, set_sequences};
 use crate::staging::Staging;
-use crate::{Args, Error, dump, interruptible, print_line};
+use crate::terminal::{interruptible, print_line};
+use crate::{Args, copy, dump};
 
 /// The pause begins once a round of catching up takes no longer than this.
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -139,7 +141,7 @@ async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<
     catch_up(applier, &mut publisher).await?;
     let versions = Versions::read(state, &mut publisher).await?;
     let snapshot = publisher::export_snapshot(from, SIDE, None).await?;
-    let mut source = crate::open_source(&state.options(migration.args), from, Some(&snapshot.name)).await?;
+    let mut source = copy::open_source(&state.options(migration.args), from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
     state.require_same_tables(&mut source.session).await?;
     applier.run(Stop::At(snapshot.position)).await?;
@@ -166,7 +168,7 @@ async fn prepare(
     let args = state.options(migration.args);
     // Read before the dump, so that every change is either in the dump or a difference in the pause.
     let schema = Schema::read(&mut publisher.session, &args).await?;
-    let source = crate::open_source(&args, migration.from, None).await?;
+    let source = copy::open_source(&args, migration.from, None).await?;
     state.require_same_schema(&dump::read(&args, migration.from, &source).await?)?;
     source.session.close().await;
     schema::warn_of_roles(&mut publisher.session, target, &args).await?;

@@ -17,8 +17,10 @@ use super::publisher::Publisher;
 use super::schema::Schema;
 use super::state::State;
 use super::stream::Changes;
+use crate::Args;
+use crate::error::Error;
 use crate::session::Session;
-use crate::{Args, Error, interruptible, print_line};
+use crate::terminal::{interruptible, print_line};
 
 /// The source is reopened if the last changes take longer.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);

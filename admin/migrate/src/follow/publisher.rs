@@ -8,9 +8,9 @@ use quorate_replication::Lsn;
 use quorate_shell::wire::Target;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Error;
 use crate::check::Findings;
 use crate::dump::OWN_OBJECT_PREFIX;
+use crate::error::Error;
 use crate::plan::Plan;
 use crate::session::{Session, identifier, literal};
 use crate::source::{RELATIONS, SIDE, Source};

@@ -18,11 +18,13 @@ use super::publisher::{self, Publisher};
 use super::schema::{self, Schema};
 use super::state::{self, State};
 use super::{Migration, follow};
+use crate::Args;
 use crate::dump::OWN_OBJECT_PREFIX;
+use crate::error::Error;
 use crate::session::{Session, literal};
 use crate::source::{self, RELATIONS, Source, read_tables};
 use crate::staging::{SIDE, Staging};
-use crate::{Args, Error, interruptible, print_line};
+use crate::terminal::{interruptible, print_line};
 
 /// The name of the grid's slot and publication.
 fn slot_name() -> String {

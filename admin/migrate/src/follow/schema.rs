@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::state::{DDL_NOT_REPLICATED, first_difference};
+use crate::Args;
+use crate::error::Error;
 use crate::session::Session;
-use crate::{Args, Error, print_line};
+use crate::terminal::print_line;
 
 const DEFINITION: &str = "definition";
 const PRINTED: &str = "printed definition";

@@ -12,11 +12,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::publisher::Publisher;
 use super::schema::{CutoverSchemas, Schema};
+use crate::Args;
 use crate::dump::Entry;
+use crate::error::Error;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan};
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Source};
-use crate::{Args, Error};
 
 pub(super) const DDL_NOT_REPLICATED: &str = "Logical replication does not carry schema changes";
 pub(super) const ERASE: &str = "DROP SCHEMA IF EXISTS quorate_migrate CASCADE";

@@ -10,7 +10,7 @@ use quorate_replication::stream::{Downstream, Status};
 use quorate_shell::wire::Target;
 
 use super::publisher::{self, Publisher};
-use crate::Error;
+use crate::error::Error;
 use crate::session::{Session, identifier, literal};
 
 /// The time without a message after which the source is asked for its position.

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Digest, fields, key_of, shortened};
+use crate::error::Error;
 use crate::session::Session;
 use crate::source::Table;
-use crate::{Error, pluralize};
+use crate::terminal::pluralize;
 
 /// Reads a whole table, and returns the first row that `is_wanted` accepts.
 async fn find(
