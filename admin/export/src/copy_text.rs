@@ -1,5 +1,12 @@
 //! COPY's text format, in which imports send their rows: one line for each row, with tabs between the values.
 
+use bytes::Bytes;
+
+use crate::Error;
+
+/// Passes COPY data to a function in chunks, until that returns `false`.
+pub(crate) type CopyProducer = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
+
 pub(crate) const NULL: &str = "\\N";
 
 /// Appends a value with its escapes.

@@ -5,6 +5,7 @@
 
 mod copy_text;
 mod csv;
+mod error;
 mod files;
 mod parquet;
 mod tables;
@@ -12,12 +13,13 @@ mod tables;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::SinkExt as _;
 use tokio::sync::mpsc;
 use tokio_postgres::Client;
 
 pub use crate::csv::{CsvOptions, DateOrder};
+use copy_text::CopyProducer;
+pub use error::Error;
 pub use files::Format;
 use tables::{Table, quoted};
 
@@ -28,64 +30,6 @@ const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET In
     SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0; SET row_security = off";
 
 const IMPORT_RETRIES: u32 = 4;
-
-/// Why nothing was exported or imported. The texts are for operators.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The request is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// A file cannot be written or read, or the database has refused its rows.
-    #[error("{}: {why}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        why: Box<Error>,
-    },
-    /// An I/O error.
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    /// An error of the Parquet library.
-    #[error(transparent)]
-    Parquet(#[from] ::parquet::errors::ParquetError),
-    /// The database has refused, or the connection broke.
-    #[error("{}", format_db_error(.0))]
-    Database(#[from] tokio_postgres::Error),
-}
-
-fn format_db_error(error: &tokio_postgres::Error) -> String {
-    let Some(refusal) = error.as_db_error() else {
-        return std::error::Error::source(error).map_or(error.to_string(), |cause| format!("{error}: {cause}"));
-    };
-    let more = [refusal.where_(), refusal.detail(), refusal.hint()].into_iter().flatten();
-    more.fold(format!("{} ({})", refusal.message(), refusal.code().code()), |text, more| format!("{text}; {more}"))
-}
-
-impl Error {
-    /// Whether the transaction certainly had no effect, and may succeed if it is retried.
-    fn is_rolled_back(&self) -> bool {
-        matches!(self.code(), Some("40001" | "40P01"))
-    }
-
-    /// Whether a unique constraint has refused a row.
-    #[must_use]
-    pub fn is_duplicate_key(&self) -> bool {
-        self.code() == Some("23505")
-    }
-
-    fn code(&self) -> Option<&str> {
-        match self {
-            Error::File { why, .. } => why.code(),
-            Error::Database(error) => error.code().map(|code| code.code()),
-            _ => None,
-        }
-    }
-
-    fn for_file(self, path: &Path) -> Error {
-        Error::File { path: path.to_owned(), why: Box::new(self) }
-    }
-}
 
 /// One table and its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,9 +140,6 @@ async fn import_once(
     client.batch_execute("COMMIT").await?;
     Ok(done)
 }
-
-/// Passes COPY data to a function in chunks, until that returns `false`.
-type CopyProducer = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
 
 /// Returns the number of rows, and notes for the user.
 async fn import_csv(

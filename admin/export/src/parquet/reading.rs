@@ -13,8 +13,9 @@ use parquet::schema::types::ColumnDescriptor;
 use tokio_postgres::types::Type;
 
 use super::{MICROS_PER_DAY, lists};
+use crate::Error;
+use crate::copy_text::{self, CopyProducer};
 use crate::tables::Table;
-use crate::{CopyProducer, Error, copy_text};
 
 /// Rows that are read at once.
 const BATCH_ROWS: usize = 1024;
