@@ -14,6 +14,7 @@ pub mod grid;
 pub mod history;
 pub mod nemesis;
 pub mod placement;
+mod progress;
 pub mod report;
 pub mod run;
 pub mod verdict;

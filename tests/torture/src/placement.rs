@@ -10,7 +10,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::client::{Failure, Protocol};
 use crate::grid::DATABASE;
-use crate::run::print_progress;
+use crate::progress::print_progress;
 use crate::workload::RunContext;
 
 /// The pause between two changes.

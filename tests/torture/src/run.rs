@@ -1,6 +1,5 @@
 //! One run, from its options to the directory with its history.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use crate::grid::{self, Grid};
 use crate::history::{Clock, RunMetadata};
 use crate::nemesis::{Fault, Faults, Nemesis};
 use crate::placement::Placement;
+use crate::progress::print_progress;
 use crate::workload::{self, Kind, RunContext};
 
 /// The interval at which leaders are polled.
@@ -82,11 +82,6 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
     let time = humantime::parse_duration(text)?;
     ensure!((Duration::from_millis(100)..=Duration::from_hours(24)).contains(&time), "give a time from 100ms to 24h");
     Ok(time)
-}
-
-/// Prints progress. If the output is closed, the run still continues and heals.
-pub(crate) fn print_progress(line: std::fmt::Arguments<'_>) {
-    drop(writeln!(std::io::stderr(), "{line}"));
 }
 
 impl Options {

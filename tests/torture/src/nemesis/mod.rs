@@ -73,7 +73,7 @@ impl Nemesis {
             };
             let struck = injector.inject(target, victim, hold, &mut StdRng::from_rng(&mut rng)).await;
             let (end, detail) = (self.clock.now(), struck.as_ref().cloned().unwrap_or_default());
-            crate::run::print_progress(format_args!("{:7.1} s  {name}: {detail}", crate::history::seconds(begin)));
+            crate::progress::print_progress(format_args!("{:7.1} s  {name}: {detail}", crate::history::seconds(begin)));
             let healed = injector.heal(target, victim).await;
             episodes.push(Episode {
                 name: name.clone(),

@@ -110,7 +110,7 @@ impl<W: Workload> Driver<'_, W> {
             let connected =
                 context.connect(number, context.protocol_of(number), number >= context.clients, &mut rng).await;
             if let Err(failure @ Failure { state: Some(SqlState::TOO_MANY_CONNECTIONS), .. }) = &connected {
-                crate::run::print_progress(format_args!(
+                crate::progress::print_progress(format_args!(
                     "a client of {} gives up: {:?}; use fewer --clients",
                     W::NAME,
                     failure.text

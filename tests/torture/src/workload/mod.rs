@@ -7,6 +7,7 @@ mod changes;
 mod driver;
 mod foreign_key;
 mod join;
+mod kinds;
 mod mutex;
 mod parent_lock;
 mod queue;
@@ -19,16 +20,16 @@ mod unique;
 
 use std::path::{Path, PathBuf};
 
-use futures::future::LocalBoxFuture;
 use rand::rngs::StdRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use driver::{Clients, RunContext};
+pub use kinds::{ALL, Kind};
 
 use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
-use crate::history::{self, Operation};
+use crate::history::Operation;
 use table::Table;
 
 /// A workload. Its value is the state from which it generates operations.
@@ -67,56 +68,6 @@ trait Workload: Default + 'static {
     fn check(history: &[Operation<Self::Action>], model: Model, found: &mut Anomalies);
 }
 
-/// A workload, whatever its operations are.
-#[derive(Debug)]
-pub struct Kind {
-    /// As in `--workloads`.
-    pub name: &'static str,
-    /// Whether it needs feature level 2.
-    pub needs_indexes: bool,
-    /// Whether a run of all workloads skips it if the server refuses its SQL.
-    pub is_optional: bool,
-    /// Creates the workload's tables, and returns its clients.
-    pub prepare: for<'a> fn(&'a RunContext) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
-    /// Judges the history in a file.
-    pub check: fn(&Path, Model) -> anyhow::Result<Anomalies>,
-}
-
-/// All workloads.
-pub const ALL: &[Kind] = &[
-    kind::<register::Registers>(),
-    kind::<transactions::ListAppend>(),
-    kind::<transactions::RwRegister>(),
-    kind::<transactions::LongFork>(),
-    kind::<transactions::WriteSkew>(),
-    kind::<bank::Bank>(),
-    kind::<set::Set>(),
-    kind::<queue::Queue>(),
-    kind::<unique::Unique>(),
-    kind::<foreign_key::ForeignKey>(),
-    kind::<parent_lock::ParentLock>(),
-    kind::<mutex::Mutex>(),
-    kind::<booking::Booking>(),
-    kind::<schema::Schema>(),
-    kind::<audit::Audit>(),
-    kind::<join::Join>(),
-    kind::<changes::Changes>(),
-];
-
-const fn kind<W: Workload>() -> Kind {
-    Kind {
-        name: W::NAME,
-        needs_indexes: W::NEEDS_INDEXES,
-        is_optional: W::IS_OPTIONAL,
-        prepare: |context| Box::pin(driver::prepare::<W>(context)),
-        check: |file, model| {
-            let mut found = Anomalies::default();
-            W::check(&history::read(file)?.collect::<anyhow::Result<Vec<_>>>()?, model, &mut found);
-            Ok(found)
-        },
-    }
-}
-
 /// The path of a workload's history in the directory of a run.
 pub fn history_file(directory: &Path, workload: &str) -> PathBuf {
     directory.join(format!("{workload}.jsonl"))
@@ -124,7 +75,7 @@ pub fn history_file(directory: &Path, workload: &str) -> PathBuf {
 
 /// The names of the anomalies in a history whose operations come one after the other.
 #[cfg(test)]
-fn anomalies<W: Workload>(operations: &[(W::Action, history::Outcome)]) -> String {
+fn anomalies<W: Workload>(operations: &[(W::Action, crate::history::Outcome)]) -> String {
     let timed = operations.iter().cloned().zip(0..).map(|((what, outcome), at)| Operation {
         what,
         begin: 2 * at,
