@@ -1,7 +1,8 @@
-//! What sessions of any gateways do with each other: advisory locks, notifications, signals, and the settings that they leave to later ones.
+//! Coordination between the sessions of all gateways: advisory locks, notifications, signals and default settings.
 //!
-//! All that has to last is rows, written by ordinary transactions. Messages between gateways ([`crate::session_registry`]) only wake those who wait, and tell
-//! whether a holder is still there; one that is lost costs time.
+//! All durable state is stored in rows, by ordinary transactions. Messages between gateways
+//! ([`crate::session_registry`]) only wake waiting sessions, and check whether a lock's holder still exists. A lost
+//! message therefore only causes a delay.
 
 mod advisory;
 mod defaults;
@@ -32,15 +33,15 @@ use crate::storage::{Database, Transaction, TransactionOptions};
 use crate::types::Type;
 use crate::value::{Array, Value};
 
-/// How long a commit waits for the gateways that it has news for.
+/// How long a commit waits for the other gateways to acknowledge a broadcast.
 const BROADCAST_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// One session's part in it.
+/// One session's coordination state.
 pub(crate) struct Coordination {
     database: Arc<dyn Database>,
     pub timer: Arc<dyn Timer>,
     pub registry_entry: Arc<SessionEntry>,
-    /// The session has used any of this. Most never do, and pay only for looking here.
+    /// The session has used `state`. Most sessions never do, and pay only for checking this flag.
     is_used: AtomicBool,
     /// See [`Coordination::set_waits_inline`].
     waits_inline: AtomicBool,
@@ -57,7 +58,7 @@ struct State {
     warnings: Vec<Notice>,
 }
 
-/// What a savepoint brings back.
+/// The state that a rollback to a savepoint restores.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Mark {
     locks: usize,
@@ -90,13 +91,14 @@ impl Coordination {
         self.is_used().then(|| self.state())
     }
 
-    /// Says whether the running statement has committed a transaction. It cannot be retried then, so its calls wait for
-    /// advisory locks themselves.
+    /// Set once the running statement has committed a transaction. The statement cannot be retried then, so its
+    /// functions wait for advisory locks themselves.
     pub(crate) fn set_waits_inline(&self, waits: bool) {
         self.waits_inline.store(waits, Ordering::Relaxed);
     }
 
-    /// Runs a function's call. Unless it [waits in place](Coordination::wait_in_place), it asks for a lock only once.
+    /// Runs a SQL function that involves other sessions. It tries an advisory lock only once, unless the statement
+    /// [waits inline](Coordination::set_waits_inline).
     pub(crate) async fn call(
         &self,
         call: GridCall,
@@ -126,7 +128,7 @@ impl Coordination {
         })
     }
 
-    /// Runs a function's call that concerns only this session.
+    /// Runs a SQL function that concerns only this session.
     pub(crate) fn call_local(&self, call: SessionCall<'_>) -> Result<Value, Error> {
         match call {
             SessionCall::Unlock(lock) => return Ok(Value::Bool(self.unlock(lock))),
@@ -165,7 +167,7 @@ impl Coordination {
         self.state_if_used().map(mark).unwrap_or_default()
     }
 
-    /// Takes back what the transaction has asked for since.
+    /// Discards the transaction-level locks, notifications and subscriptions that were added after the mark.
     pub(crate) fn restore(&self, mark: Mark) {
         if let Some(mut state) = self.state_if_used() {
             state.locks.restore(mark.locks);
@@ -173,7 +175,7 @@ impl Coordination {
         }
     }
 
-    /// Takes back what the statement has done for the session as a whole, since it runs again.
+    /// Undoes the running statement's session-level effects, before it is retried.
     pub(crate) fn undo_statement(&self) {
         if let Some(mut state) = self.state_if_used() {
             state.locks.undo_statement();
@@ -182,7 +184,8 @@ impl Coordination {
         }
     }
 
-    /// Commits a session's transaction with what it has asked for here.
+    /// Commits a session's transaction with its notifications and logical messages, if it still holds its advisory
+    /// locks.
     pub(crate) async fn commit(&self, mut transaction: Box<dyn Transaction>) -> Result<(), Error> {
         let outbox = std::mem::take(&mut self.state().outbox);
         let changes_defaults = std::mem::take(&mut self.state().changes_defaults);
@@ -199,7 +202,7 @@ impl Coordination {
         }
         transaction.commit().await?;
         if !has_written {
-            // Its snapshot may be one that nothing can be written from.
+            // A transaction that has only read may have a snapshot that allows no writes.
             self.send_in_own_transaction(&outbox).await?;
             if !outbox.messages.is_empty() {
                 self.feed().log_in_own_transaction(&outbox.messages).await?;

@@ -1,9 +1,9 @@
 //! A database in memory, which serves the built-in `postgres` database and the tests. It implements the storage traits
 //! with snapshots, validation, locks and outdated catalogs, and nothing distributed.
 //!
-//! It keeps versions in three "replica sets" and puts rows where their [`Placement`] says, so that a read in the wrong place finds nothing,
-//! as it would in a grid. Each [`MemoryDatabase`] handle is one gateway with a catalog cache of its own, which is only renewed when a
-//! transaction finds it outdated. Scans come in small pages.
+//! It keeps row versions in three simulated replica sets, according to each row's [`Placement`]. A read from the wrong
+//! set therefore finds nothing, as in a grid. Each [`MemoryDatabase`] handle is one gateway with its own catalog cache,
+//! which is refreshed only when a transaction finds it outdated. Scans return small pages.
 
 mod changes;
 mod ddl;
@@ -41,7 +41,7 @@ pub use ddl::DdlFault;
 const SETS: usize = 3;
 /// Rows of a page of a scan.
 const PAGE_ROWS: usize = 100;
-/// Ids below are left to a system that would have tables of its own.
+/// Lower ids are reserved for system tables.
 const FIRST_STORAGE_ID: u32 = 16_384;
 
 /// Versions of a row, the newest last.
@@ -58,11 +58,11 @@ struct State {
     next_age: u64,
     outcomes: HashMap<i64, &'static str>,
     locks: Locks,
-    /// Of all gateways, by their numbers.
+    /// The session registries of all gateways, by gateway number.
     registries: Vec<Weak<SessionRegistry>>,
-    /// Commits that are still to fail with 40001, for tests.
+    /// The number of upcoming commits that fail with 40001, for tests.
     conflicts_to_inject: u32,
-    /// Each with the newest commit in it. None is ever let go of.
+    /// Each epoch with its newest commit. Epochs never expire.
     epochs: Vec<(Epoch, u64)>,
     roles: Arc<Roles>,
     feature_level: u32,
@@ -156,7 +156,7 @@ impl MemoryDatabase {
         MemoryDatabase::gateway(self.state.clone(), self.cached_catalog())
     }
 
-    /// Sessions have to prove their roles from now on.
+    /// Requires sessions to authenticate from now on.
     pub fn secure(&self) {
         let state = &mut *lock(&self.state);
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
@@ -310,10 +310,10 @@ impl SequenceStore for MemoryDatabase {
 struct MemoryTransaction {
     database: MemoryDatabase,
     age: u64,
-    /// Differs from all others, repetitions included.
+    /// Identifies the transaction as a lock owner. Unlike `age`, it is new for each retry.
     owner: u64,
     snapshot: Option<u64>,
-    /// It reads at an epoch, which had this catalog.
+    /// The catalog of the epoch that the transaction reads, if it reads a historical snapshot.
     historical_catalog: Option<Arc<Catalog>>,
     keys_read: BTreeSet<(usize, Bytes)>,
     ranges_read: Vec<(usize, Range<Bytes>)>,
@@ -321,14 +321,14 @@ struct MemoryTransaction {
     /// Versions of the tables used, by their ids.
     tables_used: HashMap<u32, u32>,
     sequences_used: Vec<Sequence>,
-    /// Other catalog rows that it relies on, by their ids.
+    /// The other catalog rows that the transaction depends on, by id.
     rows_used: HashMap<u32, Option<ObjectDescriptor>>,
     expected: Vec<(Bytes, Option<Bytes>)>,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
-    /// The catalog given out last.
+    /// The catalog that was last returned to the session.
     catalog: Option<Arc<Catalog>>,
-    /// It relies on the catalog as a whole.
+    /// The transaction depends on the whole catalog.
     catalog_read: bool,
     altered: Option<Draft>,
     savepoints: Vec<Savepoint>,
@@ -339,17 +339,17 @@ struct MemoryTransaction {
     changes: ChangeLog,
     txid: Option<i64>,
     shared_id: Option<Arc<AtomicU64>>,
-    /// Of its first statement.
+    /// The isolation level of the first statement.
     isolation: Option<Isolation>,
-    /// Below serializable, the commit that its client reads at.
+    /// Below SERIALIZABLE, the commit as of which the client's queries read.
     read_view: Option<u64>,
-    /// There is no clock here: who has one does not wait.
+    /// This database has no timers, so a transaction with a lock timeout fails instead of waiting.
     lock_timeout: Option<Duration>,
     table_locks: NoTableLocks,
     backfill: NoBackfill,
 }
 
-/// What a savepoint brings back.
+/// The state that a rollback to a savepoint restores.
 struct Savepoint {
     number: u64,
     log_length: usize,

@@ -59,7 +59,7 @@ fn is_transient(error: &Error) -> bool {
 }
 
 impl Feed {
-    /// Costs nothing until it is used.
+    /// Creates a handle, without reading anything.
     pub fn new(database: Arc<dyn Database>, timer: Arc<dyn Timer>) -> Feed {
         Feed { database, timer }
     }
@@ -75,7 +75,7 @@ impl Feed {
         Ok(transaction)
     }
 
-    /// The database at an epoch that has all commits before the call.
+    /// A snapshot at a new epoch, which contains all commits before the call.
     async fn snapshot(&self) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         self.database
             .history()
@@ -95,7 +95,7 @@ impl Feed {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }
 
-    /// Retries an idempotent step while it loses races.
+    /// Retries an idempotent step after conflicts.
     async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
         &self,
         mut step: impl FnMut() -> F,

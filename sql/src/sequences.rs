@@ -1,15 +1,16 @@
-//! The numbers of sequences, as one session draws them.
+//! Sequence values, as one session draws them.
 //!
-//! Gateways take blocks from a stored [`counter`], so no number comes twice. `setval` and CYCLE begin a new *epoch*, and a session draws only from a
-//! block of an epoch that was the newest at some time in its statement. It learns that by asking a leader, or, for an INSERT that can be repeated
-//! unseen, by having the transaction compare the epoch together with the catalog, which costs no message.
+//! Gateways reserve ranges of values from a stored [`counter`], so no value is returned twice. `setval` and CYCLE begin
+//! a new *epoch* of the sequence. A session draws only from a range whose epoch was the newest at some time during the
+//! statement. It checks that with a read at a leader. An INSERT that can be retried automatically saves this message:
+//! its transaction validates the epoch together with the catalog.
 //!
-//! A block is fetched before each statement that is known to need one ([`SessionSequences::prepare`]), so `nextval` waits only
-//! when that block runs out.
+//! A range is reserved before each statement that is known to need one ([`SessionSequences::prepare`]), so `nextval`
+//! waits only when that range runs out.
 //!
-//! In a database with [`ordered`] sequences, those with `CACHE 1` have one block for all gateways instead.
+//! In a database with [`ordered`] sequences, those with `CACHE 1` have one range for all gateways instead.
 //!
-//! Every replica set keeps a [`bound`] of each counter, so that no number comes twice after the counter's set is lost.
+//! Every replica set keeps a [`bound`] of each counter, so that no value is reused after the counter's set is lost.
 
 mod bound;
 mod counter;
@@ -32,17 +33,17 @@ use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{Database, SequenceRange, Transaction};
 
-/// What a session knows of sequences.
+/// One session's sequence state.
 #[derive(Debug, Default)]
 pub(crate) struct SessionSequences {
     state: Mutex<SequenceState>,
-    /// False only if there are no batches and no expected rows. Most statements look at nothing else.
+    /// False only if there are no batches and no expected rows. Most statements check only this flag.
     has_batches: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct SequenceState {
-    /// By counter: the least epoch from which may be drawn.
+    /// By counter: the lowest epoch that the session may draw from.
     epochs: HashMap<u128, u64>,
     /// By sequence: `currval`.
     current: HashMap<u32, i64>,
@@ -73,7 +74,7 @@ impl SessionSequences {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is drawn next has to make sure of its epoch again.
+    /// Makes the next draw from each sequence check its epoch again.
     pub(crate) fn invalidate_epochs(&self) {
         self.state().epochs.clear();
     }
@@ -83,7 +84,8 @@ impl SessionSequences {
         self.has_batches.load(Ordering::Relaxed)
     }
 
-    /// Before each statement, nested ones too. It may follow a lock wait, so its values must not be older than it is.
+    /// Called before each statement, including nested ones. The statement may follow a lock wait, so it must not use
+    /// values that were reserved before it began.
     pub(crate) fn end_batches(&self) {
         if self.has_batches() {
             let mut state = self.state();
@@ -92,7 +94,7 @@ impl SessionSequences {
         }
     }
 
-    /// Has the running statement reserve so many values of each ordered sequence with its first request.
+    /// Makes the running statement reserve `rows` values of each ordered sequence with its first request.
     pub(crate) fn expect_rows(&self, rows: usize) {
         if rows > 1 {
             self.state().expected_rows = i64::try_from(rows).unwrap_or(i64::MAX);
@@ -116,13 +118,13 @@ impl SessionSequences {
         *state = SequenceState { temporary: std::mem::take(&mut state.temporary), ..SequenceState::default() };
     }
 
-    /// Takes the epoch of the gateway's block for the newest; `transaction` fails with 40001 if it is not.
+    /// Assumes that the epoch of the gateway's range is the newest. `transaction` fails with 40001 if it is not.
     pub(crate) fn assume_epoch(&self, database: &dyn Database, sequence: &Sequence, transaction: &mut dyn Transaction) {
         if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return;
         }
         let range = *database.sequences().sequence_ranges().for_counter(sequence.counter).range();
-        // One that cycles may end the epoch by this very statement.
+        // A sequence with CYCLE may end its epoch in this very statement.
         if let Some(SequenceRange { epoch, .. }) =
             range.filter(|range| range.used < range.size && !sequence.params.cycle)
         {
@@ -133,7 +135,8 @@ impl SessionSequences {
         }
     }
 
-    /// Sees to it that the gateway has a number for this session, unless another is quicker. Errors: 2200H, and those of transactions.
+    /// Makes sure that the gateway has a value for this session, though another session may take it first. Errors:
+    /// 2200H, and the errors of transactions.
     pub(crate) async fn prepare(&self, database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
         if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return Ok(());
@@ -204,7 +207,7 @@ impl SessionSequences {
         Some(state.record_value(sequence, number))
     }
 
-    /// `setval`. Errors: 22003, and those of transactions.
+    /// `setval`. Errors: 22003, and the errors of transactions.
     pub(crate) async fn set(
         &self,
         database: &dyn Database,

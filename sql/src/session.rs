@@ -1,17 +1,18 @@
-//! A session: settings, prepared statements, the transaction block, and the life of one statement in it.
+//! A client session: its settings, prepared statements and transaction block, and the execution of its statements.
 //!
-//! The gateway turns protocol messages into calls of [`Session`]; it never looks into SQL text itself.
+//! The gateway turns protocol messages into calls of [`Session`], and never parses SQL itself.
 //!
-//! - Simple queries: [`Session::script`], then [`Script::next`] until it gives `None`.
-//! - Extended queries: [`Session::prepare`], [`Session::execute`] and [`Session::sync`]. Outside a block everything between two Syncs is one implicit
-//!   transaction. A gateway that sees a Sync right behind an Execute says `then_sync = true`: the transaction then commits before the
-//!   answer is given out, and a lost race (40001) is repeated instead of reported.
-//! - After any `Err` of what is awaited the session has already failed or ended its transaction; `status` says which. For all other errors, those of
-//!   the protocol among them, the gateway calls [`Session::fail`].
+//! - Simple queries: [`Session::script`], then [`Script::next`] until it returns `None`.
+//! - Extended queries: [`Session::prepare`], [`Session::execute`] and [`Session::sync`]. Outside a block, everything
+//!   between two Syncs is one implicit transaction. If a Sync directly follows an Execute, the gateway passes
+//!   `then_sync = true`. The transaction then commits before the response is sent, so a serialization conflict (40001)
+//!   can be retried instead of reported.
+//! - When an async method returns `Err`, the session has already failed or ended its transaction; `status` says which.
+//!   For all other errors, including protocol errors, the gateway calls [`Session::fail`].
 //!
-//! Repeating: a statement that lost a race is run again as long as nothing of its transaction has been given out; that is, for the
-//! first statement of a transaction. For one that commits by itself, results up to 4 MiB are held back until the commit succeeded. At READ
-//! COMMITTED later statements are run again too (`repeat`).
+//! After a serialization conflict, a statement is retried automatically if the client has seen no result of its
+//! transaction, that is, if it is the transaction's first statement. An autocommit statement holds back up to 4 MiB of
+//! results until its commit has succeeded. At READ COMMITTED, later statements are retried too (see `retry`).
 
 mod activity;
 mod api;
@@ -77,7 +78,7 @@ use crate::storage::{Database, HistoricalSnapshot};
 use crate::types::Type;
 use crate::value::Value;
 
-/// Named statements a session may keep.
+/// The maximum number of named statements in a session.
 const STATEMENTS_MAX: usize = 10_000;
 
 /// One client's session. Its methods are called one at a time; [`Session::cancel_handle`] is for other threads.
@@ -88,7 +89,7 @@ pub struct Session {
     state: Arc<SessionState>,
     settings: Settings,
     cancel: CancelHandle,
-    /// Of the transaction that is open or was last; 0 as long as it has none.
+    /// The id of the open transaction, shared with other threads; 0 until the transaction has one.
     transaction_id: Arc<AtomicU64>,
     block: Block,
     /// `now()` of a block whose storage transaction has not begun.
@@ -96,22 +97,23 @@ pub struct Session {
     /// The characteristics that AND CHAIN passed to the block; none for a block that began otherwise.
     chained_modes: TransactionModes,
     open: Option<OpenTransaction>,
-    /// What the block reads, if not the present.
+    /// The snapshot that the block reads, after AS OF SYSTEM TIME or with an exported snapshot.
     historical_snapshot: Option<Arc<dyn HistoricalSnapshot>>,
     /// The snapshots that the transaction has exported. They stay readable until it ends.
     exported_snapshots: Vec<Arc<dyn HistoricalSnapshot>>,
-    /// An epoch is to be made behind the commit.
+    /// An epoch must be created after the commit.
     wants_epoch: bool,
     serial: u64,
-    /// Of the block, the oldest first.
+    /// The block's savepoints, oldest first.
     savepoints: Vec<Savepoint>,
-    /// What ended the transaction of a block with savepoints: there is nothing left to go on with, or to commit.
+    /// The error that aborted the storage transaction of a block with savepoints. Whatever needs the transaction later,
+    /// including the commit, fails with it again.
     abort_error: Option<Error>,
-    /// Portals bound after so many savepoints were made are gone.
+    /// See [`Session::take_portal_cutoff`].
     portal_cutoff: Option<u64>,
     statements: HashMap<String, Arc<Prepared>>,
     cursors: HashMap<String, Cursor>,
-    /// What runs is one of several statements of a simple query, which are a block of their own.
+    /// The running statement is one of several in a simple query, which form an implicit block.
     in_implicit_block: bool,
     /// The statements that are pipelined behind the running one.
     pipelined: Option<Arc<[PipelinedStatement]>>,
@@ -120,10 +122,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session of `user` in the database.
+    /// Creates a session of `user` in the database.
     ///
     /// # Errors
-    /// 22023 or 42704 for a setting of the startup message that makes no sense.
+    /// 22023 or 42704 for an invalid setting in the startup message.
     pub fn new(
         database: Arc<dyn Database>,
         user: String,
@@ -163,11 +165,11 @@ impl Session {
         })
     }
 
-    /// Parses and plans a text with one statement, or none. `parameter_types` are those that the client gave; `None` where it left the
-    /// type to the context.
+    /// Parses and plans a text with at most one statement. `parameter_types` come from the client; a type that is
+    /// `None` is inferred.
     ///
     /// # Errors
-    /// 42601 and others with a position (1-based character); the transaction has failed then.
+    /// Syntax and planning errors, with a position (1-based character). They fail the transaction.
     pub fn prepare<'a>(
         &'a mut self,
         sql: &'a str,
@@ -188,7 +190,7 @@ impl Session {
         if self.block != Block::Failed
             && let Some(prepared) = self.cache.prepared(sql, parameter_types)
         {
-            // Its columns may have changed since.
+            // The cached statement's columns may have changed since it was prepared.
             let catalog =
                 self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
             let settings = self.settings.snapshot();
@@ -210,10 +212,11 @@ impl Session {
         Ok(prepared)
     }
 
-    /// Runs a prepared statement with values of its parameter types. With `then_sync` an implicit transaction commits with it.
+    /// Runs a prepared statement with values of its parameter types. With `then_sync`, an implicit transaction commits
+    /// with the statement.
     ///
     /// # Errors
-    /// What the statement reports; 0A000 if tables have changed so that its result has other columns than were described.
+    /// The statement's errors; 0A000 if a schema change has altered the result columns since they were described.
     pub async fn execute(
         &mut self,
         statement: &Arc<Prepared>,
@@ -238,7 +241,7 @@ impl Session {
     /// Sync: commits an implicit transaction that is still open.
     ///
     /// # Errors
-    /// What the commit reports.
+    /// The commit's errors.
     pub async fn sync(&mut self) -> Result<(), Error> {
         if !self.sync_commits() {
             return Ok(());
@@ -253,18 +256,18 @@ impl Session {
         self.block == Block::None && (self.open.is_some() || self.settings.is_changed())
     }
 
-    /// The statements of a simple query, to be run one by one.
+    /// Parses a simple query into statements, which the caller runs one by one.
     ///
     /// # Errors
-    /// 42601 and 0A000 for any of them, before the first is run.
+    /// 42601 or 0A000 if any of the statements cannot be parsed. None has run then.
     pub fn script(&mut self, sql: &str) -> Result<Script, Error> {
-        // A request that came for what ran before means nothing for this.
+        // A cancel request for an earlier query must not cancel this one.
         self.cancel.clear();
         match self.cache.script(sql, &self.identity.database) {
             Ok(statements) => Ok(Script::new(statements)),
             Err(error) => {
                 if !self.fail_at_savepoint(&error) {
-                    // Nothing can be awaited here; dropping the transaction rolls it back as well.
+                    // This function cannot await a rollback, but dropping the transaction rolls it back too.
                     self.open = None;
                     if self.block == Block::Open {
                         self.block = Block::Failed;
@@ -276,17 +279,17 @@ impl Session {
         }
     }
 
-    /// All that ParameterStatus reports at the start.
+    /// The settings that ParameterStatus reports at startup.
     pub fn parameter_status(&self) -> Vec<(&'static str, String)> {
         self.settings.parameter_status()
     }
 
-    /// What ParameterStatus has to report since the last call.
+    /// The settings for ParameterStatus that have changed since the last call.
     pub fn parameter_changes(&mut self) -> Vec<(String, String)> {
         self.settings.changes()
     }
 
-    /// Notices since the last call, to be sent before the end of the answer.
+    /// The notices since the last call, which must be sent before the end of the response.
     pub fn notices(&mut self) -> Vec<NoticeMessage> {
         let mut notices = std::mem::take(&mut self.notices);
         notices.append(&mut self.state.coordination.warnings());
@@ -298,39 +301,39 @@ impl Session {
         notices.into_iter().map(NoticeMessage::from).chain(of_routines).collect()
     }
 
-    /// Forgets a cancel request that came for what ran before.
+    /// Discards a cancel request that was meant for an earlier statement.
     pub fn clear_cancel(&self) {
         self.cancel.clear();
     }
 
-    /// For cancel requests.
+    /// A handle with which other threads cancel the running statement.
     pub fn cancel_handle(&self) -> CancelHandle {
         self.cancel.clone()
     }
 
-    /// Where the id of the open transaction can be read from other threads; 0 as long as it has none.
+    /// The id of the open transaction, readable from other threads; 0 until the transaction has one.
     pub fn transaction_id(&self) -> Arc<AtomicU64> {
         self.transaction_id.clone()
     }
 
-    /// How values are read and printed, by the settings in force.
+    /// The current settings for parsing and printing values.
     pub fn format_settings(&self) -> &FormatSettings {
         self.settings.format()
     }
 
-    /// Replaces each `regclass` and `regtype` in values that go out as text by its name.
+    /// Replaces each `regclass` and `regtype` by its name, in values that are sent as text.
     pub fn resolve_object_names<'v>(&self, ty: &Type, values: impl Iterator<Item = &'v mut Value>) {
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.session_context().for_statement(&catalog, self.now());
         values.for_each(|value| *value = crate::cast::with_object_names(&context, value, ty));
     }
 
-    /// How long the client may send nothing, as things stand now; `None` without a limit.
+    /// How long the client may stay idle in the current transaction status; `None` without a limit.
     pub fn idle_timeout(&self) -> Option<std::time::Duration> {
         self.settings.idle_timeout(self.status() != TransactionStatus::Idle)
     }
 
-    /// `tcp_keepalives_idle` and its kin.
+    /// `tcp_keepalives_idle` and the related settings.
     pub fn keep_alive(&self) -> crate::settings::KeepAlive {
         self.settings.keep_alive()
     }
@@ -340,10 +343,10 @@ impl Session {
         self.settings.get("application_name").unwrap_or_default()
     }
 
-    /// Keeps a statement under a name; `""` is the unnamed one, which may be replaced.
+    /// Stores a statement under a name. The unnamed statement (`""`) may be replaced.
     ///
     /// # Errors
-    /// 42P05 if the name is taken, 53400 if there are too many, 53200.
+    /// 42P05 if the name is taken, 53400 if there are too many statements, 53200 if memory is short.
     pub fn store_statement(&mut self, name: &str, statement: Arc<Prepared>) -> Result<(), Error> {
         if self.statements.len() >= STATEMENTS_MAX && !self.statements.contains_key(name) {
             let message = format!("a session may keep at most {STATEMENTS_MAX} prepared statements");
@@ -368,7 +371,7 @@ impl Session {
         }
     }
 
-    /// The statement kept under a name.
+    /// The statement stored under a name.
     ///
     /// # Errors
     /// 26000.
@@ -383,7 +386,7 @@ impl Session {
         })
     }
 
-    /// The same, to make a portal of: FETCH gives the columns of the cursor that there is now.
+    /// [`Session::statement`] for Bind. A FETCH is described again, with the columns that its cursor has now.
     ///
     /// # Errors
     /// 26000.
@@ -395,12 +398,12 @@ impl Session {
         Ok(Arc::new(Prepared { compiled, parameters: Vec::new(), columns: self.fetched_columns(fetch) }))
     }
 
-    /// Forgets a statement; one that does not exist is no error.
+    /// Removes a stored statement, if it exists.
     pub fn close_statement(&mut self, name: &str) {
         self.statements.remove(name);
     }
 
-    /// Ends the session; what is open is rolled back.
+    /// Ends the session, and rolls back its open transaction.
     pub fn close(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.roll_back().await;

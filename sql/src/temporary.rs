@@ -1,8 +1,8 @@
 //! The temporary tables and sequences of one session: a catalog overlay, and rows in ordered maps.
 //!
 //! All of it is in the session's memory, in persistent maps, so a savepoint is a cheap copy. A session has one open
-//! transaction at a time. [`transaction`] wraps it, and is the only way by which `current` becomes `committed`.
-//! Sessions that never create a temporary object use unwrapped transactions.
+//! transaction at a time. [`transaction`] wraps it, and only its commit turns `current` into `committed`. Sessions that
+//! never create a temporary object use unwrapped transactions.
 
 mod snapshot;
 mod transaction;
@@ -28,12 +28,12 @@ use crate::table_statistics::TableStatistics;
 #[derive(Default)]
 pub(crate) struct TemporaryStore(Mutex<State>);
 
-/// The running DDL statement's relation to temporary objects.
+/// How the running DDL statement uses temporary objects.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct DdlScope {
     /// New ids are temporary ones.
     pub temporary_ids: bool,
-    /// It uses nothing of the stored catalog, which therefore need not be validated.
+    /// The statement uses nothing of the stored catalog, which therefore need not be validated.
     pub is_local: bool,
 }
 
@@ -42,7 +42,7 @@ struct State {
     committed: Snapshot,
     /// With the changes of the open transaction.
     current: Snapshot,
-    /// Not rolled back, so that no cached plan or statistics meet an id twice.
+    /// Not rolled back, so that cached plans and statistics never see an id reused.
     ids_used: u32,
     scope: DdlScope,
     /// The last merged catalog, with the stamp and overlay that it was made of. A stable stamp keeps plans cached.

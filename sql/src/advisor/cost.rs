@@ -9,9 +9,9 @@ use crate::catalog::{Index, IndexPlacement, Table};
 use crate::statistics::advice::PredictedCost;
 use crate::statistics::traces::{AccessKind, KEY_COLUMNS_MAX, TracedAccess};
 
-/// The work in each set of a read that asks all of them, with its global read snapshot.
+/// The work in each set of a read that goes to all of them, including its global read snapshot.
 const FAN_OUT_WORK: f64 = 2.0;
-/// A statement that reads only duplicated rows, in a set of its own instance.
+/// The work of a statement that reads only duplicated rows, from a replica set on its own instance.
 const NEARBY_WORK: f64 = 0.5;
 const ONE_PHASE_WORK: f64 = 4.0;
 /// For each participant.
@@ -93,7 +93,7 @@ impl Load {
     }
 }
 
-/// The replica sets that a read asks, or that take part in a commit.
+/// The replica sets that a read goes to, or that take part in a commit.
 #[derive(Default)]
 struct Targets {
     is_all: bool,
@@ -181,7 +181,7 @@ fn placed_read(
     let rows = match (read.is_covering, read.is_limited) {
         (true, _) => 0.0,
         (false, true) => found.min(LIMITED_ROWS),
-        // So many rows lie in nearly all sets.
+        // Any more rows would add little: these already lie in nearly all sets.
         (false, false) => found.min(3.0 * sets.count as f64),
     };
     let own = set_of(access, layout, sets);

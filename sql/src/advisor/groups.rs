@@ -15,9 +15,9 @@ use crate::table_statistics::TableStatistics;
 const VALUES_PER_SET: f64 = 2.0;
 /// A larger table is not duplicated.
 const DUPLICATE_BYTES_MAX: i64 = 64 << 20;
-/// Nor is one that more than this fraction of its transactions write.
+/// A table is not duplicated if more than this fraction of its transactions write it.
 const DUPLICATE_WRITES_MAX: f64 = 0.01;
-/// A larger table that has spread is not gathered in one replica set.
+/// A larger table that is already distributed is not moved into one replica set.
 const GATHER_BYTES_MAX: i64 = 1 << 30;
 /// With fewer replica sets, a placed index saves its readers too little.
 const INDEX_SETS_MIN: usize = 6;

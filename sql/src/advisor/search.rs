@@ -2,7 +2,7 @@
 //!
 //! Moving one table of a group rarely pays by itself, so the search changes one table or index at a time from three
 //! starts: the present layouts, one home, and the key column that the tables share, also with placed indexes. A change
-//! must gain clearly, so that noise in the sample proposes nothing, and advice that was followed is not taken back.
+//! must gain clearly, so that noise in the sample proposes nothing, and advice that was followed is not reversed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ enum Change {
 }
 
 impl Change {
-    /// Makes the change, and becomes the one that takes it back.
+    /// Applies the change, and turns `self` into its inverse.
     fn swap_with(&mut self, assignment: &mut Assignment) {
         match self {
             Change::Table(at, layout) => std::mem::swap(layout, &mut assignment.tables[*at]),
@@ -57,7 +57,7 @@ impl<'a> Search<'a> {
         self.load.peak_load(self.others)
     }
 
-    /// Makes a change if the burden is then below `limit`. Returns whether it did.
+    /// Applies a change if the peak load is then below `limit`. Returns whether it did.
     fn try_change(&mut self, mut change: Change, limit: f64) -> bool {
         let member = match &change {
             Change::Table(at, layout) if self.layouts.tables[*at] != *layout => *at,
@@ -98,7 +98,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Takes back the changes that gain almost nothing.
+    /// Reverts the changes that gain almost nothing.
     fn prune(&mut self) {
         let limit = self.peak_load() * TOLERANCE;
         for (at, member) in self.group.members.iter().enumerate() {
@@ -170,13 +170,13 @@ async fn best_layouts(group: &Group, sets: &ReplicaSets, others: f64) -> Assignm
     best.layouts
 }
 
-/// The slot of a group that lies whole in one, and can move.
+/// The home slot of a group that lies entirely in one slot, and can move.
 fn whole_home(group: &Group, layouts: &[Layout]) -> Option<u16> {
     let can_move = group.traces.len() >= TRACES_MIN && group.members.iter().all(|member| !member.choices.is_empty());
     layouts[0].home().filter(|_| can_move && layouts.iter().all(|layout| *layout == layouts[0]))
 }
 
-/// A slot of a set. Groups get different ones, so that a later change of the replica sets can part them.
+/// A slot of a set. Groups get different slots, so that a later change of the replica sets can separate them.
 fn slot_in(set: usize, group: &Group, sets: &ReplicaSets) -> u16 {
     let first = cost::mix(group.members[0].table.id.into(), 0) as u16 % SLOTS;
     (first..SLOTS).chain(0..first).find(|slot| sets.owner(*slot) == set).unwrap_or(HOME_SLOT)

@@ -1,8 +1,8 @@
 //! Proposes slots to move from busy replica sets to idle ones.
 //!
 //! Hashing gives every set the same number of slots, but not the same work if a key has few values, such as tenants.
-//! Only a slot that the traces name often can be told from the others, and only such slots move. A slot that is the
-//! home of a table stays, because it may hold most of the database.
+//! Only a slot that occurs in many traces can be distinguished from the others, and only such slots move. A slot that
+//! is the home of a table stays, because it may hold most of the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ struct Work {
     by_set: Vec<f64>,
     /// The variance of each set's sum.
     variances: Vec<f64>,
-    /// With the number of its traces.
+    /// Each slot's work and number of traces.
     by_slot: BTreeMap<u16, (f64, u32)>,
 }
 

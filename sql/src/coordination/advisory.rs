@@ -1,12 +1,13 @@
-//! Advisory locks. Each holder is a row, so a lock outlasts leaders.
+//! Advisory locks. Each holder is stored as a row, so a lock survives leader changes.
 //!
-//! A session posts its claim on the board before it writes its row, and drops it after it has deleted the row. Who finds a row in its way asks that
-//! session's gateway, and deletes the row if there is no such claim, or if the gateway is gone. The latter is a guess, so a transaction that writes
-//! reads the rows of its session's locks: once one is taken away, nothing is committed under it.
+//! A session registers the lock with its gateway before it inserts the lock's row, and unregisters it after it has
+//! deleted the row. A session that finds a conflicting row asks the holder's gateway. It deletes the row if the lock is
+//! not registered there, or if the gateway is presumed dead. That presumption can be wrong, so a writing transaction
+//! also reads the rows of its session's locks: nothing commits under a lock that was revoked.
 //!
-//! Functions only count. A lock that has to be waited for fails its statement, which the session repeats when it has the lock; locks whose count is
-//! zero are given up between statements. So a statement can be repeated without taking a lock twice.
-//! A routine that has committed cannot be repeated, and waits inside the function instead.
+//! Lock functions only count, and do not wait. If a lock is unavailable, the statement fails, and the session retries
+//! it after acquiring the lock. Locks whose count is zero are released between statements. So a retry never takes a
+//! lock twice. A routine that has committed cannot be retried, and waits inside the function instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,24 +19,24 @@ use crate::session_registry::{AdvisoryLock, RegistryRequest, RegistryResponse, S
 use crate::storage::system_rows::{LOCK_NAME_BYTES, SystemRow, decode, encode};
 use crate::storage::{Durability, ReadMode, Scan, StoredRow, Transaction, with_retries};
 
-/// Advisory locks of one session.
+/// The maximum number of advisory locks that a session holds.
 const LOCKS_MAX: usize = 10_000;
-/// Who waits looks so often for a deadlock, and for a holder that has gone.
+/// How often a waiting session checks for a deadlock, and for a holder that no longer exists.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a session that only reads waits to hear that it still has its locks.
+/// How long a read-only transaction waits for the check that its session still holds its locks.
 const LOCK_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// How often a session has taken its locks.
+/// A session's advisory locks. Session-level locks are reentrant, and are counted.
 #[derive(Default)]
 pub(super) struct Locks {
     session_counts: BTreeMap<AdvisoryLock, u64>,
-    /// In the order in which they were first taken.
+    /// The transaction-level locks, in the order in which they were first taken.
     transaction_locks: Vec<AdvisoryLock>,
-    /// What the running statement has found in `session_counts` before it changed that.
+    /// The previous values of the `session_counts` that the running statement has changed.
     counts_before_statement: BTreeMap<AdvisoryLock, u64>,
-    /// Claims that may have no use any more.
+    /// The registered locks that may no longer be needed.
     release_candidates: BTreeSet<AdvisoryLock>,
-    /// When their rows were last looked at, in seconds of the wall clock.
+    /// When the locks' rows were last checked, in Unix seconds.
     checked_at: i64,
 }
 
@@ -79,7 +80,7 @@ impl Locks {
     }
 }
 
-/// A session whose row is there.
+/// A session that has a row for a lock.
 #[derive(Clone, Copy)]
 struct Holder {
     gateway: u32,
@@ -100,7 +101,7 @@ fn name(lock: AdvisoryLock) -> [u8; LOCK_NAME_BYTES] {
     name
 }
 
-/// Never written: those who change the holders of a lock take turns by locking it.
+/// A row that is never written. Transactions lock it to serialize changes to the holders of an advisory lock.
 fn mutex_row(lock: AdvisoryLock) -> SystemRow {
     SystemRow::lock(&name(lock), &[])
 }
@@ -110,9 +111,10 @@ impl Coordination {
         SystemRow::lock(&name(lock), &[&self.registry_entry.token.to_be_bytes()[..], &[u8::from(lock.shared)]].concat())
     }
 
-    /// Whether it is held now. 55P03 instead of `false` if it `waits`: then it is [`Coordination::awaited_lock`].
+    /// Tries to take a lock, and returns whether it is held. If the caller `waits`, an unavailable lock fails with
+    /// 55P03 instead, and becomes the [`Coordination::awaited_lock`].
     pub(super) async fn lock(&self, lock: AdvisoryLock, for_transaction: bool, waits: bool) -> Result<bool, Error> {
-        // From here on the session has something to give up.
+        // Sets `is_used`, because from here on the session may have a lock to release.
         drop(self.state());
         let is_held = self.registry_entry.shared().advisory_locks.get(&lock) == Some(&true);
         if !is_held && self.try_acquire(lock).await?.is_some() {
@@ -146,7 +148,7 @@ impl Coordination {
         left.is_some()
     }
 
-    /// Gives up those that were taken for the session.
+    /// Unlocks all session-level locks.
     pub(crate) fn unlock_all(&self) {
         let Some(mut state) = self.state_if_used() else { return };
         for lock in state.locks.session_counts.keys().copied().collect::<Vec<_>>() {
@@ -154,7 +156,7 @@ impl Coordination {
         }
     }
 
-    /// The lock that the statement has failed for.
+    /// The unavailable lock that made the statement fail.
     pub(crate) fn awaited_lock(&self) -> Option<AdvisoryLock> {
         self.is_used().then(|| self.registry_entry.shared().waiting_for).flatten()
     }
@@ -173,7 +175,7 @@ impl Coordination {
         ended
     }
 
-    /// Waits until it has a lock. 40P01 if those who hold it wait for this session, and 55P03 after `timeout`.
+    /// Waits until the session has the lock. Errors: 40P01 in a deadlock, and 55P03 after `timeout`.
     pub(crate) async fn await_lock(&self, lock: AdvisoryLock, timeout: Option<Duration>) -> Result<(), Error> {
         let waiting = self.acquire_when_free(lock);
         let Some(limit) = timeout else { return waiting.await };
@@ -202,7 +204,7 @@ impl Coordination {
         Ok(())
     }
 
-    /// One attempt to take a lock; who is in the way if it fails.
+    /// Tries once to acquire a lock. Returns a conflicting holder if that fails.
     async fn try_acquire(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
         self.database.require_feature("an advisory lock")?;
         if self.database.durability() == Durability::ReadOnly {
@@ -245,7 +247,7 @@ impl Coordination {
         transaction.commit().await.map(|()| None)
     }
 
-    /// Between statements: gives up the locks that have no use any more.
+    /// Releases the locks that are no longer needed. Called between statements.
     pub(crate) async fn release_unused(&self) {
         self.registry_entry.shared().waiting_for = None;
         let mut unused = self.state().locks.take_unused();
@@ -261,17 +263,18 @@ impl Coordination {
             }
             transaction.commit().await
         };
-        // A row that stays is deleted by the next who wants the lock.
+        // If this fails, the next session that requests the lock deletes the row.
         drop(with_retries(delete).await);
         unused.into_iter().for_each(|lock| self.registry_entry.unregister_lock(lock));
     }
 
-    /// Makes the commit of a transaction depend on the session's having its locks. If one was taken away, the session is ended.
+    /// Makes a transaction's commit depend on the session still holding its locks. Terminates the session if one was
+    /// revoked.
     pub(super) async fn check_locks(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
         self.check_rows(ReadMode::EXCLUSIVE, transaction).await
     }
 
-    /// The same for sessions that only read, so that they learn of it too. Not being able to look is no error.
+    /// The same check for read-only transactions, at most once a second. A check that cannot complete is ignored.
     pub(super) async fn check_locks_periodically(&self) -> Result<(), Error> {
         let now = self.timer.now().timestamp();
         if std::mem::replace(&mut self.state().locks.checked_at, now) == now {

@@ -1,6 +1,8 @@
-//! The settings that sessions begin with: ALTER DATABASE and ALTER ROLE … SET. They are one row that every replica set has.
+//! The default settings of new sessions, from ALTER DATABASE and ALTER ROLE … SET. They are stored in one row, which is
+//! duplicated in every replica set.
 //!
-//! A gateway keeps them for a few seconds, or until it is told of a change, so that a connection costs no read; and for as long as it cannot read them.
+//! A gateway caches them for a few seconds, or until it is notified of a change, so that a new connection needs no
+//! read. It keeps using the cached settings for as long as the row cannot be read.
 
 use std::time::Duration;
 
@@ -13,12 +15,12 @@ use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{Declarations, ReadMode, Transaction, with_retries};
 
 const CACHE_SECONDS: i64 = 5;
-/// How long a new session waits for them.
+/// How long a new session waits for the row.
 const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 const BYTES_MAX: usize = 512 << 10;
 
 impl Coordination {
-    /// Those for a user, in the order in which they apply.
+    /// The default settings for a user, in the order in which they apply.
     pub(crate) async fn defaults(&self, user: &str) -> Vec<(String, String)> {
         let (registry, now) = (self.database.gateways().session_registry(), self.timer.now().timestamp());
         let (read_at, changes) = {
@@ -34,7 +36,7 @@ impl Coordination {
             if known.changes == changes && (read.is_some() || read_at.is_some()) {
                 known.read_at = Some(now);
             }
-            // What was read before a change must not replace what another session has read after it.
+            // A read from before a change must not replace another session's read from after it.
             if let Some(read) = read.filter(|_| known.changes == changes || known.read_at.is_none()) {
                 known.all = read;
             }
@@ -55,13 +57,13 @@ impl Coordination {
 
     async fn read_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
         let mut transaction = self.begin()?;
-        // Any set that answers has them.
+        // Any replica set that responds has the row.
         transaction.statement().declare(Declarations { allows_partial: Some(true), ..Default::default() });
         let all = SystemRow::defaults().read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| all.unwrap_or_default())
     }
 
-    /// Sets one for a role or for all, or takes it away; without a `name`, all that the user may change.
+    /// Sets or removes a default for one role or for all. Without a `name`, removes all that the user may change.
     pub(crate) async fn change_default(
         &self,
         role: Option<&str>,

@@ -1,4 +1,5 @@
-//! What all gateways say of their sessions and sums, for the tables that show it. One that does not answer is left out, with a warning.
+//! Collects the sessions and counters of all gateways for the statistics views. A gateway that does not respond is left
+//! out, with a warning.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ impl Coordination {
         all
     }
 
-    /// By user and text.
+    /// The statistics of all statements, by user and text.
     pub(crate) async fn statements(&self) -> Vec<StatementStats> {
         let mut all: BTreeMap<(String, String), StatementStats> = BTreeMap::new();
         let has_requests = self.database.feature_level() >= Feature::StatementRequests.level();
@@ -61,7 +62,7 @@ impl Coordination {
         self.collect_responses(&RegistryRequest::ResetStatements).await;
     }
 
-    /// By the ids of tables and indexes.
+    /// The counters of all tables and indexes, by id.
     pub(crate) async fn table_counters(&self) -> BTreeMap<u32, TableCounters> {
         let mut all: BTreeMap<u32, TableCounters> = BTreeMap::new();
         for response in self.collect_responses(&RegistryRequest::Tables).await {

@@ -1,8 +1,8 @@
-//! LISTEN and NOTIFY. Notifications are written by the transaction that sends them into a ring of rows, behind a counter that it locks; so they are
-//! there if and only if it is committed, in the order of commits.
+//! LISTEN and NOTIFY. The sending transaction locks a counter, and writes its notifications into a ring buffer of rows.
+//! They are therefore delivered if and only if it commits, and in commit order.
 //!
-//! Each listener reads the ring from where it stands: when a sender says that there is something, and every second in case it could not. A listener
-//! that the ring has passed is told so, and never goes on with a gap.
+//! Each listener reads the ring from its own position: when a sender wakes it, and every second in case that message
+//! was lost. A listener whose position has been overwritten gets an error, and never skips notifications.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::Ordering;
@@ -22,20 +22,20 @@ use crate::storage::{ReadMode, Transaction, with_retries};
 
 /// Batches in the ring.
 const RING_BATCHES: u64 = 16_384;
-/// A batch ends once it has so many bytes.
+/// The maximum size of a batch.
 const BATCH_BYTES: usize = 32 << 10;
 /// Batches that a listener reads at once.
 const BATCHES_AT_ONCE: u64 = 128;
-/// PostgreSQL's bound.
+/// PostgreSQL's limit.
 const PAYLOAD_BYTES_MAX: usize = 7999;
-/// Bytes of the notifications of one transaction: a small part of the ring.
+/// The maximum size of one transaction's notifications, a small part of the ring.
 const OUTBOX_BYTES_MAX: usize = 64 << 20;
-/// Channels that a sender names when it wakes listeners, and that one session listens on.
+/// The maximum number of channels that a sender names when it wakes listeners, and that one session listens on.
 const NAMED_CHANNELS_MAX: usize = 100;
 const CHANNELS_MAX: usize = 100_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What NOTIFY has sent.
+/// A message sent by NOTIFY.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Notification {
     /// The process id of its sender.
@@ -58,11 +58,11 @@ enum Subscription {
     Unlisten(Option<String>),
 }
 
-/// What a transaction leaves for its commit.
+/// The messages and subscription changes that take effect when the transaction commits.
 #[derive(Default)]
 pub(super) struct Outbox {
     notifications: Vec<Notification>,
-    /// The same: each is sent once.
+    /// The same notifications as a set, to drop duplicates.
     seen: HashSet<Notification>,
     bytes: usize,
     subscriptions: Vec<Subscription>,
@@ -85,9 +85,9 @@ impl Outbox {
     }
 }
 
-/// Where a session stands that listens.
+/// A listening session's position in the ring.
 pub(super) struct Listener {
-    /// Batches that it has been through.
+    /// The number of the next batch to read.
     batches_read: u64,
     next_poll: BoxFuture<'static, ()>,
 }
@@ -142,7 +142,7 @@ impl Coordination {
         self.state().outbox.subscriptions.push(Subscription::Unlisten(channel.map(str::to_owned)));
     }
 
-    /// Before the commit, if the session begins to listen with it.
+    /// A listener at the ring's current end, if the commit that follows makes the session start listening.
     pub(super) async fn new_listener(&self, outbox: &Outbox) -> Result<Option<Listener>, Error> {
         let listens = outbox.subscriptions.iter().any(|change| matches!(change, Subscription::Listen(_)));
         if !listens || self.is_listening() {
@@ -187,7 +187,7 @@ impl Coordination {
         .await
     }
 
-    /// After the commit.
+    /// Applies the subscription changes, and wakes the listeners of the notified channels.
     pub(super) async fn after_commit(&self, outbox: Outbox, listener: Option<Listener>) {
         if !outbox.subscriptions.is_empty() {
             let mut state = self.state();
@@ -212,7 +212,7 @@ impl Coordination {
         self.state_if_used().is_some_and(|state| state.listener.is_some())
     }
 
-    /// Whether a sender has said that there is something.
+    /// Whether notifications may be waiting for this session.
     pub(crate) fn is_notified(&self) -> bool {
         self.registry_entry.notification_pending.load(Ordering::SeqCst) && self.is_listening()
     }
@@ -220,7 +220,7 @@ impl Coordination {
     /// Completes when the ring should be read.
     pub(crate) async fn wait_for_notifications(&self) {
         std::future::poll_fn(|context| {
-            // Register before looking, else a sender between the two would be missed.
+            // Register before checking, or a wake-up between the two would be lost.
             self.registry_entry.waker.register(context.waker());
             if let Some(listener) = &mut self.state().listener
                 && listener.next_poll.as_mut().poll(context).is_ready()
@@ -233,9 +233,10 @@ impl Coordination {
         .await;
     }
 
-    /// The next notifications for this session; none if they cannot be read now. May be dropped at any point. Errors: 54000 if some are lost.
+    /// The next notifications for this session; none if they cannot be read now. Cancellation safe. Errors: 54000 if
+    /// notifications were lost.
     pub(crate) async fn receive(&self) -> Result<Vec<Notification>, Error> {
-        /// Who is interrupted has to read again.
+        /// Marks notifications as pending again if the read is cancelled or incomplete.
         struct RearmOnDrop<'a>(Option<&'a Coordination>);
         impl Drop for RearmOnDrop<'_> {
             fn drop(&mut self) {
@@ -275,7 +276,7 @@ impl Coordination {
         Ok(all.filter(|notification| channels.contains(&notification.channel)).collect())
     }
 
-    /// How many batches were sent, and what is in the places of those after `batches_read`.
+    /// The number of batches sent, and the ring's contents at the next positions after `batches_read`.
     async fn read_ring(&self, batches_read: u64) -> Result<(u64, Vec<Option<Batch>>), Error> {
         let mut transaction = self.begin()?;
         let sent = batches_sent(ReadMode::Validated, &mut *transaction).await?;
@@ -290,5 +291,5 @@ impl Coordination {
     }
 }
 
-/// Its number, and what is in it.
+/// A batch's number and notifications.
 type Batch = (u64, Vec<Notification>);

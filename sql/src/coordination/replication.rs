@@ -1,4 +1,4 @@
-//! A session's use of logical replication: the calls of functions, its logical messages, and its temporary slots.
+//! A session's use of logical replication: its calls of replication functions, logical messages and temporary slots.
 //!
 //! Slots change in transactions of their own, which a retry of the statement does not undo. The retry therefore gets
 //! the results of the first attempt's calls.
@@ -24,10 +24,10 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct SlotState {
-    /// The lasting calls of the running attempt, and those of earlier attempts that it has not repeated yet.
+    /// The current attempt's calls with lasting effects, and those of earlier attempts that it has not replayed yet.
     done: Vec<(ReplicationCall, Vec<Row>)>,
     to_replay: VecDeque<(ReplicationCall, Vec<Row>)>,
-    /// A creation has begun and not succeeded.
+    /// The creation of a slot has begun, and has not succeeded.
     is_creating: bool,
     has_temporary: bool,
 }
@@ -60,7 +60,7 @@ impl Coordination {
         }
     }
 
-    /// Creates a slot, and returns its start and the database at that point. `has_written` is about the session's open
+    /// Creates a slot, and returns its start and a snapshot at that point. `has_written` refers to the session's open
     /// transaction, which the creation would wait for.
     pub(crate) async fn create_slot(
         &self,
@@ -82,7 +82,7 @@ impl Coordination {
         Ok(created)
     }
 
-    /// Runs a function's call, and returns its rows.
+    /// Runs a replication function, and returns its rows.
     pub(crate) async fn call_replication(
         &self,
         call: ReplicationCall,

@@ -1,4 +1,5 @@
-//! Which sessions wait for which, for rows, tables or advisory locks, as far as gateways and replica sets answer.
+//! The wait-for graph of sessions, over row, table and advisory locks. It lacks the waits at gateways and replica sets
+//! that do not respond.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ async fn all_sessions(gateways: &dyn Gateways) -> BTreeMap<SessionToken, Session
     sessions.map(|session| (session.token, session)).collect()
 }
 
-/// The id of each transaction that waits for an advisory lock, with each that it waits for, however indirectly.
+/// Pairs of transaction ids: each that waits for an advisory lock, with each that it waits for, even indirectly.
 pub async fn advisory_waits(gateways: &dyn Gateways) -> Vec<(u64, u64)> {
     let (graph, mut waits) = (WaitGraph { sessions: all_sessions(gateways).await, lock_waits: Vec::new() }, Vec::new());
     for waiter in graph.sessions.values().filter(|it| it.transaction != 0 && it.waiting_for.is_some()) {
@@ -63,7 +64,7 @@ impl WaitGraph {
         })
     }
 
-    /// What all sessions hold and wait for.
+    /// The locks that all sessions hold or wait for, for `pg_locks`.
     pub(super) fn locks(&self, tables: &[TableLockInfo]) -> Vec<Lock> {
         let mut locks = Vec::new();
         for session in self.sessions.values() {
@@ -83,14 +84,15 @@ impl WaitGraph {
         locks
     }
 
-    /// The process ids of the sessions that one waits for, ascending.
+    /// The process ids of the sessions that block a session.
     pub(super) fn blockers_of(&self, process_id: i32) -> BTreeSet<i32> {
         let waiter = self.sessions.values().filter(|session| session.process_id == process_id);
         waiter.flat_map(|waiter| self.blockers(waiter)).map(|blocker| blocker.process_id).collect()
     }
 
-    /// The process id of the next session in a cycle whose victim is this one. Of the sessions in a cycle that want
-    /// advisory locks, the victim has the highest token. A cycle through a table's queue needs none.
+    /// The process id of the next session in a cycle whose victim is the session with this token. Of the sessions in a
+    /// cycle that wait for advisory locks, the victim has the highest token. A cycle through a queued DDL lock needs no
+    /// victim, because the waiter passes that lock.
     pub(super) fn find_deadlock(mut self, token: SessionToken) -> Option<i32> {
         self.lock_waits.retain(|wait| !wait.is_queued);
         let mut seen = BTreeSet::new();

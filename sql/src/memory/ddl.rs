@@ -46,7 +46,7 @@ impl MemoryTransaction {
         {
             return Ok(());
         }
-        // Under the storage id 0, which no rows have.
+        // The keys are under the storage id 0, which no rows have.
         let key = |id: u64| Bytes::copy_from_slice(&id.to_be_bytes());
         for id in ids.into_iter().map(u64::from) {
             let strength = if shared { LockStrength::Share } else { LockStrength::Update };

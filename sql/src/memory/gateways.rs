@@ -1,4 +1,4 @@
-//! The gateways of the database in memory. One is gone when its last handle is.
+//! The gateways of the database in memory. A gateway is dead once its last handle is dropped.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The locks of the database in memory: on ranges of keys, shared or not, without queues. The youngest of a deadlock gives up at once.
+//! The locks of the database in memory: shared or exclusive, on key ranges, and without queues. The youngest
+//! transaction in a deadlock fails at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,29 +13,28 @@ use super::{MemoryTransaction, lock};
 use crate::error::{Error, SqlState};
 use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, RowLocks, Transaction as _};
 
-/// What a transaction asks for.
 pub(super) struct LockRequest {
     pub owner: u64,
     pub age: u64,
     pub range: Range<Bytes>,
     pub mode: RowLock,
-    /// Its level is below serializable.
+    /// The transaction's isolation level is below SERIALIZABLE.
     pub is_below_serializable: bool,
     pub waits: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Locks {
-    /// By their keys.
+    /// The holder of each exclusively locked key.
     exclusive: BTreeMap<Bytes, u64>,
     shared: Vec<(Range<Bytes>, u64)>,
-    /// Who waits: its age, and for whom.
+    /// For each waiting transaction, its age and the holders that it waits for.
     waiting: BTreeMap<u64, (u64, BTreeSet<u64>)>,
     wakers: Vec<Waker>,
 }
 
 impl Locks {
-    /// Ready with whether it is locked, and not passed over.
+    /// Ready with `true` once the lock is granted, or with `false` if SKIP LOCKED skips it.
     pub(super) fn poll(&mut self, wanted: &LockRequest, context: &Context<'_>) -> Poll<Result<bool, Error>> {
         let LockRequest { owner, age, range, mode: how, .. } = wanted;
         let sharers = self.shared.iter().filter(|(held, _)| !how.is_shared() && held.contains(&range.start));
@@ -63,7 +63,7 @@ impl Locks {
             return Poll::Ready(Err(error));
         }
         if before.is_none_or(|(_, before)| before != holders) {
-            // One of them may be the youngest of a circle that is closed now.
+            // This wait may close a cycle whose youngest member is another waiter.
             self.wakers.drain(..).for_each(Waker::wake);
         }
         self.waiting.insert(*owner, (*age, holders));
@@ -71,7 +71,7 @@ impl Locks {
         Poll::Pending
     }
 
-    /// Whether one of `holders` waits for a transaction, by way of older ones only.
+    /// Whether one of `holders` waits for the transaction `owner`, through older transactions only.
     fn waits_for(&self, holders: &BTreeSet<u64>, (age, owner): (u64, u64)) -> bool {
         let (mut seen, mut next) = (BTreeSet::new(), Vec::from_iter(holders.iter().copied()));
         while let Some(holder) = next.pop() {
@@ -94,7 +94,7 @@ impl Locks {
 }
 
 impl MemoryTransaction {
-    /// Locks a key and moves the snapshot up to its newest version; `false` if it is passed over.
+    /// Locks a key, and advances the snapshot to its newest version. Returns `false` if SKIP LOCKED skips the key.
     pub(super) async fn lock_key(
         &mut self,
         set: usize,

@@ -36,7 +36,7 @@ impl MemoryTransaction {
         own.unwrap_or_else(|| self.database.cached_catalog()).duplicate_key(key)
     }
 
-    /// Forgets an outdated catalog, so that a repetition does not meet it again.
+    /// Refreshes the gateway's catalog cache, so that a retry does not use the outdated catalog again.
     pub(super) fn renew_catalog(&self, state: &State) {
         *lock(&self.database.cached) = state.catalog().clone();
     }
@@ -67,7 +67,7 @@ impl MemoryTransaction {
         tables && sequences && rows && expected && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
-    /// Moves the snapshot up to now, if all that was read is unchanged; whether it is.
+    /// Advances the snapshot to the present if everything read so far is unchanged. Returns whether it did.
     pub(super) fn refresh_snapshot(&mut self, state: &State) -> bool {
         let holds = self.reads_are_valid(state);
         if holds {
@@ -76,7 +76,8 @@ impl MemoryTransaction {
         holds
     }
 
-    /// What a read sees: the client's view, or the snapshot, which is the newest below serializable.
+    /// The commit as of which a read sees rows, and whether the read must be validated. Below SERIALIZABLE, client
+    /// reads use the read view, and other reads use a refreshed snapshot.
     fn visible_version(&mut self, client: bool, state: &State) -> (u64, bool) {
         match self.read_view {
             Some(view) if client => return (view, false),
@@ -231,7 +232,7 @@ impl Transaction for MemoryTransaction {
             if insert {
                 match self.own(set, &key) {
                     Some(Some(_)) => return Err(self.duplicate_key(&key)),
-                    // Deleted by this transaction: room again.
+                    // This transaction has deleted the row, so the key is free.
                     Some(None) => {}
                     None => drop(self.inserts.insert((set, key.clone()))),
                 }

@@ -1,7 +1,7 @@
 //! The SQL functions that read and advance slots, and that log messages.
 //!
-//! They do not acquire their slot, so a cancelled call leaves nothing behind. They advance it only if nobody else has
-//! touched it meanwhile.
+//! They do not acquire their slot, so a cancelled call leaves nothing behind. They advance the slot only if no other
+//! session has changed it meanwhile.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ impl Feed {
         self.move_slot(&slot, restart, confirmed).await
     }
 
-    /// `pg_logical_slot_get_changes` and its relatives.
+    /// `pg_logical_slot_get_changes` and its variants.
     pub(crate) async fn changes(
         &self,
         request: &ChangesRequest,

@@ -36,7 +36,7 @@ pub(super) struct Decoder {
     plugin: Box<dyn Plugin>,
     /// Transactions that commit before it are skipped.
     start: Lsn,
-    /// The transaction being decoded, and whether the plugin has been told of its beginning.
+    /// The transaction being decoded, and whether the plugin's `begin` was called for it.
     open: Option<(Header, bool)>,
     /// The stamp of the catalog that `layouts` and the plugin's caches belong to.
     stamp: u64,
@@ -92,7 +92,7 @@ impl Decoder {
         let (context, database, output) = (&*self.context, &*self.feed.database, &mut self.output);
         let mut at = Environment { context, database, catalog, header: *header, lsn: header.first, output };
         if let Some((_, Entry::Message { is_transactional: false, prefix, content })) = &entry {
-            // It is all that its record has.
+            // A non-transactional message is the only entry of its record.
             (at.lsn, at.header.xid, self.open) = (at.header.end, 0, None);
             return self.plugin.message(&Message { is_transactional: false, prefix, content }, &mut at);
         }

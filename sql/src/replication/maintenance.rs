@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::storage::changes::{RecordKey, chunk_key, history_key};
 use crate::storage::{HistoricalSnapshot, Placement, ReadMode};
 
-/// A full disk costs only slots that retain more than this.
+/// When the disk is full, only slots that retain more than this are invalidated.
 const SPARED_BYTES: u64 = 16 << 20;
 /// Starting and stopping the capture is DDL, so it outlasts the last slot by this many seconds.
 const CAPTURE_LINGER_SECONDS: i64 = 10;

@@ -46,7 +46,7 @@ pub(super) struct Output {
     pub bytes: usize,
 }
 
-/// The circumstances of one call of a plugin.
+/// The context of one call of a plugin.
 pub(super) struct Environment<'a> {
     pub context: &'a dyn EvalContext,
     pub database: &'a dyn Database,
@@ -111,10 +111,10 @@ fn is_number(column: &Column) -> bool {
     column.domain.is_none() && matches!(column.ty.oid(), 20 | 21 | 23 | 26 | 700 | 701 | 1700)
 }
 
-/// Calls for a transaction lie between `begin` and `commit`. A message outside any comes alone.
+/// The calls for a transaction lie between `begin` and `commit`. A non-transactional message comes without them.
 pub(super) trait Plugin: Send + Sync {
     fn is_binary(&self) -> bool;
-    /// The following calls have another catalog.
+    /// Called when the catalog changes, to invalidate the plugin's caches.
     fn forget_catalog(&mut self) {}
     fn begin(&mut self, at: &mut Environment<'_>) -> Result<(), Error>;
     fn change(&mut self, table: &Arc<Table>, change: RowChange, at: &mut Environment<'_>) -> Result<(), Error>;

@@ -19,7 +19,7 @@ const LEAD: u64 = 8;
 const OVERHEAD: u64 = 64;
 /// The transaction ids below this one have special meanings in PostgreSQL.
 const FIRST_XID: u32 = 3;
-/// No database logs more bytes in a second, so LSNs that jump ahead at this rate never repeat.
+/// No database logs more bytes in a second, so LSNs that jump ahead at this rate are never reused.
 const BYTES_PER_SECOND_MAX: u64 = 256 << 20;
 /// A read ends with the page that brings it to this size.
 const READ_BYTES: usize = 2 << 20;
@@ -36,7 +36,7 @@ pub(super) struct Position {
     pub catalog_version: u64,
 }
 
-/// The numbers of one transaction.
+/// The id, time and LSNs of one transaction.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub xid: u32,
@@ -51,7 +51,7 @@ impl Position {
     pub(super) const FIRST: Position =
         Position { after: RecordKey { commit: 0, id: [0; 16] }, lsn: 1 << 24, xid: 1000, catalog_version: 0 };
 
-    /// The numbers of the record that follows it.
+    /// The header of the record that follows this position.
     pub(super) fn header_of(self, record: &Record) -> Header {
         let (first, end) = (self.lsn + LEAD, self.behind(record).lsn);
         Header {
@@ -63,21 +63,21 @@ impl Position {
         }
     }
 
-    /// The position behind the record that follows it, except for the catalog version.
+    /// The position after the record that follows this one, except for the catalog version.
     pub(super) fn behind(self, record: &Record) -> Position {
         let (lsn, xid) = (self.lsn + record.size() + OVERHEAD, self.xid.checked_add(1).unwrap_or(FIRST_XID));
         Position { after: record.key, lsn, xid, ..self }
     }
 }
 
-/// The row [`SystemRow::feed_head`]. Whoever creates a slot, moves the floor or stops the capture locks it.
+/// The row [`SystemRow::feed_head`]. A transaction locks it to create a slot, move the floor or stop the capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     /// The [history](crate::storage::History::history_id) that its positions belong to.
     pub history: u64,
     /// A recent end of the feed.
     pub position: Position,
-    /// When that was found, in Unix seconds.
+    /// When that end was determined, in Unix seconds.
     pub time: i64,
     /// The records before it may have been removed.
     pub floor: Position,
@@ -120,7 +120,7 @@ impl Feed {
         transaction.commit().await.map(|()| (head, history))
     }
 
-    /// Whether no record behind a position had been removed when the call began.
+    /// Whether all records after a position still existed when the call began.
     pub(super) async fn retains(&self, position: Position) -> Result<bool, Error> {
         let mut transaction = self.begin_reading()?;
         let head = Head::read(ReadMode::Validated, &mut *transaction).await?;
@@ -179,7 +179,7 @@ impl Feed {
         Ok(stored.map(|head| Lsn(head.position.lsn)))
     }
 
-    /// `pg_current_wal_lsn()`: a position behind all transactions that committed before the call.
+    /// `pg_current_wal_lsn()`: a position after all transactions that committed before the call.
     pub(crate) async fn current_position(&self) -> Result<Lsn, Error> {
         match self.recent_position().await? {
             Some(_) => Ok(Lsn(self.with_retries(|| self.end_now()).await?.1.lsn)),

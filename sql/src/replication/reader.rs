@@ -1,6 +1,7 @@
-//! Reads the entries behind a slot's restart position, together with the catalog that each was written under.
+//! Reads the entries after a slot's restart position, together with the catalog that each was written under.
 //!
-//! It holds a few megabytes at most, plus one entry, and no epoch between two reads. After an error it can go on.
+//! A reader holds at most a few megabytes plus one entry, and no epoch between two reads. It can continue after an
+//! error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -40,11 +41,11 @@ pub(super) struct Reader {
     feed: Feed,
     slot: String,
     history: u64,
-    /// The boundary behind the last [`Event::Commit`].
+    /// The boundary after the last [`Event::Commit`].
     pub position: Position,
     /// The catalog of the last entry.
     pub catalog: Arc<Catalog>,
-    /// The newest epoch that it has read at, and whether `records` has all the rest of that.
+    /// The newest epoch that was read, and whether `records` has all its remaining records.
     epoch: (u64, bool),
     /// `None` was returned for that epoch.
     is_waiting: bool,
@@ -74,7 +75,7 @@ async fn catalog_at(version: u64, snapshot: &dyn HistoricalSnapshot) -> Result<A
 }
 
 impl Reader {
-    /// The first `None` from [`Reader::next`] comes behind all transactions that committed before this call.
+    /// [`Reader::next`] returns all transactions that committed before this call, before its first `None`.
     pub(super) async fn open(feed: &Feed, slot: &Slot) -> Result<Reader, Error> {
         let snapshot = feed.snapshot().await?;
         let reader = Reader {
@@ -91,7 +92,7 @@ impl Reader {
         reader.validate(&*snapshot).await.map(|()| reader)
     }
 
-    /// Checks that nothing was missing from what it has just read.
+    /// Checks that the last read has missed no records that were removed.
     async fn validate(&self, snapshot: &dyn HistoricalSnapshot) -> Result<(), Error> {
         if self.feed.database.history().history_id(&snapshot.catalog())? != self.history {
             return Err(lost(&self.slot, SlotLoss::OtherHistory));

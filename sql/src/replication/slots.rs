@@ -41,7 +41,7 @@ pub(super) enum Lifetime {
     Permanent,
     /// It ends with its holder.
     Temporary,
-    /// It has no start yet, and ends with its holder. It keeps the capture on and the floor down.
+    /// The slot has no start yet, and ends with its holder. It keeps the capture running, and holds back the floor.
     Creating,
 }
 
@@ -51,13 +51,13 @@ pub(super) struct Slot {
     pub plugin: String,
     /// The [history](crate::storage::History::history_id) that it follows.
     pub history: u64,
-    /// Where its next reader starts. Not behind `confirmed`.
+    /// Where the slot's next reader starts. Never after `confirmed`.
     pub restart: Position,
     /// Transactions that commit before it are not sent again.
     pub confirmed: u64,
     pub lifetime: Lifetime,
     pub loss: Option<SlotLoss>,
-    /// Its session may have ended since.
+    /// The session that acquired the slot, which may have ended since.
     pub holder: Option<Holder>,
     pub progress: Option<ConsumerProgress>,
 }
@@ -191,8 +191,8 @@ impl Feed {
         }
     }
 
-    /// Creates a slot, and returns its start and the database at that point. After an error or a cancellation, the
-    /// caller must call [`Feed::drop_own`].
+    /// Creates a slot, and returns its start and a snapshot at that point. After an error or a cancellation, the caller
+    /// must call [`Feed::drop_own`].
     pub(crate) async fn create_slot(&self, new: &NewSlot<'_>) -> Result<(Lsn, Arc<dyn HistoricalSnapshot>), Error> {
         self.require_level()?;
         check_name(new.name)?;
@@ -239,7 +239,7 @@ impl Feed {
         transaction.commit().await
     }
 
-    /// Whether a slot ends with its session, and that has ended.
+    /// Whether a slot is temporary or unfinished, and its session has ended.
     pub(super) async fn is_abandoned(&self, slot: &Slot) -> bool {
         match slot.holder.filter(|_| slot.lifetime != Lifetime::Permanent) {
             Some(holder) => match self.session_exists(holder).await {

@@ -26,12 +26,12 @@ use crate::session_registry::locked;
 use crate::storage::ReadMode;
 use crate::value::timestamp_from_system;
 
-/// The pause between two looks for new changes. Each may create an epoch.
+/// The pause between two polls for new changes. Each poll may create an epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which acknowledgements are stored, and the time for which the last one is tried.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A batch ends at this size, or after so many events.
+/// A batch ends at this size, or after this many events.
 const BATCH_BYTES: usize = 64 << 10;
 const BATCH_EVENTS: usize = 1000;
 /// The most boundaries that wait for an acknowledgement. With fewer, a restart only reads more.
@@ -49,9 +49,9 @@ pub struct Batch {
 
 /// A slot that a session streams from.
 pub struct Streaming {
-    /// Never ends, except after an error.
+    /// The stream of changes, which ends only after an error.
     pub batches: BoxStream<'static, Result<Batch, Error>>,
-    /// The other direction.
+    /// Receives the acknowledgements.
     pub consumer: Arc<Consumer>,
 }
 
@@ -80,7 +80,7 @@ impl State {
 }
 
 impl Consumer {
-    /// Notes a report. A position that was not sent yet is not acknowledged.
+    /// Records a status update. Positions that were not sent yet cannot be acknowledged.
     pub fn acknowledge(&self, status: Status) {
         let state = &mut *locked(&self.state);
         let sent = state.progress.positions[0];

@@ -1,8 +1,8 @@
 //! Estimates from a weighted sample of row blocks.
 //!
-//! Neighbouring rows often share a value, as the lines of one order do, so a repeat within a block says little about
-//! the table. The unit of evidence is therefore the *run*: consecutive sampled rows with one value.
-//! A sample that holds every row gives exact results.
+//! Neighboring rows often share a value, as the lines of one order do, so a duplicate within a block says little about
+//! the table. The unit of evidence is therefore the *run*: consecutive sampled rows with one value. A sample that holds
+//! every row gives exact results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

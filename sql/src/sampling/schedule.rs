@@ -11,14 +11,14 @@ use crate::table_statistics::{Purpose, Stored};
 
 /// A table stays in use for this long after a statement was planned with it, or a bulk write.
 const IN_USE: Duration = Duration::from_secs(60);
-/// The interval is the minimum plus one second for each so many rows.
+/// The interval is the minimum plus one second for each `ROWS_PER_SECOND` rows.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const ROWS_PER_SECOND: f64 = 50_000.0;
 /// Each sample that finds no material change doubles the interval, up to this many times.
 const DOUBLINGS_MAX: u32 = 5;
-/// Sampling time counts so many times against the budget: samples that change plans get 10 % of one thread's time,
-/// and all others 2 %.
+/// Sampling time is multiplied by these factors when it is charged to the budget. Samples that change plans thus get 10
+/// % of one thread's time, and all others 2 %.
 const USEFUL_COST: u32 = 10;
 const ROUTINE_COST: u32 = 50;
 /// Unused budget accumulates for this long.
@@ -84,7 +84,7 @@ impl TableState {
 }
 
 impl Schedule {
-    /// Notes a lookup.
+    /// Records a lookup of a table's statistics.
     pub fn request(&mut self, storage_id: u32, purpose: Purpose, now: Instant) {
         let table = self.tables.entry(storage_id).or_default();
         match purpose {
@@ -118,7 +118,7 @@ impl Schedule {
         due.into_iter().map(|(storage_id, table)| (*storage_id, kind(table))).collect()
     }
 
-    /// Postpones a due table if nothing was written since its last sample, and says whether it did.
+    /// Postpones a due table if nothing was written since its last sample. Returns whether it did.
     pub fn skip_if_unchanged(&mut self, storage_id: u32, write_mark: Option<u64>, now: Instant) -> bool {
         let table = self.tables.entry(storage_id).or_default();
         let is_unchanged = write_mark.is_some() && table.write_mark == write_mark;

@@ -1,7 +1,7 @@
 //! The bound of a sequence: a value beyond all that were drawn, which survives the loss of the counter's replica set.
 //!
-//! Every replica set keeps one for each counter. A gateway raises them well ahead of the blocks that it takes, so they
-//! are rarely written, and a set that is down stays right until half of the headroom has been drawn.
+//! Every replica set keeps one for each counter. A gateway raises them well ahead of the ranges that it reserves, so
+//! they are rarely written. The bound in a set that is down stays valid until half of the headroom has been drawn.
 //!
 //! Within an epoch a bound only advances. `setval` and CYCLE begin a new epoch, whose bound replaces all earlier ones.
 
@@ -12,7 +12,7 @@ use crate::storage::{BoundRequest, Database};
 
 /// The number of values by which a bound is raised beyond the counter. A recovery skips up to this many.
 const HEADROOM: i64 = 1 << 20;
-/// The headroom holds at least this many blocks of the size that CACHE requests.
+/// The headroom holds at least this many ranges of the size that CACHE requests.
 const HEADROOM_RANGES: i64 = 4;
 /// The headroom is at most one in this many of the values that remain, so that a recovery leaves most of them.
 const SHARE: i128 = 16;

@@ -1,6 +1,7 @@
 //! The stored counter of a sequence, changed by small transactions of its own.
 //!
-//! A block is used only after its commit was acknowledged; one whose outcome is unknown is a gap. At durability 0 an epoch must have it too.
+//! A range is used only after its commit was acknowledged, and at durability 0 only once an epoch contains it. A range
+//! whose commit has an unknown outcome becomes a gap.
 
 use std::time::{Duration, Instant};
 
@@ -15,27 +16,28 @@ use crate::storage::{
     current_catalog, with_retries,
 };
 
-/// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
-/// order from all gateways.
+/// A range that is used up within this time is followed by one twice as large, and any other by a single value. At an
+/// interactive pace, values are therefore in order across all gateways.
 const GROWTH_WINDOW: Duration = Duration::from_millis(500);
 pub(super) const RANGE_MAX: i64 = 1 << 14;
-/// The least where each block costs an epoch.
+/// The minimum size of a range at durability 0, where each range costs an epoch.
 const RELAXED_RANGE_MIN: i64 = 1 << 12;
-/// No gateway takes more than one in so many of the numbers that are left, so that others do not run out while it has plenty.
+/// A gateway reserves at most one in this many of the remaining values, so that the others do not run out while it has
+/// plenty.
 const SHARE: i128 = 256;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Counter {
     last: i64,
-    /// `last` is taken; else it comes next.
+    /// `is_called`: `last` has been used. Otherwise it is the next value.
     called: bool,
     epoch: u64,
-    /// Counts the writes, except those by which the server of an ordered sequence continues its own block.
+    /// Counts the writes, except those by which the server of an ordered sequence continues its own range.
     serial: u64,
 }
 
 impl Counter {
-    /// If nobody came after the gateway's `own` block, what is left of that counts as not taken.
+    /// If the gateway's `own` range is the last that was reserved, its unused values count as not reserved.
     async fn read(
         sequence: &Sequence,
         own: Option<SequenceRange>,
@@ -51,11 +53,11 @@ impl Counter {
         })
     }
 
-    /// Ends the blocks of all gateways.
+    /// Invalidates the ranges of all gateways.
     async fn next_epoch(&mut self, sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<(), Error> {
         self.epoch += 1;
         let row = SystemRow::sequence_epoch(sequence.counter);
-        // The lock keeps back those who rely on the old one, who would else always be in the way.
+        // The lock blocks the transactions that depend on the old epoch. Otherwise they could starve this one.
         row.read::<u64>(ReadMode::EXCLUSIVE, transaction).await?;
         row.write(Some(encode(&self.epoch)), transaction).await
     }
@@ -104,8 +106,8 @@ async fn read(
     .await
 }
 
-/// Takes the next block in the place of `old`, from which nothing may be given any more. The server of an ordered
-/// sequence passes the number of values that are `requested` from it.
+/// Reserves the next range in place of `old`, which must no longer be drawn from. The server of an ordered sequence
+/// passes the number of values that are `requested` from it.
 pub(super) async fn reserve_range(
     database: &dyn Database,
     sequence: &Sequence,
@@ -160,7 +162,8 @@ pub(super) async fn reserve_range(
     Ok(range)
 }
 
-/// Going on by outdated or uncommitted options leaves a gap at worst, but going back by them would give numbers twice.
+/// Checks that the sequence may cycle. Advancing under outdated or uncommitted options leaves a gap at worst, but
+/// cycling under them would return values twice.
 async fn cycle_error(sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<Option<Error>, Error> {
     let catalog = current_catalog(transaction).await?;
     let other = catalog
@@ -179,7 +182,7 @@ async fn cycle_error(sequence: &Sequence, transaction: &mut dyn Transaction) -> 
     }))
 }
 
-/// Sets the counter; the new epoch.
+/// Sets the counter, and returns the new epoch.
 pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64, called: bool) -> Result<u64, Error> {
     let epoch = with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
@@ -204,13 +207,13 @@ pub async fn renew_bound(database: &dyn Database, sequence: &Sequence) -> Result
     Ok(())
 }
 
-/// Whether its counter lies in one of these slots.
+/// Whether the sequence's counter is stored in one of these slots.
 pub fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
     matches!(SystemRow::counter(sequence.counter).placement, Placement::Slot(slot) if slots(slot))
 }
 
-/// Repairs a counter that was lost, or has lost its last writes: ends the blocks of all gateways, and continues after a
-/// position that is `taken`. Values that open transactions hold are in no column yet, so a block is left out.
+/// Repairs a counter that was lost, or has lost its last writes: invalidates the ranges of all gateways, and continues
+/// after the position `taken`. Values that open transactions hold are in no column yet, so one range is skipped.
 pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken: Option<Bound>) -> Result<(), Error> {
     let SequenceParams { increment, min, max, .. } = sequence.params;
     with_retries(|| async {
@@ -219,7 +222,7 @@ pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken:
         let known = SystemRow::sequence_epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
         counter.epoch = counter.epoch.max(known.unwrap_or(0)).max(taken.map_or(0, |taken| taken.epoch));
         counter.next_epoch(sequence, &mut *transaction).await?;
-        // No gateway may take the next write for the one that took its block.
+        // No gateway may mistake the next write for the one that reserved its own range.
         counter.serial = counter.serial.max(counter.epoch << 40);
         if let Some(Bound { value: taken, .. }) = taken {
             let (last, end) =

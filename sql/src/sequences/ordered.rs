@@ -1,8 +1,8 @@
 //! Ordered sequences: a value that is drawn after another was returned is greater, at whichever gateway.
 //!
-//! One gateway, the *server*, holds the counter's block and allots batches from it. Any gateway can become the server
-//! by taking a block, which raises the counter's serial. The gateway beside the counter's leader is asked, but only for
-//! speed. The order rests on a check by the client, which costs no further round trip:
+//! One gateway, the *server*, holds the counter's range and allocates batches from it. Any gateway can become the
+//! server by reserving a range, which raises the counter's serial. Requests go to the gateway on the instance of the
+//! counter's leader, but only for speed. The order rests on a check by the client, which costs no further round trip:
 //!
 //! ```text
 //! client:  ┬ request a batch ──────────────────┬ the batch's serial is lower? → request again, above the stored one
@@ -35,11 +35,11 @@ struct Request {
     unused: Option<Allocation>,
     /// 0 asks only for the server's position.
     count: i64,
-    /// A block with a lower serial is outdated.
+    /// A range with a lower serial is outdated.
     serial_min: u64,
 }
 
-/// The values of a block from position `next` to before `end`.
+/// The values of a range from position `next` to before `end`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Allocation {
     serial: u64,
@@ -104,7 +104,7 @@ impl Batch {
         })
     }
 
-    /// Its statement has ended or has called another, so it gives no more values.
+    /// Stops the batch from returning values, because its statement has ended or has started a nested one.
     pub(super) fn end(&mut self) {
         self.used = 0;
     }
@@ -122,7 +122,7 @@ impl Batch {
     }
 }
 
-/// Whether a sequence is drawn from in this way.
+/// Whether a sequence is ordered.
 pub(super) fn applies_to(database: &dyn Database, sequence: &Sequence) -> bool {
     sequence.params.cache == 1 && !sequence.is_temporary() && database.has_ordered_sequences()
 }

@@ -1,4 +1,5 @@
-//! What a session tells those who watch it. Its host says when a statement has ended, since only that knows when the last row has left.
+//! Reports a session's activity for monitoring. The gateway reports the end of a statement, because only the gateway
+//! knows when the last row was sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::context::Endpoints;
 use crate::session_registry::SessionEntry;
 use crate::statistics::{SlowStatement, State};
 
-/// Tells from any thread what a session is doing.
+/// Reads a session's activity from any thread.
 #[derive(Clone)]
 pub struct ActivityHandle(std::sync::Weak<SessionEntry>);
 
@@ -37,23 +38,24 @@ impl Session {
 
     /// Decides whether a new transaction is sampled for the placement advisor.
     pub(super) fn begin_trace(&self) {
-        // Without a process id it is the instance's own.
+        // A session without a process id is internal to the instance, and is not sampled.
         if self.identity.process_id > 0 {
             self.registry_entry().tracer.begin(&self.database.gateways().session_registry().traces);
         }
     }
 
-    /// More rows of a statement that was suspended are asked for.
+    /// Records that the client has requested more rows of a suspended statement.
     pub fn resume_statement(&self, statement: &super::Prepared) {
         statement.compiled.iter().for_each(|compiled| self.begin_statement(compiled, true));
     }
 
-    /// The statement has given or changed so many rows, or has failed. It is described if it took as long as `slow`.
+    /// Records that the statement has returned or changed `rows` rows, or has failed. Returns a description of the
+    /// statement if it took at least `slow`.
     pub fn end_statement(&self, rows: Option<u64>, slow: Duration) -> Option<SlowStatement> {
         self.registry_entry().activity().end_statement(rows, slow)
     }
 
-    /// It is its client's turn.
+    /// Records that the session is waiting for its client.
     pub fn set_idle(&self) {
         self.registry_entry().activity().set_idle(match self.status() {
             TransactionStatus::Idle => State::Idle,
@@ -62,7 +64,7 @@ impl Session {
         });
     }
 
-    /// Says who its client is: at first, and when `application_name` has changed.
+    /// Records the client's address and name. Called at startup, and when `application_name` has changed.
     pub fn set_client_info(&self, endpoints: Option<Endpoints>) {
         let client = endpoints.map(|endpoints| self.identity.endpoints.get_or_init(|| endpoints).client);
         let (name, mut activity) = (self.application_name(), self.registry_entry().activity());
@@ -82,12 +84,12 @@ impl Session {
         self.settings.preset("ssl", if offers_tls { "on" } else { "off" });
     }
 
-    /// Its user, its database and its process id.
+    /// The session's user, database and process id.
     pub fn user_database_pid(&self) -> (&str, &str, i32) {
         (&self.identity.user, &self.identity.database, self.identity.process_id)
     }
 
-    /// For other threads.
+    /// A handle with which other threads read the session's activity.
     pub fn activity_handle(&self) -> ActivityHandle {
         ActivityHandle(Arc::downgrade(self.registry_entry()))
     }

@@ -1,4 +1,4 @@
-//! The types that pass between a session and whoever drives it (the gateway, the test scripts).
+//! The types that pass between a session and its caller: the gateway, or a test script.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ pub enum TransactionStatus {
     Failed,
 }
 
-/// What a session is given by its host.
+/// The resources and parameters that a session gets from its gateway.
 #[derive(Clone)]
 pub struct Environment {
     /// Timers and the wall clock.
     pub timer: Arc<dyn Timer>,
     /// Shown by `pg_backend_pid()`; the gateway's cancel key carries the same number.
     pub process_id: i32,
-    /// Settings of the startup message (`application_name`, `DateStyle`, `options` already split, ...), applied as the session's defaults.
+    /// The settings of the startup message, with `options` already split. They become the session's defaults.
     pub startup_parameters: Vec<(String, String)>,
     /// The bytes that one operator may hold before it spills.
     pub work_memory: usize,

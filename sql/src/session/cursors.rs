@@ -1,15 +1,15 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
-//! A cursor is a named query in progress, which goes forward only. It shows what its query saw when it was declared,
-//! so its remaining rows are spooled before its own transaction changes anything. Those of a WITH HOLD cursor are
-//! spooled before the commit. If the disk is full (53100), the cursor stays as it was. After an error of its query, a
-//! cursor can only be closed.
+//! A cursor is a named, forward-only query in progress. It shows the data as of its declaration, so its remaining rows
+//! are spooled before its own transaction changes anything. The rows of a WITH HOLD cursor are spooled before the
+//! commit. If the disk is full (53100), the cursor stays as it was. After an error in its query, a cursor can only be
+//! closed.
 //!
 //! A VOLATILE routine has to see the changes that are made before its row is fetched. A query that calls one is
 //! therefore spooled only before DDL, and otherwise reads as of a mark in the transaction's writes.
 //!
-//! Rows carry the keys of their stored rows behind the visible columns until they are fetched, for WHERE CURRENT OF. A
-//! FOR UPDATE or FOR SHARE cursor skips a row that the transaction has changed by then.
+//! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
+//! or FOR SHARE cursor skips a row that the transaction has changed by then.
 
 use std::sync::Arc;
 
@@ -26,13 +26,12 @@ use crate::response::{Column, CommandTag};
 use crate::value::{Row, Value};
 use sqlparser::ast::{Query, SetExpr};
 
-/// Cursors of one session.
+/// The maximum number of cursors in a session.
 const CURSORS_MAX: usize = 1000;
 
-/// One cursor.
 pub(super) struct Cursor {
     rows: RowStream,
-    /// Savepoints that the session had made when it was declared.
+    /// The session's savepoint count when the cursor was declared.
     savepoints: u64,
     /// WITH HOLD.
     hold: bool,
@@ -42,7 +41,7 @@ pub(super) struct Cursor {
     failed: bool,
     /// Its query has a locking clause.
     locks: bool,
-    /// Keeps routines from opening a cursor with the same name, and tells statements its position.
+    /// Reserves the cursor's name against routines, and shares its position with WHERE CURRENT OF.
     shared: Arc<DeclaredCursor>,
 }
 
@@ -72,7 +71,7 @@ impl Session {
         query.with_row_keys = true;
         let query = Arc::new(query);
         let ends = commit_mode == CommitMode::Commit && self.block == Block::None;
-        // The only statement of its transaction is a query like others: of one moment, and repeated after a lost race.
+        // As the only statement of its transaction, the query reads one snapshot and is retried like any other.
         let single_statement = declare.hold && ends && self.open.is_none();
         let execution = if single_statement {
             self.run_buffered(&query, parameters, CommitMode::Commit, self.environment.work_memory).await?
@@ -175,14 +174,14 @@ impl Session {
             cursor.rows = RowStream::from_rows(Some(cursor.rows.columns().into()), Vec::new(), cursor.rows.tag());
             cursor.failed = true;
         }
-        // Without a savepoint its transaction has ended with the error, and all its cursors.
+        // Without a savepoint, the error has ended the transaction and closed all its cursors.
         if rows.is_ok() || !self.savepoints.is_empty() {
             self.cursors.insert(name, cursor);
         }
         rows
     }
 
-    /// The columns that FETCH gives, for those who describe a cursor as a portal, which it is in PostgreSQL.
+    /// The columns of a cursor. Clients may describe a cursor as a portal, as in PostgreSQL.
     ///
     /// # Errors
     /// 34000.
@@ -191,7 +190,7 @@ impl Session {
         own.or_else(|| self.state.routines.cursor_columns(name)).ok_or_else(|| undefined_cursor(name))
     }
 
-    /// The columns of what a FETCH gives now; `None` if it gives no rows.
+    /// The columns that a FETCH would return now; `None` if it returns no rows.
     pub(super) fn fetched_columns(&self, fetch: &Fetch) -> Option<Arc<[Column]>> {
         if fetch.moves { None } else { self.cursor_columns(&fetch.cursor).ok() }
     }
@@ -201,7 +200,7 @@ impl Session {
         self.cursors.remove(name).map_or_else(|| self.state.routines.close_cursor(name), |_| Ok(()))
     }
 
-    /// Before a statement that may change what cursors are about to read.
+    /// Keeps open cursors from seeing the changes of a statement that is about to run.
     pub(super) async fn protect_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let read = if statement.may_write() { self.isolate_cursors(statement).await } else { Ok(()) };
         self.state.cursor_rows.begin_statement(self.savepoint_count() + 1);
@@ -221,7 +220,7 @@ impl Session {
         Ok(())
     }
 
-    /// Before a commit: cursors that outlive it need the transaction no more.
+    /// Spools the WITH HOLD cursors before a commit, so that they no longer need the transaction.
     pub(super) async fn spool_holdable_cursors(&mut self) -> Result<(), Error> {
         if self.cursors.values().any(|cursor| cursor.hold && !cursor.is_persisted) {
             self.spool_cursors(|cursor| cursor.hold).await?;
@@ -229,7 +228,7 @@ impl Session {
         Ok(())
     }
 
-    /// After a commit that succeeded: those WITH HOLD stay.
+    /// Marks the WITH HOLD cursors as outliving their transaction, which has committed.
     pub(super) fn persist_holdable_cursors(&mut self) {
         self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| {
             cursor.is_persisted = true;
@@ -266,20 +265,20 @@ impl Session {
         Ok(())
     }
 
-    /// Gives rows back to a cursor: they are fetched again.
+    /// Returns rows to a cursor, so that they are fetched again.
     pub(super) fn put_back(&mut self, name: &str, rows: Spool) {
         if let Some(cursor) = self.cursors.get_mut(name) {
             cursor.rows.put_back(rows);
         }
     }
 
-    /// After the end of a transaction: those that do not outlive it are gone.
+    /// Closes the cursors that do not outlive the transaction, which has ended.
     pub(super) fn end_cursors(&mut self) {
         self.cursors.retain(|_, cursor| cursor.is_persisted);
         self.state.cursor_rows.clear();
     }
 
-    /// After ROLLBACK TO: those that were declared since are gone.
+    /// Closes the cursors that were declared after the savepoint of a ROLLBACK TO.
     pub(super) fn end_cursors_since(&mut self, savepoint: u64) {
         self.cursors.retain(|_, cursor| cursor.is_persisted || cursor.savepoints < savepoint);
         self.state.cursor_rows.roll_back_to(savepoint);

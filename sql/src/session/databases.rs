@@ -31,7 +31,7 @@ use crate::response::{CommandTag, Notice};
 use crate::settings::{Isolation, Settings};
 use crate::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
 
-/// Other sessions get five seconds to leave a database, as in PostgreSQL: their clients may have just closed them.
+/// Other sessions get five seconds to leave a database, as in PostgreSQL: their clients may have just disconnected.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
@@ -313,7 +313,7 @@ impl Session {
         databases.create(new, &self.identity.user, Box::pin(interrupt)).await
     }
 
-    /// The level that sessions of this database begin with, apart from the settings of roles and clients.
+    /// The isolation level that sessions of this database begin with, ignoring the settings of roles and clients.
     async fn database_isolation(&mut self) -> Result<Isolation, Error> {
         // No role has the empty name.
         let defaults = self.state.coordination.defaults("").await;
@@ -334,7 +334,7 @@ impl Session {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "cannot drop the currently open database"));
         }
         if force {
-            // A session that nobody has seen may be one that only a superuser may terminate.
+            // An unreachable instance may have a session that only a superuser may terminate.
             let may_terminate_all = |found: &DatabaseSessions| {
                 found.sessions.iter().try_for_each(|(_, user)| require_may_terminate(rights, user))?;
                 Ok(found.unreachable.is_none() || rights.is_superuser)

@@ -1,5 +1,5 @@
-//! DETACH PARTITION CONCURRENTLY, which commits first and then waits for the readers that the plain form waits for
-//! beforehand. No query queues behind it, and once it returns, no open block has seen the partition in its parent.
+//! DETACH PARTITION CONCURRENTLY. The plain form waits for readers before it commits; this form commits first and waits
+//! afterwards. No query queues behind it, and once it returns, no open block has seen the partition in its parent.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,8 +15,8 @@ use crate::parse::TableName;
 use crate::storage::TransactionOptions;
 
 impl Session {
-    /// Runs a statement that detaches a partition from `parent`. With other statements in its transaction, it is the
-    /// plain form.
+    /// Runs a statement that detaches a partition from `parent`. If its transaction has other statements, it behaves
+    /// like the plain form.
     pub(super) async fn detach_concurrently(
         &mut self,
         parent: &TableName,

@@ -1,4 +1,4 @@
-//! What a session does with epochs: it asks for new ones, and finds those that statements and blocks are to read.
+//! A session's use of epochs: it creates them, and resolves AS OF SYSTEM TIME to one for statements and blocks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::response::{CommandTag, Notice};
 use crate::storage::{Durability, HistoricalSnapshot};
 use crate::value::Value;
 
-/// The past of each AS OF SYSTEM TIME of a statement; none if their `parameters` are not known yet. `began` is `now()`.
+/// The historical snapshot for each AS OF SYSTEM TIME clause of a statement. Empty if a clause uses a parameter that
+/// has no value yet. `began` is `now()`.
 pub(super) async fn resolve_as_of(
     compiled: &CompiledStatement,
     parameters: &[Value],
@@ -49,7 +50,8 @@ pub(super) async fn resolve_as_of(
 }
 
 impl Session {
-    /// `CALL epoch_create()`. Within a transaction that goes on, the epoch is made behind its commit, and has no number yet.
+    /// `CALL epoch_create()`. If the transaction stays open, the epoch is created after its commit, and the call
+    /// returns NULL.
     pub(super) async fn call_epoch_create(&mut self, commit_mode: CommitMode) -> Result<Execution, Error> {
         let mut number = Value::Null;
         if commit_mode == CommitMode::Commit && self.block == Block::None {
@@ -66,7 +68,8 @@ impl Session {
         Ok(Execution::Rows(RowStream::from_rows(columns, vec![vec![number]], CommandTag::plain("CALL"))))
     }
 
-    /// Behind a commit that has asked for an epoch of its `own`, or to wait for the next. A failure is an error (40003) only where the commit may be lost.
+    /// Makes a commit part of an epoch: creates one if `own` is set, or else waits for the next. A failure is an error
+    /// (40003) only if the commit may be lost, and otherwise a warning.
     pub(super) async fn epoch_for_commit(&mut self, own: bool) -> Result<(), Error> {
         let database = self.database.clone();
         let waiting = pin!(async {
@@ -87,7 +90,7 @@ impl Session {
         ))
     }
 
-    /// Has the block that has just begun read the past that BEGIN or SET TRANSACTION names.
+    /// Applies the AS OF SYSTEM TIME clause of BEGIN or SET TRANSACTION to the block that has just begun.
     pub(super) async fn begin_as_of(
         &mut self,
         compiled: &CompiledStatement,

@@ -1,4 +1,4 @@
-//! What a session does about indexes outside its own transaction: it drives builds, and compares indexes with their tables.
+//! Index work outside the session's own transaction: drives index builds, and verifies indexes against their tables.
 
 mod bulk;
 mod pace;
@@ -23,22 +23,23 @@ use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
 
-/// Most rows that a build locks at once; their writers wait for one commit of so many entries.
+/// The most rows that a build locks at once. Their writers wait for one commit of that many entries.
 const BATCH_ROWS_MAX: usize = 512;
 const BATCH_ROWS_MIN: usize = 32;
 /// A step that takes longer is followed by one with fewer rows.
 const STEP_DURATION: Duration = Duration::from_millis(100);
-/// A snapshot costs writers a moment when it is taken, and keeps old versions while it lasts.
+/// Taking a snapshot delays writers briefly, and holding it retains old row versions.
 const PAGES_PER_SNAPSHOT: usize = 64;
-/// Also within a page, so that a slow build is not taken for one that stands still.
+/// Progress is also reported within a page, so that a slow build is not mistaken for a stalled one.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// So many transactions during one step show that others are writing. The builder then rests for as long as it has worked.
+/// This many commits during one step show that other sessions are writing. The build then pauses for as long as the
+/// step took.
 const BUSY_WRITE_COUNT: u64 = 5;
-/// A failed pass loses all its work, so after so many in a row the build keeps to row locks.
+/// A failed bulk pass loses all its work, so after this many consecutive failures the build uses only row locks.
 const FAILED_PASSES_MAX: usize = 3;
-/// Before a step that has lost a race is repeated.
+/// The pause before a step is retried after a conflict.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// How long a failed statement waits for open writers, before it leaves its rollback to a deputy.
+/// How long a failed statement waits for open writers, before it leaves its rollback to a background session.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -46,18 +47,19 @@ impl Session {
         self.session_context().for_statement(&self.database.cached_catalog(), self.now())
     }
 
-    /// The builds of indexes that are under way in the database. One that is the same some seconds later has lost its session.
+    /// The index builds in progress in the database. A build that is unchanged some seconds later has lost its session.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn index_builds(&mut self) -> BoxFuture<'_, Result<Vec<Build>, Error>> {
         Box::pin(async move { with_retries(|| Build::all(&*self.database)).await })
     }
 
-    /// Brings a build to its end as the deputy of its session, or leaves it as soon as somebody else is seen to work on it. Whether it has ended.
+    /// Finishes a build that has lost its session, and returns whether the build has ended. Stops as soon as another
+    /// session is seen to work on it.
     ///
     /// # Errors
-    /// 23505 and others of the rows, after which the index is gone; 40003, after which another session
+    /// 23505 and other errors caused by rows, after which the index is dropped; 40003, after which another session
     /// resumes the build.
     pub fn resume_build(&mut self, build: Build) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
@@ -88,10 +90,10 @@ impl Session {
     }
 
     /// Begins to rebuild an outdated index online, for [`Session::resume_build`] to complete. `None` if the grid's
-    /// feature level has no newer semantics for it, or another build is in the way.
+    /// feature level has no newer semantics for it, or another build conflicts with it.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn begin_rebuild(&mut self, index: u32) -> BoxFuture<'_, Result<Option<Build>, Error>> {
         Box::pin(async move {
             let (semantics, database) = (self.internal_context().grid_semantics(), &*self.database);
@@ -99,7 +101,8 @@ impl Session {
         })
     }
 
-    /// Builds what this session has begun. Errors as of [`Session::resume_build`]; an interrupt takes the index back too.
+    /// Runs a build that this session has begun. Errors are as for [`Session::resume_build`]; an interrupt also drops
+    /// the index.
     pub(super) async fn build_index(&mut self, build: Build, mut deadline: Option<&mut Deadline>) -> Result<(), Error> {
         let (context, timer) = (self.internal_context(), &*self.environment.timer);
         let filled = {
@@ -190,7 +193,7 @@ impl Session {
     /// Compares all indexes with their tables.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn verify_indexes(&mut self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
         Box::pin(async move { verify::indexes(&self.internal_context()).await })
     }
@@ -212,7 +215,8 @@ fn unfinished_build_error(cause: Error) -> Error {
     )
 }
 
-/// A deputy has the progress that it `last_seen`, and gives `false` if somebody else changes that: builders beside each other only slow each other down.
+/// Writes the index entries of all rows. A resuming builder passes the progress that it has `last_seen`, and returns
+/// `false` if another session changes it: concurrent builders only slow each other down.
 async fn backfill(
     mut build: Build,
     mut last_seen: Option<Build>,
@@ -238,7 +242,7 @@ async fn backfill(
                 continue;
             }
             Ok(PassEnd::Unavailable) => {}
-            // The locking path keeps its progress whatever interrupts it, so it does the next rows.
+            // The locking path keeps its progress across conflicts, so it handles the next rows.
             Err(error) if is_retryable_step(&error) => {
                 (build.rows_done, failed_passes, runs_max) = (rows_done, failed_passes + 1, 1)
             }
@@ -276,7 +280,7 @@ async fn backfill(
     }
 }
 
-/// Tries the first of the rows, and adjusts how many those are. Gives the rows that are left.
+/// Tries to index the first `batch_rows` rows, and adapts that number. Returns the remaining rows.
 async fn step<'a>(
     build: &Build,
     rows: &'a [(Placement, Bytes)],
@@ -289,7 +293,7 @@ async fn step<'a>(
     match build.add(some, context).await {
         Ok(()) if began.elapsed() < STEP_DURATION => *batch_rows = (*batch_rows * 2).min(BATCH_ROWS_MAX),
         Ok(()) => *batch_rows = (*batch_rows / 2).max(BATCH_ROWS_MIN),
-        // Down to the one row that is in the way, which is waited for without holding others.
+        // The batch shrinks to the one conflicting row, so that the build waits for it without holding other locks.
         Err(error) if is_retryable_step(&error) => {
             *batch_rows = batch_rows.div_ceil(4);
             timer.sleep(RETRY_DELAY).await;
@@ -303,7 +307,7 @@ async fn step<'a>(
     Ok(rest)
 }
 
-/// Steps of a build may be done twice, so an unknown outcome is as good as a lost race.
+/// The steps of a build are idempotent, so an unknown outcome (40003) is retried like a conflict.
 fn is_retryable_step(error: &Error) -> bool {
     error.code.class() == "40"
 }

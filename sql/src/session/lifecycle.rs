@@ -1,4 +1,4 @@
-//! A session among others: the settings that it begins with, its notifications, its advisory locks, and its end from outside.
+//! A session's startup and termination, its notifications, and the release of its locks and reserved sequence values.
 
 use futures::future::BoxFuture;
 
@@ -11,7 +11,8 @@ use crate::session_registry::Termination;
 use crate::settings::{Settings, check_privilege};
 
 impl Session {
-    /// Before its first statement: takes over the settings of its database and its user. Those of the startup message come after them.
+    /// Applies the default settings of the database and the user, and then those of the startup message. Must precede
+    /// the first statement.
     ///
     /// # Errors
     /// As [`Session::new`]; 42501 if its user may not connect, or may not change a setting of the startup message;
@@ -21,7 +22,7 @@ impl Session {
             let is_superuser = self.check_connect_privilege().await?;
             self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, is_superuser))?;
             let mut settings = self.state.coordination.defaults(&self.identity.user).await;
-            // One that it cannot be any more must not keep it out.
+            // A default role that the user may no longer assume must not prevent the login.
             settings
                 .retain(|(name, value)| name != "role" || self.identity.rights(&*self.database, Some(value)).is_ok());
             if !settings.is_empty() || !is_superuser {
@@ -33,33 +34,35 @@ impl Session {
         })
     }
 
-    /// Says how the session is ended from outside; once.
+    /// Registers the callback that terminates the session from outside. May be called only once.
     pub fn on_termination(&self, terminate: impl Fn(Termination) + Send + Sync + 'static) {
         let is_first = self.state.coordination.registry_entry.terminate.set(Box::new(terminate)).is_ok();
         assert!(is_first, "a session has one host");
     }
 
-    /// Whether it takes notifications now: it listens, and is in no transaction.
+    /// Whether notifications can be delivered now: the session is listening, and has no open transaction.
     pub fn is_listening(&self) -> bool {
         self.state.coordination.is_listening() && self.block == Block::None && self.open.is_none()
     }
 
-    /// Whether [`Session::notifications`] should be asked before its client is told that it is ready.
+    /// Whether the gateway should call [`Session::notifications`] before it sends ReadyForQuery.
     pub fn is_notified(&self) -> bool {
         self.is_listening() && self.state.coordination.is_notified()
     }
 
-    /// While it [is listening](Session::is_listening): waits until there may be notifications, and gives them. May be dropped at any point.
+    /// Waits until there may be notifications, and returns them. The session must [be
+    /// listening](Session::is_listening). Cancellation safe.
     ///
     /// # Errors
-    /// 54000 if some are lost: the session has to end.
+    /// 54000 if notifications were lost. The session must then end.
     pub async fn notifications(&mut self) -> Result<Vec<Notification>, Error> {
         let coordination = &self.state.coordination;
         coordination.wait_for_notifications().await;
         coordination.receive().await
     }
 
-    /// Gives up the advisory locks that the last statement, or the end of its transaction, has left without a use.
+    /// Releases the advisory locks that are no longer held after the last statement or transaction, and drops a
+    /// replication slot whose creation has failed.
     pub(super) async fn release_locks(&mut self) {
         if self.state.coordination.is_used() {
             Box::pin(self.state.coordination.release_unused()).await;
@@ -74,7 +77,8 @@ impl Session {
         }
     }
 
-    /// For what is kept until the commit: the transaction is open from now on, and cannot be begun anew unseen.
+    /// Opens the transaction for a change that the session defers until the commit, such as NOTIFY. An automatic retry
+    /// would lose that change, so the transaction is no longer retried as a whole.
     pub(super) fn enlist(&mut self) -> Result<(), Error> {
         self.open()?;
         if let Some(open) = &mut self.open {
@@ -91,7 +95,7 @@ impl Session {
         Ok(())
     }
 
-    /// 25P01 outside a block, 25006 in one that reads the past.
+    /// 25P01 outside a block, 25006 in a block that reads a historical snapshot.
     pub(super) fn check_lock_table_allowed(&self) -> Result<(), Error> {
         if self.status() == TransactionStatus::Idle && !self.in_implicit_block {
             let message = "LOCK TABLE can only be used in transaction blocks";

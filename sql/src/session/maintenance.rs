@@ -11,7 +11,7 @@ use crate::parse::Maintenance;
 use crate::response::{CommandTag, Notice};
 
 impl Session {
-    /// Nothing to do, but a table that is named must exist.
+    /// VACUUM has no work to do, but the tables that it names must exist.
     pub(super) async fn vacuum(&mut self, targets: &Maintenance) -> Result<CommandTag, Error> {
         self.refuse_in_block("VACUUM")?;
         if !targets.tables.is_empty() {

@@ -14,7 +14,7 @@ pub(super) fn is_user_defined(ty: &Type) -> bool {
     matches!(ty.element().unwrap_or(ty), Type::User(_))
 }
 
-/// The type of a parameter by the OID that a client gave; `None` if it is left to the statement.
+/// The type of a parameter, from the OID that the client sent; `None` if it is to be inferred.
 ///
 /// # Errors
 /// 42704 for an unknown built-in type. The OID of a user-defined type is looked up when the statement is planned.

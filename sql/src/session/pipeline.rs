@@ -30,7 +30,7 @@ use crate::value::Value;
 pub type PipelinedStatement = (Arc<Prepared>, Vec<Value>);
 
 impl Session {
-    /// [`Session::execute`], when the client has sent the `following` statements right behind this one.
+    /// [`Session::execute`], when the client has already sent the `following` statements.
     ///
     /// # Errors
     /// The errors of executing `statement`, as with [`Session::execute`].

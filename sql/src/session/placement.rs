@@ -20,8 +20,8 @@ use crate::table_statistics::TableStatistics;
 
 /// A table is not moved again for this long, so that a changing workload cannot keep it moving.
 const MOVE_COOLDOWN: Duration = Duration::from_hours(24);
-/// An automatic move gives up a wait for locks after this long. It has then kept writers waiting for at most half of
-/// that at a time, and a user's DDL, which needs its DDL lock, for less than a second.
+/// An automatic move stops waiting for locks after this long. It has then blocked writers for at most half of that at a
+/// time, and a user's DDL, which needs the same DDL lock, for less than a second.
 pub(super) const MOVE_LOCK_TIMEOUT: Duration = Duration::from_millis(900);
 /// A move needs this multiple of its table's size as free disk space.
 const SPACE_FACTOR: i64 = 2;

@@ -1,4 +1,4 @@
-//! Statements that are parsed, planned and kept.
+//! Prepared statements, their cached plans, and the session's cache of parsed query texts.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -18,13 +18,13 @@ use crate::statistics::Counters;
 use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
 
-/// Texts kept a session.
+/// The maximum number of cached simple queries, and of cached prepared statements.
 const TEXTS_MAX: usize = 256;
-/// So many take less than every session may hold.
+/// A cache of this size is kept when memory is short: it fits into the memory that every session is guaranteed.
 const TEXTS_KEPT_UNDER_PRESSURE: usize = 16;
-/// Of so many it knows that they have come before.
+/// The maximum number of remembered hashes of query texts.
 const SEEN_MAX: usize = 4 * TEXTS_MAX;
-/// Longer texts are not kept: they hold data and come once.
+/// Longer texts are not cached: they usually contain data, and are sent only once.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// One parsed statement with its newest plan.
@@ -33,14 +33,14 @@ pub(super) struct CompiledStatement {
     pub(super) parsed: Parsed,
     /// Parameter types that the client gave.
     pub(super) explicit_types: Vec<Option<Type>>,
-    /// What the client of a prepared statement was told of its result.
+    /// The result columns that were described to the client of a prepared statement.
     described_columns: Option<Arc<[Column]>>,
     /// A cursor's query: its rows are followed by the keys of the rows that it locks.
     pub(super) with_row_keys: bool,
-    /// The settings of a prepared statement's session at PREPARE, by which its literals are read.
+    /// The session's settings at PREPARE, which determine how the statement's literals are parsed.
     literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
-    /// Where its runs are counted.
+    /// The statement's execution statistics.
     pub(super) counters: OnceLock<Arc<Counters>>,
 }
 
@@ -62,7 +62,7 @@ impl CompiledStatement {
         CompiledStatement::new(Parsed::inner(statement, self.parsed.positions.clone()), &self.explicit_types)
     }
 
-    /// The same with the types of parameters and result settled as `plan` has them: later plans keep them.
+    /// Fixes the parameter types and result columns as `plan` has resolved them. Later plans must keep them.
     pub(super) fn with_resolved_types(self, plan: &Plan, format: &FormatSettings) -> CompiledStatement {
         let literal_format = Some(format.clone());
         CompiledStatement {
@@ -81,7 +81,7 @@ impl CompiledStatement {
         })
     }
 
-    /// Whether a plan gives what was described, if anything was.
+    /// Checks that a plan returns the columns that were described to the client, if any.
     ///
     /// # Errors
     /// 0A000.
@@ -101,21 +101,21 @@ impl CompiledStatement {
         }
     }
 
-    /// The plan at hand, which may be outdated.
+    /// The cached plan, which may be outdated.
     pub(super) fn last_plan(&self) -> Option<Arc<Plan>> {
         self.plan.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(plan, _)| plan.clone())
     }
 
-    /// The plan at hand, if it holds under `catalog` and `path`.
+    /// The cached plan, if it is valid for `catalog` and `path`.
     pub(super) fn valid_plan(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
         let kept = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
         kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
     }
 
-    /// The plan under `catalog`: the one at hand if it fits, else a new one.
+    /// The plan for `catalog`: the cached one if it is still valid, or else a new one.
     ///
     /// # Errors
-    /// What planning reports.
+    /// The planner's errors.
     pub(super) fn plan(
         &self,
         catalog: &Arc<Catalog>,
@@ -138,7 +138,7 @@ impl CompiledStatement {
             Ok::<_, Error>(Arc::new(plan))
         });
         let plan = plan?;
-        // The same words mean another past the next time.
+        // AS OF SYSTEM TIME may resolve to another snapshot next time, so such a plan is not cached.
         if self.parsed.positions.as_of().is_empty() {
             *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some((plan.clone(), kept));
         }
@@ -160,12 +160,13 @@ impl Prepared {
         &self.parameters
     }
 
-    /// The columns of its result; `None` if it gives no rows.
+    /// The columns of its result; `None` if it returns no rows.
     pub fn columns(&self) -> Option<&[Column]> {
         self.columns.as_deref()
     }
 
-    /// Whether its plan holds under `catalog`, and gives what was described. (A plan made since may give other columns.)
+    /// Whether the cached plan is valid for `catalog` and returns the described columns. A plan that was made after the
+    /// description may return others.
     pub(super) fn is_valid_for(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let plan = self.compiled.as_ref().and_then(|compiled| compiled.valid_plan(catalog, path));
         plan.is_some_and(|plan| match (&plan.columns, &self.columns) {
@@ -174,12 +175,12 @@ impl Prepared {
         })
     }
 
-    /// Whether preparing its text under these settings would read the literals alike.
+    /// Whether the statement's literals would be parsed the same under these settings.
     pub(super) fn has_format(&self, format: &FormatSettings) -> bool {
         self.compiled.as_ref().is_none_or(|compiled| compiled.former_format(format).is_none())
     }
 
-    /// Whether rows of these columns are what was described.
+    /// Whether these columns match the described ones.
     pub(super) fn matches_columns(&self, columns: &[Column]) -> bool {
         same_wire_columns(self.columns.as_deref().unwrap_or_default(), columns)
     }
@@ -189,12 +190,12 @@ impl Prepared {
         self.compiled.is_none()
     }
 
-    /// Whether it is a query, or goes on with one.
+    /// Whether the statement is a read-only query or a FETCH.
     pub fn is_query(&self) -> bool {
         self.compiled.as_ref().is_some_and(|compiled| compiled.is_query())
     }
 
-    /// Whether it may change what queries under way are about to read.
+    /// Whether the statement may change rows that suspended queries have yet to read.
     pub fn may_change(&self) -> bool {
         self.compiled.as_ref().is_some_and(|compiled| compiled.parsed.statement.may_write())
     }
@@ -211,16 +212,18 @@ fn same_wire_columns(described: &[Column], columns: &[Column]) -> bool {
 
 /// The statements of one text.
 type CompiledScript = Arc<[Arc<CompiledStatement>]>;
-/// Those that the client gave.
+/// The parameter types that the client declared.
 type ParameterTypes = Vec<Option<Type>>;
 
-/// Texts that were parsed already, and have come twice: those with their data in them would fill it, and a session that holds much is refused when memory is short.
-/// The least lately used go first.
+/// An LRU cache of parsed statements, by query text.
+///
+/// A text is cached only when it is seen a second time. Otherwise texts with inline data would fill the cache, and a
+/// session that holds much memory is the first to be refused more.
 #[derive(Default)]
 pub(super) struct Cache {
     scripts: HashMap<Arc<str>, Entry<CompiledScript>>,
     prepared: HashMap<Arc<str>, Entry<(ParameterTypes, Arc<Prepared>)>>,
-    /// Hashes of texts.
+    /// The hashes of the texts that were seen recently.
     seen: HashSet<u64>,
     clock: u64,
 }
@@ -234,7 +237,7 @@ impl Cache {
     /// The statements of a simple query.
     ///
     /// # Errors
-    /// What parsing reports.
+    /// The parser's errors.
     pub(super) fn script(&mut self, sql: &str, database: &str) -> Result<Arc<[Arc<CompiledStatement>]>, Error> {
         self.clear_if_low_on_memory();
         self.clock += 1;
@@ -261,7 +264,6 @@ impl Cache {
         Some(entry.value.1.clone())
     }
 
-    /// Keeps a prepared statement.
     pub(super) fn insert_prepared(&mut self, sql: &str, types: &[Option<Type>], prepared: &Arc<Prepared>) {
         if self.should_cache(sql) {
             insert_with_eviction(&mut self.prepared, sql, self.clock, (types.to_vec(), prepared.clone()));
@@ -275,7 +277,7 @@ impl Cache {
         sql.len() <= TEXT_BYTES_MAX && !self.seen.insert(xxh3_64(sql.as_bytes()))
     }
 
-    /// Forgets everything if its session is not far from being refused memory. To be called before a text is looked up.
+    /// Clears the cache if the session is close to being refused memory. Must be called before each lookup.
     fn clear_if_low_on_memory(&mut self) {
         let holds_much = self.scripts.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
         if holds_much && quorate_budget::admit(quorate_budget::limit() / 8).is_err() {
@@ -283,7 +285,7 @@ impl Cache {
         }
     }
 
-    /// Forgets everything: DISCARD PLANS.
+    /// DISCARD PLANS.
     pub(super) fn clear(&mut self) {
         self.scripts.clear();
         self.prepared.clear();
@@ -292,7 +294,7 @@ impl Cache {
 
 fn insert_with_eviction<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, value: T) {
     if entries.len() >= TEXTS_MAX {
-        // Half of them at once, so that looking for the oldest is rare.
+        // Half of the entries are evicted at once, so that the search for the oldest is rare.
         let mut ages: Vec<u64> = entries.values().map(|entry| entry.used).collect();
         let middle = ages.len() / 2;
         let (_, median, _) = ages.select_nth_unstable(middle);

@@ -22,7 +22,7 @@ use crate::value::Value;
 
 /// The result of a replication command.
 pub enum ReplicationResult {
-    /// As that of a statement.
+    /// The command has returned a result, like a statement.
     Executed(Box<Execution>),
     /// `START_REPLICATION`. The caller must release the consumer when the stream ends.
     Streaming(Streaming),
@@ -62,7 +62,7 @@ impl Session {
     /// [`Session::fail`].
     ///
     /// # Errors
-    /// 42601 and 0A000 for the command itself, and those of slots.
+    /// 42601 and 0A000 for the command itself, and the errors of slot operations.
     pub fn replication_command<'a>(
         &'a mut self,
         text: &'a str,

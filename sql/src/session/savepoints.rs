@@ -1,9 +1,11 @@
-//! Savepoints of a block, and what becomes of a session after an error.
+//! The savepoints of a block, and the session's handling of errors.
 //!
-//! A savepoint is a name, a number that the storage transaction knows it by, and the settings at that moment. While a block has one, an error does not
-//! end the storage transaction: it waits, with its locks, for ROLLBACK TO. Errors of the transaction itself (a lost race, a replica set without a leader)
-//! do end it. The block can still go back to a savepoint, as clients expect, but whatever needs the transaction, and the commit, is refused
-//! with that error again.
+//! A savepoint has a name, a number for the storage transaction, and a copy of the session's state. While a block has a
+//! savepoint, an error does not end the storage transaction, which keeps its locks and waits for ROLLBACK TO.
+//!
+//! Errors of the transaction itself do end it: a serialization conflict, or a replica set without a leader. ROLLBACK TO
+//! still succeeds then, as clients expect. But whatever needs the transaction, including the commit, fails with the
+//! same error again.
 
 use futures::future::BoxFuture;
 
@@ -16,13 +18,12 @@ use crate::parse::TransactionModes;
 use crate::response::CommandTag;
 use crate::settings::Mark;
 
-/// Savepoints of one block.
+/// The maximum number of savepoints in a block.
 const SAVEPOINTS_MAX: usize = 1 << 16;
 
-/// One savepoint.
 pub(super) struct Savepoint {
     name: String,
-    /// Rises within a session.
+    /// Increases within a session.
     pub(super) number: u64,
     settings: Mark,
     /// Whether the transaction was read-only. READ ONLY that is set later ends with the savepoint, also at RELEASE.
@@ -37,8 +38,8 @@ pub(super) fn ends_transaction(error: &Error) -> bool {
 }
 
 impl Session {
-    /// After an error. Without a savepoint the transaction is rolled back at once, so that its locks hold nobody up; a block stays, failed. Once more
-    /// for the same error changes nothing.
+    /// Handles an error, and marks an open block as failed. Without a savepoint, the transaction is rolled back at
+    /// once, so that its locks block no other transaction. A second call for the same error has no effect.
     pub fn fail<'a>(&'a mut self, error: &'a Error) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if error.code == SqlState::OUT_OF_MEMORY {
@@ -56,14 +57,14 @@ impl Session {
         })
     }
 
-    /// [`Session::fail`] in a block with a savepoint; false without one.
+    /// [`Session::fail`] in a block with a savepoint. Returns false, and does nothing, if there is none.
     pub(super) fn fail_at_savepoint(&mut self, error: &Error) -> bool {
         let Some(newest) = self.savepoints.last() else { return false };
         self.settings.restore(&newest.settings);
         self.state.coordination.restore(newest.coordination);
         self.block = Block::Failed;
         match &mut self.open {
-            // The error is an answer: the transaction cannot be repeated unseen any more.
+            // The client sees this error, so the transaction can no longer be retried automatically.
             Some(open) if !ends_transaction(error) => open.statement_count += 1,
             _ => {
                 self.open = None;
@@ -78,7 +79,7 @@ impl Session {
         true
     }
 
-    /// After a statement that failed: its transaction waits to go back to a savepoint if it `is_recoverable` and there is one, else it is rolled back.
+    /// Rolls back the transaction of a failed statement, unless the error `is_recoverable` and there is a savepoint.
     pub(super) async fn keep_or_roll_back(&mut self, open: OpenTransaction, is_recoverable: bool) {
         if is_recoverable && !self.savepoints.is_empty() {
             self.open = Some(open);
@@ -95,7 +96,7 @@ impl Session {
         Err(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message))
     }
 
-    /// The newest savepoint of a name.
+    /// The position of the newest savepoint with this name.
     fn find_savepoint(&self, name: &str) -> Result<usize, Error> {
         self.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| {
             Error::new(SqlState::INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
@@ -155,7 +156,7 @@ impl Session {
             }
             open.transaction.table_locks().release_table_locks().await?;
             self.state.routines.roll_back_to(number, &mut *open.transaction);
-            // What is prepared next is described by the tables of now.
+            // Statements that are prepared next must be described by the catalog after the rollback.
             open.catalog = Some(open.transaction.catalog().read().await?);
         }
         self.savepoints.truncate(at + 1);
@@ -168,18 +169,19 @@ impl Session {
         Ok(CommandTag::plain("ROLLBACK"))
     }
 
-    /// How many savepoints this session has made: for a portal that is bound now, to be compared with [`Session::take_portal_cutoff`].
+    /// The number of savepoints that this session has created. The gateway records it when it binds a portal, and
+    /// compares it with [`Session::take_portal_cutoff`].
     pub fn savepoint_count(&self) -> u64 {
         self.state.routines.savepoint_count()
     }
 
-    /// Once after ROLLBACK TO: portals bound when so many savepoints, or more, had been made are gone.
+    /// After ROLLBACK TO or the end of a block, returns once the savepoint count at or above which portals are closed.
     pub fn take_portal_cutoff(&mut self) -> Option<u64> {
         self.portal_cutoff.take()
     }
 }
 
-/// Names the savepoint, and what can be done.
+/// Adds the savepoint's name and a hint to the error for a rollback that exceeds the memory limit.
 fn explain_rollback_limit(error: Error, name: &str) -> Error {
     if error.code != SqlState::PROGRAM_LIMIT_EXCEEDED {
         return error;

@@ -1,4 +1,4 @@
-//! What a session does about replica sets that are down or lost: it says which ones a query has left out, and mends what a loss has torn.
+//! Replica sets that are down or lost: the notice for a partial result, and the repair of inconsistencies after a loss.
 
 use futures::future::BoxFuture;
 
@@ -9,7 +9,7 @@ use crate::parse::ddl::RelationKind;
 use crate::response::Notice;
 use crate::storage::{Transaction, TransactionOptions, current_catalog};
 
-/// What the client of a query has to know that has gone on without some replica sets.
+/// The notice for a query that has skipped replica sets, if it has skipped any.
 pub(super) fn partial_notice(transaction: &mut dyn Transaction) -> Option<Notice> {
     let sets: Vec<String> = transaction
         .statement()
@@ -27,11 +27,11 @@ pub(super) fn partial_notice(transaction: &mut dyn Transaction) -> Option<Notice
 }
 
 impl Session {
-    /// Makes indexes agree with their tables, and sequences with their columns, after the slots that are `lost` have lost rows or changes. Gives what
-    /// could not be mended, for the operator.
+    /// Makes indexes agree with their tables, and sequences with their columns, after the `lost` slots have lost rows
+    /// or changes. Returns notes for the operator on what could not be repaired.
     ///
     /// # Errors
-    /// Those of transactions; then it is to be done again.
+    /// The errors of the transactions that it runs. The repair must then be run again.
     pub fn repair_after_loss<'a>(
         &'a mut self,
         lost: &'a (dyn Fn(u16) -> bool + Sync),
@@ -48,10 +48,10 @@ impl Session {
         })
     }
 
-    /// The child rows without parents, which are deleted on request.
+    /// Finds the rows whose foreign keys have no parent row, and deletes them if `delete` is set.
     ///
     /// # Errors
-    /// Those of transactions; what was deleted until then stays so.
+    /// The errors of the transactions that it runs. Rows that were already deleted stay deleted.
     pub fn orphans(&mut self, delete: bool) -> BoxFuture<'_, Result<Vec<OrphanReport>, Error>> {
         Box::pin(async move {
             let catalog = current_catalog(&mut *self.database.begin(&TransactionOptions::default())?).await?;

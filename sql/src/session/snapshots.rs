@@ -26,7 +26,7 @@ fn parse_identifier(identifier: &str) -> Option<(u64, u64)> {
 }
 
 impl Session {
-    /// Tells the identifiers of different databases apart, whose epochs have the same numbers.
+    /// Distinguishes the snapshot identifiers of different databases, whose epochs have the same numbers.
     pub(super) fn database_tag(&self) -> u64 {
         xxh3_64(self.identity.database.as_bytes()) >> 32
     }
@@ -45,7 +45,7 @@ impl Session {
         interruptible(&self.cancel, deadline.as_mut(), None, holding).await.map_err(interrupt_error)?
     }
 
-    /// Before a query that calls `pg_export_snapshot()`.
+    /// Exports a snapshot, before a query that calls `pg_export_snapshot()` runs.
     pub(super) async fn export_snapshot(&mut self) -> Result<(), Error> {
         if !self.savepoints.is_empty() {
             let message = "cannot export a snapshot from a subtransaction";
@@ -104,7 +104,7 @@ impl Session {
         Ok(Execution::Done(CommandTag::plain("SET")))
     }
 
-    /// At the end of a transaction.
+    /// Called at the end of a transaction.
     pub(super) fn release_exported_snapshots(&mut self) {
         if !self.exported_snapshots.is_empty() {
             self.exported_snapshots.clear();

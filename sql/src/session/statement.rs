@@ -1,4 +1,5 @@
-//! The life of one statement: plan, run, commit, and again if it lost a race that nobody has seen yet.
+//! The execution of one statement: plan, run and commit. After a serialization conflict, the whole transaction is
+//! retried if the client has seen none of its results. [`super::retry`] has the rules.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,7 +40,8 @@ use crate::storage::{
 };
 use crate::value::Value;
 
-/// Result rows held back until their transaction is committed, in bytes. Larger results stream, and a lost race is an error at their end.
+/// The bytes of result rows that are held back until their transaction has committed. Larger results are streamed, and
+/// a serialization conflict is then reported at their end.
 pub const HELD_BACK_BYTES_MAX: usize = 4 << 20;
 /// How often a statement is repeated before its 40001 is reported.
 const ATTEMPTS_MAX: u32 = 20;
@@ -47,7 +49,7 @@ const ATTEMPTS_MAX: u32 = 20;
 const BACKOFF_FIRST: Duration = Duration::from_millis(2);
 const BACKOFF_LAST: Duration = Duration::from_millis(200);
 
-/// What becomes of the transaction after a statement.
+/// Whether the transaction ends with a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitMode {
     /// It stays open.
@@ -56,32 +58,32 @@ pub(super) enum CommitMode {
     Commit,
 }
 
-/// What a statement's context is made of.
+/// The session's state from which a [`StatementContext`] is built for each attempt.
 #[derive(Clone)]
 pub(super) struct SessionContext {
     pub(super) statement_timestamp: i64,
     pub(super) settings: SettingsSnapshot,
-    /// The same, as the starting point of the statement's changes.
+    /// The same settings, as the starting point of the statement's changes.
     settings_mark: Mark,
     pub(super) identity: Arc<Identity>,
     pub(super) database: Arc<dyn Database>,
     pub(super) cancel: CancelHandle,
     pub(super) read_only: bool,
-    /// The whole block reads the past.
+    /// The whole block reads a historical snapshot.
     is_historical: bool,
     has_savepoint: bool,
     /// Whether the transaction commits with the statement.
     pub(super) commits: bool,
-    /// And has done nothing before it.
+    /// Whether, in addition, the transaction has done nothing before the statement.
     pub(super) single_statement: bool,
-    /// It is the query of a cursor, which locks rows and calls VOLATILE routines only as rows are fetched.
+    /// The statement is the query of a cursor, which locks rows and calls VOLATILE routines only as rows are fetched.
     is_cursor: bool,
-    /// The statement has lost a race before.
+    /// An earlier attempt at the statement has hit a serialization conflict.
     pub(super) is_retry: bool,
-    /// The number of the savepoint that it may make for itself.
+    /// The number for the statement's internal savepoint, if it needs one.
     pub(super) savepoint: u64,
     pub(super) session_state: Arc<SessionState>,
-    /// The statements that are pipelined behind it.
+    /// The statements that are pipelined after this one.
     pipelined: Option<Arc<[PipelinedStatement]>>,
     /// Set for a CALL or DO that may end its transaction.
     chain: Option<Arc<TransactionChain>>,
@@ -138,7 +140,7 @@ impl SessionContext {
     }
 }
 
-/// An attempt that has succeeded. What is large is boxed: it is copied at every level on its way up.
+/// The result of a successful attempt. Large fields are boxed, because each enclosing future copies the result.
 pub(super) struct AttemptResult {
     pub(super) run: Box<Run>,
     pub(super) outcome: Outcome,
@@ -174,9 +176,10 @@ impl Session {
         self.settings.statement_timeout().map(|timeout| Deadline::new(&*self.environment.timer, timeout))
     }
 
-    /// Runs one statement. An error has failed or ended the transaction when it comes out.
+    /// Runs one statement. When an error is returned, the transaction has already failed or ended.
     ///
-    /// Boxed, like most entry points of a session, because an `async fn` is compiled again in each crate that awaits it.
+    /// The future is boxed, like those of most entry points, because an `async fn` is compiled again in each crate that
+    /// awaits it.
     pub(super) fn run<'a>(
         &'a mut self,
         compiled: &'a Arc<CompiledStatement>,
@@ -264,7 +267,7 @@ impl Session {
         self.run_planned(compiled, parameters, commit_mode).await
     }
 
-    /// For statements that care whether they stand in a block.
+    /// Applies the rules of the statements that must, or must not, run in a block.
     fn commit_mode_for(&mut self, statement: &Statement, commit_mode: CommitMode) -> Result<CommitMode, Error> {
         match statement {
             Statement::Ddl(ddl) if ddl.concurrently => {
@@ -287,7 +290,7 @@ impl Session {
         Ok(commit_mode)
     }
 
-    /// Everything but the end of the block, and the way back to a savepoint, is refused in a failed one.
+    /// A failed block refuses every statement but COMMIT, ROLLBACK and ROLLBACK TO.
     pub(super) fn refuse_in_failed_block(&self, statement: &Statement) -> Result<(), Error> {
         let ends =
             matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo(_));
@@ -306,8 +309,8 @@ impl Session {
         self.run_buffered(compiled, parameters, commit_mode, HELD_BACK_BYTES_MAX)
     }
 
-    /// Runs a planned statement. If it commits by itself, results up to `buffer_bytes` bytes are held back until it has. A
-    /// cursor holds back nothing.
+    /// Plans and runs a statement, with retries. An autocommit statement holds back up to `buffer_bytes` bytes of
+    /// results until it has committed. A cursor passes 0.
     pub(super) async fn run_buffered(
         &mut self,
         compiled: &Arc<CompiledStatement>,
@@ -349,7 +352,7 @@ impl Session {
                 Err((error, retry)) => {
                     let has_conflict =
                         error.is_retryable() || (error.code == SqlState::DEADLOCK_DETECTED && !error.is_raised);
-                    // What it waits for is held by the session, not by the transaction.
+                    // An advisory lock's holder is a session, so a new transaction would wait for it again.
                     let has_conflict = has_conflict
                         && self.state.coordination.awaited_lock().is_none()
                         && !session_context.has_committed();
@@ -370,8 +373,8 @@ impl Session {
         }
     }
 
-    /// One attempt, the commit included. With the error come age and beginning of the transaction, if nothing of it has been seen and it may be
-    /// repeated; the transaction is rolled back then.
+    /// One attempt, including the commit. If the client has seen nothing of the transaction, an error comes with the
+    /// transaction's age and start time, which a retry inherits.
     async fn attempt(
         &mut self,
         compiled: &CompiledStatement,
@@ -394,7 +397,7 @@ impl Session {
         open.deadline = transaction_deadline;
         let done = match result {
             Err(interrupt) => {
-                // How far it came is unknown; a savepoint takes all of it back, else only the end of the transaction is left.
+                // The statement's progress is unknown, so only a rollback to a savepoint can save the transaction.
                 self.keep_or_roll_back(open, interrupt != Interrupt::TransactionTimedOut).await;
                 return Err((interrupt_error(interrupt), None));
             }
@@ -481,7 +484,7 @@ async fn plan_and_run(
     }
 }
 
-/// What is left to do before a statement is answered.
+/// The last steps of a statement before its result is returned.
 pub(super) async fn finish(
     outcome: &Outcome,
     session_context: &SessionContext,

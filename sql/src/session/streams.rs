@@ -1,6 +1,7 @@
-//! What a statement that runs gives its caller: rows to pull, data to take, or a tag.
+//! The results of a statement that has started: rows to fetch, a COPY in either direction, or a command tag.
 //!
-//! None of them holds the session; it is handed in with each call. A stream whose transaction has ended meanwhile says so (34000).
+//! None of these types borrows the session, which is passed to each call instead. A stream whose transaction has ended
+//! meanwhile fails with 34000.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,21 +28,21 @@ use crate::value::Row;
 
 /// A statement that was started.
 pub enum Execution {
-    /// It gives rows.
+    /// The statement returns rows.
     Rows(RowStream),
-    /// It is complete.
+    /// The statement is complete.
     Done(CommandTag),
-    /// It wants data.
+    /// COPY FROM STDIN is waiting for data.
     CopyIn(CopyIn),
-    /// It gives data.
+    /// COPY TO STDOUT returns data.
     CopyOut(CopyOut),
     /// There was nothing to run.
     Empty,
 }
 
-/// What a half-run statement keeps between calls.
+/// The state that an unfinished statement keeps between calls.
 pub(super) struct SuspendedStatement {
-    /// The transaction that it belongs to.
+    /// The serial number of the statement's transaction.
     pub(super) serial: u64,
     /// `statement_timeout`, from the statement's beginning.
     pub(super) deadline: Option<Deadline>,
@@ -49,7 +50,7 @@ pub(super) struct SuspendedStatement {
     pub(super) commits: bool,
     /// Whether it may leave out replica sets that are down.
     pub(super) partial: bool,
-    /// The moment that it sees, if that is its own.
+    /// The statement's own read view, if it has one.
     pub(super) read_view: Option<DetachedReadView>,
     pub(super) top_level: Arc<TopLevel>,
     pub(super) read_point: Option<Arc<ReadPoint>>,
@@ -77,9 +78,10 @@ pub struct RowStream {
     spooled: Vec<SpoolReader>,
     remaining: Option<Box<(Run, SelectStream, SuspendedStatement)>>,
     returned: u64,
-    /// FETCH: the cursor that they come from, and how many are left to be given.
+    /// For FETCH, the cursor's name and the number of rows that remain to be returned.
     cursor: Option<(String, u64)>,
-    /// The tag of a statement that was complete before its rows were given; `SELECT` counts what was given.
+    /// The tag of a statement that completed before its rows were returned. `SELECT` and `FETCH` count `returned`
+    /// instead.
     tag: CommandTag,
 }
 
@@ -122,7 +124,7 @@ impl RowStream {
     /// The next rows, `max_rows` at most and at least one; `None` when the statement is complete.
     ///
     /// # Errors
-    /// What the statement reports; its transaction has failed or ended then.
+    /// The statement's errors. Its transaction has then failed or ended.
     pub async fn next(&mut self, session: &mut Session, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         let Some((name, left)) = &mut self.cursor else { return self.next_from_query(session, max_rows).await };
         let most = usize::try_from(*left).unwrap_or(usize::MAX).min(max_rows);
@@ -152,7 +154,7 @@ impl RowStream {
         (!rows.is_empty()).then_some(rows)
     }
 
-    /// As [`RowStream::next`], for what does not come from a cursor.
+    /// [`RowStream::next`] for a stream that is not a FETCH.
     pub(super) async fn next_from_query(
         &mut self,
         session: &mut Session,
@@ -179,7 +181,7 @@ impl RowStream {
                 let demand = if run.plan.effects.has_effects_per_row() { max_rows } else { usize::MAX };
                 next_batch(run, stream, open, demand).await
             });
-            // Boxed, since most results are complete before this is asked.
+            // Boxed, since most results are complete and never get here.
             let batch = Box::pin(batch).await?;
             match batch {
                 Some(batch) => {
@@ -194,7 +196,8 @@ impl RowStream {
         }
     }
 
-    /// Reads now what FETCH gives, as where it is not given at once: the cursor stands behind all of it then, and may be closed.
+    /// Spools all rows of a FETCH whose result is not sent at once. The cursor is then positioned after them, and may
+    /// be closed.
     ///
     /// # Errors
     /// 53100 if the rows cannot be spooled, and as [`RowStream::next`].
@@ -215,7 +218,7 @@ impl RowStream {
         })
     }
 
-    /// Takes back the rows that it returned last, so that they come again.
+    /// Puts back the rows that were returned last, so that they are returned again.
     pub(super) fn put_back(&mut self, rows: Spool) {
         self.returned = self.returned.saturating_sub(rows.len() as u64);
         if self.ready.len() > 0 {
@@ -224,7 +227,7 @@ impl RowStream {
         self.spooled.extend((!rows.is_empty()).then(|| rows.into_reader()));
     }
 
-    /// A next part of the rows is asked for: it is counted by itself, and may take as long as a statement of its own.
+    /// Starts the next Execute of a suspended portal, with a row count and a statement timeout of its own.
     pub fn resume(&mut self, session: &Session) {
         self.returned = 0;
         session.cancel.clear();
@@ -239,7 +242,7 @@ impl RowStream {
         Box::pin(async move {
             let Some(more) = &self.remaining else { return Ok(()) };
             if session.open.as_ref().is_none_or(|open| open.serial != more.2.serial) {
-                // Its transaction has ended: nothing can change what it shows, and nobody can see it.
+                // The stream's transaction has ended, so no more rows can be fetched from the query.
                 return Ok(());
             }
             self.set_deadline(session.deadline());
@@ -270,14 +273,14 @@ impl RowStream {
         self.remaining.as_ref().is_some_and(|more| more.0.plan.effects.calls_volatile)
     }
 
-    /// How long the statement that goes on with it may take.
+    /// Sets the deadline of the statement that fetches the next rows.
     pub(super) fn set_deadline(&mut self, deadline: Option<Deadline>) {
         if let Some(more) = &mut self.remaining {
             more.2.deadline = deadline;
         }
     }
 
-    /// The tag: for a query and FETCH with the rows given so far, or since [`RowStream::resume`].
+    /// The command tag. A query or FETCH counts the rows returned since its start or the last [`RowStream::resume`].
     pub fn tag(&self) -> CommandTag {
         match self.tag.command {
             command @ ("SELECT" | "FETCH") => CommandTag::counted(command, self.returned),
@@ -286,7 +289,7 @@ impl RowStream {
     }
 }
 
-/// COPY FROM STDIN, to be fed.
+/// A COPY FROM STDIN in progress.
 pub struct CopyIn {
     run: Box<Run>,
     state: Box<CopyInState>,
@@ -315,10 +318,10 @@ impl CopyIn {
         }
     }
 
-    /// Takes a piece of the data, cut anywhere.
+    /// Consumes a chunk of the data, which may end anywhere.
     ///
     /// # Errors
-    /// What is wrong with the data; the transaction has failed or ended then.
+    /// Errors in the data. The transaction has then failed or ended.
     pub fn data<'a>(&'a mut self, session: &'a mut Session, bytes: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (run, state) = (&self.run, &mut self.state);
@@ -338,7 +341,7 @@ impl CopyIn {
     /// Ends the data.
     ///
     /// # Errors
-    /// As [`CopyIn::data`]; what the commit reports, outside a block.
+    /// As [`CopyIn::data`]; outside a block, also the commit's errors.
     pub fn finish(self, session: &mut Session) -> BoxFuture<'_, Result<CommandTag, Error>> {
         Box::pin(async move {
             let CopyIn { run, state, mut suspended } = self;
@@ -357,7 +360,7 @@ impl CopyIn {
         })
     }
 
-    /// The client gave up; the error to report.
+    /// Handles the client's CopyFail, and returns the error to report.
     pub async fn fail(self, session: &mut Session, message: &str) -> Error {
         let error = Error::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
         session.fail(&error).await;
@@ -365,7 +368,7 @@ impl CopyIn {
     }
 }
 
-/// COPY TO STDOUT, to be pulled.
+/// A COPY TO STDOUT in progress.
 pub struct CopyOut {
     run: Box<Run>,
     state: Box<CopyOutState>,
@@ -398,7 +401,7 @@ impl CopyOut {
     /// The next lines. `None` at the end.
     ///
     /// # Errors
-    /// What the query reports; its transaction has failed or ended then.
+    /// The query's errors. Its transaction has then failed or ended.
     pub fn next<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<Option<CopyLines>, Error>> {
         Box::pin(async move {
             if self.done {
@@ -424,7 +427,7 @@ impl CopyOut {
         })
     }
 
-    /// The tag, with the rows given so far.
+    /// The command tag, with the number of rows returned so far.
     pub fn tag(&self) -> CommandTag {
         CommandTag::counted("COPY", self.state.rows())
     }
@@ -432,11 +435,11 @@ impl CopyOut {
 
 /// The statements of a simple query, one after another.
 ///
-/// Outside a block they are one implicit transaction, which commits with the last of them. After an error the rest is not run.
+/// Outside a block they are one implicit transaction, which commits with the last of them. An error skips the rest.
 pub struct Script {
     statements: Arc<[Arc<CompiledStatement>]>,
     next: usize,
-    /// Nothing is left to do, or an error ended it.
+    /// All statements have run, or one has failed.
     is_done: bool,
 }
 
@@ -445,20 +448,20 @@ impl Script {
         Script { statements, next: 0, is_done: false }
     }
 
-    /// Whether the next of them may change what queries under way are about to read.
+    /// Whether the next statement may change rows that suspended queries have yet to read.
     pub fn next_may_change(&self) -> bool {
         !self.is_done && self.statements.get(self.next).is_some_and(|statement| statement.parsed.statement.may_write())
     }
 
-    /// Whether the next of them is a query, or goes on with one.
+    /// Whether the next statement is a read-only query or a FETCH.
     pub fn next_is_query(&self) -> bool {
         !self.is_done && self.statements.get(self.next).is_some_and(|statement| statement.is_query())
     }
 
-    /// Runs the next statement. What the one before gave must have been pulled to its end. `None` when all are done.
+    /// Runs the next statement; `None` when all have run. The previous statement's result must have been consumed.
     ///
     /// # Errors
-    /// What the statement reports, or the commit of the implicit transaction.
+    /// The errors of the statement, or of the implicit transaction's commit.
     pub async fn next(&mut self, session: &mut Session) -> Result<Option<Execution>, Error> {
         if std::mem::replace(&mut self.is_done, true) {
             return Ok(None);
@@ -467,7 +470,7 @@ impl Script {
             if self.statements.is_empty() && self.next == 0 {
                 return Ok(Some(Execution::Empty));
             }
-            // A result that streamed left the transaction open.
+            // A streamed result has left the transaction open.
             session.sync().await?;
             return Ok(None);
         };
@@ -507,7 +510,7 @@ impl Session {
         Ok(())
     }
 
-    /// Goes on with a statement that was half done, in its transaction.
+    /// Continues a suspended statement in its transaction.
     async fn resume_suspended<T>(
         &mut self,
         suspended: &mut SuspendedStatement,
@@ -554,7 +557,7 @@ impl Session {
         result
     }
 
-    /// The end of a statement that was half done: commits where it commits by itself.
+    /// Ends a suspended statement, and commits if it is an autocommit statement.
     async fn finish_suspended(&mut self, suspended: &SuspendedStatement) -> Result<(), Error> {
         let ended = if suspended.commits && self.block == Block::None { self.commit().await } else { Ok(()) };
         self.release_locks().await;

@@ -1,4 +1,4 @@
-//! The transaction of a session: its beginning, its ends, and the statements that control it.
+//! A session's transaction: its start, commit and rollback, and the transaction control statements.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,25 +18,25 @@ use crate::settings::Settings;
 use crate::storage::{Transaction, TransactionOptions};
 use crate::value::timestamp_from_system;
 
-/// Where a session stands.
+/// The state of the session's transaction block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Block {
-    /// No block; a transaction that is open is an implicit one.
+    /// No block. An open transaction is an implicit one.
     None,
     /// In a block.
     Open,
-    /// In a block that failed; its transaction is rolled back already, unless there is a savepoint to go back to.
+    /// In a failed block. Its transaction is already rolled back, unless it has a savepoint.
     Failed,
 }
 
 /// An open storage transaction.
 pub(super) struct OpenTransaction {
     pub(super) transaction: Box<dyn Transaction>,
-    /// Tells transactions of a session apart.
+    /// Distinguishes the transactions of one session.
     pub(super) serial: u64,
     /// `now()`.
     pub(super) began: i64,
-    /// Statements that were answered in it.
+    /// The number of statements whose result or error the client has seen.
     pub(super) statement_count: u64,
     /// Its one statement is retried together with its commit.
     pub(super) single_statement: bool,
@@ -44,11 +44,11 @@ pub(super) struct OpenTransaction {
     pub(super) has_queried: bool,
     /// A READ COMMITTED statement has returned before it was complete, and may still be running.
     pub(super) has_streamed: bool,
-    /// Something of it is kept in the session for its commit.
+    /// The session holds changes that take effect at the commit. See [`Session::enlist`].
     pub(super) is_enlisted: bool,
-    /// It can hold temporary objects.
+    /// The transaction can hold temporary objects.
     pub(super) is_wrapped: bool,
-    /// The catalog that the last statement saw, which statements prepared before have to fit.
+    /// The catalog that the last statement saw. Cached prepared statements are checked against it.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `transaction_timeout`.
     pub(super) deadline: Option<Deadline>,
@@ -71,7 +71,7 @@ impl Session {
     /// Makes sure that a transaction is open.
     ///
     /// # Errors
-    /// What ended the transaction of a block that went on at a savepoint.
+    /// The error that aborted the transaction, if the block has continued with ROLLBACK TO.
     pub(super) fn open(&mut self) -> Result<(), Error> {
         self.open_at(self.now())
     }
@@ -88,7 +88,7 @@ impl Session {
         Ok(())
     }
 
-    /// A new transaction, perhaps in the place of one that has to be repeated.
+    /// Begins a transaction. A retry passes the age of the transaction that it replaces.
     pub(super) fn begin(&mut self, retry_age: Option<u64>, began: i64) -> Result<OpenTransaction, Error> {
         self.serial += 1;
         self.begin_trace();
@@ -125,10 +125,10 @@ impl Session {
         })
     }
 
-    /// Commits what is open.
+    /// Commits the open transaction, if any, and leaves the block.
     ///
     /// # Errors
-    /// What the storage reports; the transaction is over in any case.
+    /// The errors of deferred checks and of the storage. The transaction ends in any case.
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
         if !self.cursors.is_empty()
             && let Err(error) = Box::pin(self.spool_holdable_cursors()).await
@@ -180,7 +180,7 @@ impl Session {
         result
     }
 
-    /// Whether the deferred constraints hold by now.
+    /// Runs the deferred constraint checks and triggers.
     async fn check_deferred(&mut self) -> Result<(), Error> {
         self.state.routines.next_savepoint();
         let session_context = self.session_context();
@@ -189,7 +189,8 @@ impl Session {
         let mut transaction_deadline = open.deadline.take();
         let checked = {
             let mut work = Box::pin(check_deferred(session_context, open));
-            // A trigger may never return, a check may wait for a lock, and nothing of the commit has been sent yet.
+            // This can be interrupted: a trigger may never return, a check may wait for a lock, and the commit has not
+            // been sent yet.
             interruptible(&self.cancel, deadline.as_mut(), transaction_deadline.as_mut(), work.as_mut()).await
         };
         open.deadline = transaction_deadline;
@@ -198,7 +199,7 @@ impl Session {
         Ok(())
     }
 
-    /// Rolls back what is open and leaves the block.
+    /// Rolls back the open transaction, if any, and leaves the block.
     pub(super) async fn roll_back(&mut self) {
         if let Some(open) = self.open.take() {
             open.transaction.rollback().await;
@@ -224,7 +225,7 @@ impl Session {
         self.notices.push(Notice { severity: "WARNING", code, message: message.into(), hint: None });
     }
 
-    /// Runs transaction control, if `statement` is that.
+    /// Runs a transaction control statement; `None` for all others.
     pub(super) async fn run_transaction_control(&mut self, statement: &Statement) -> Option<Result<CommandTag, Error>> {
         Some(match statement {
             Statement::Begin(modes, tag) => self.begin_block(*modes, tag),
@@ -294,8 +295,8 @@ impl Session {
         Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
     }
 
-    /// Changes settings. The transaction's characteristics follow the rules of SET TRANSACTION, and a role has to be
-    /// one that the user may be.
+    /// Changes settings. The transaction's characteristics follow the rules of SET TRANSACTION, and a new role must be
+    /// one that the user may assume.
     pub(super) fn change_settings(
         &mut self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
@@ -325,7 +326,7 @@ impl Session {
         self.refuse_late_modes(old, TransactionModes { deferrable, ..new })
     }
 
-    /// Takes over the changes that a statement's functions have made to the settings and the catalog.
+    /// Applies the changes that a statement's functions have made to the settings and the catalog.
     pub(super) fn apply_statement_changes(&mut self, statement: &TopLevel) {
         if let Some(settings) = statement.settings.take_unsaved() {
             self.settings.restore(&settings);
@@ -361,7 +362,7 @@ impl Session {
             self.roll_back().await;
             "ROLLBACK"
         };
-        // Also when another one begins at once.
+        // All portals are closed, also with AND CHAIN.
         self.portal_cutoff = Some(0);
         if let Some(modes) = modes {
             self.begin_block(modes, tag)?;

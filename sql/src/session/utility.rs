@@ -200,7 +200,7 @@ impl Session {
     /// Plans a statement to learn its parameters and columns.
     ///
     /// # Errors
-    /// What planning reports, under the true catalog.
+    /// The planner's errors, confirmed against the current catalog.
     pub(super) async fn prepare_parsed(&mut self, parsed: Parsed, types: &[Option<Type>]) -> Result<Prepared, Error> {
         if let Statement::Execute { name, .. } = &*parsed.statement {
             let columns = self.statement(name)?.columns.clone();
@@ -214,13 +214,13 @@ impl Session {
             return Ok(super::explain::prepare(explain, &parsed, types));
         }
         if let Statement::Fetch(fetch) = &*parsed.statement {
-            // Of the cursor that there is now; a portal is described anew ([`Session::statement_to_bind`]).
+            // These are the cursor's columns now. `statement_to_bind` describes each portal again.
             let columns = self.fetched_columns(fetch);
             let compiled = Some(Arc::new(CompiledStatement::new(parsed, types)));
             return Ok(Prepared { compiled, parameters: Vec::new(), columns });
         }
         if let Statement::Declare(declare) = &*parsed.statement {
-            // It has the parameters of its query, and no columns.
+            // DECLARE has the parameters of its query, and no columns.
             let query = Parsed::inner(declare.query.clone(), parsed.positions.clone());
             let parameters = Box::pin(self.prepare_parsed(query, types)).await?.parameters;
             let types: Vec<Option<Type>> = parameters.iter().cloned().map(Some).collect();
@@ -244,7 +244,7 @@ impl Session {
         let plan = match self.interruptibly(|| compiled.plan(&catalog, &context, &snapshots)).await? {
             Ok(plan) => plan,
             Err(error) => {
-                // It may be the cached catalog that is wrong.
+                // The cached catalog may be outdated.
                 let current = self.current_catalog().await?;
                 if current.stamp() == catalog.stamp() {
                     return Err(error);
@@ -266,7 +266,7 @@ impl Session {
         interruptible(&self.cancel, deadline.as_mut(), None, work).await.map_err(interrupt_error)
     }
 
-    /// The true catalog: of the open transaction, or of a moment within this call.
+    /// The current catalog, as the open transaction sees it, or else as of some moment during this call.
     pub(super) async fn current_catalog(&mut self) -> Result<Arc<crate::catalog::Catalog>, Error> {
         if let Some(open) = &mut self.open {
             return crate::storage::current_catalog(&mut *open.transaction).await;

@@ -231,7 +231,8 @@ impl PgOutput {
         }
         let mut all = Vec::new();
         for name in &self.publications {
-            // It may have had another name. As from PostgreSQL 18 on, it has no changes from before its creation.
+            // The publication may have had another name then. As in PostgreSQL 18, changes from before its creation are
+            // not published.
             let publication = match at.catalog.find_publication(name) {
                 Ok(publication) => Some(publication),
                 Err(_) => at.catalog.publication_by_id(at.database.cached_catalog().find_publication(name)?.id),
@@ -268,7 +269,7 @@ impl PgOutput {
                 continue;
             }
             for column in relation.columns.iter().filter(|column| at.catalog.type_by_oid(column.type_oid).is_some()) {
-                // A domain goes by the name of its base type.
+                // A domain is sent with the name of its base type.
                 let base = table.column(&column.name).map_or(column.type_oid, |it| table.columns[it].ty.oid());
                 let (schema, name) = at.internal_type_name(base);
                 send(&pgoutput::Message::Type { oid: column.type_oid, schema, name }, Lsn(0), at);

@@ -118,7 +118,7 @@ type Members = Vec<(&'static str, String)>;
 struct ChangeInfo<'r> {
     action: &'static str,
     new: Option<&'r [Value]>,
-    /// The row that has the old identity, and the positions of that.
+    /// The row that has the old replica identity, and the ordinals of the identity's columns.
     old: Option<(&'r [Value], Vec<usize>)>,
 }
 

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::exec::{Build, StatementContext};
 use crate::storage::Placement;
 
-/// A chunk is itself committed in up to so many transactions.
+/// Writing one chunk takes up to this many transactions.
 const OWN_COMMITS: u64 = 16;
 
 /// How a pass has ended.
@@ -20,7 +20,7 @@ pub(super) enum PassEnd {
     Complete,
     /// The build's position has advanced, and more rows follow.
     Advanced,
-    /// Somebody else works on the build.
+    /// Another session is working on the build.
     TakenOver,
     /// The bulk path cannot be used at present.
     Unavailable,
@@ -29,7 +29,7 @@ pub(super) enum PassEnd {
 /// One pass in progress.
 struct Driver<'a> {
     build: &'a mut Build,
-    /// As in [`super::fill`].
+    /// As in [`super::backfill`].
     last_seen: &'a mut Option<Build>,
     context: &'a StatementContext,
     timer: &'a dyn Timer,
@@ -38,7 +38,8 @@ struct Driver<'a> {
     pacer: Pacer,
 }
 
-/// Builds the entries of as many rows as fit into `runs_max` sorted runs. After a retryable error it can be repeated.
+/// Builds the entries of as many rows as fit into `runs_max` sorted runs. It can be called again after a retryable
+/// error.
 pub(super) async fn backfill_pass(
     runs_max: usize,
     build: &mut Build,
@@ -58,7 +59,7 @@ pub(super) async fn backfill_pass(
             return Ok(PassEnd::TakenOver);
         }
         while from.is_some() && driver.paced(load.spill_chunk(), 0).await {
-            // Progress that stands still is taken for a stalled build.
+            // A build whose progress does not change is considered stalled.
             if !driver.advance(&[], driver.build.rows_done + 1).await? {
                 return Ok(PassEnd::TakenOver);
             }
@@ -82,7 +83,7 @@ pub(super) async fn backfill_pass(
 }
 
 impl Driver<'_> {
-    /// Does a piece of work that makes up to `own_commits` commits, and rests if others are writing.
+    /// Does a piece of work that makes up to `own_commits` commits, and pauses if other sessions are writing.
     async fn paced<T>(&mut self, work: impl Future<Output = T>, own_commits: u64) -> T {
         let began = Instant::now();
         let result = work.await;
@@ -109,7 +110,7 @@ impl Driver<'_> {
                 return Ok(true);
             }
             let left = step(self.build, rows, &mut self.batch_rows, self.context, self.timer).await?;
-            // Progress that stands still is taken for a stalled build.
+            // A build whose progress does not change is considered stalled.
             self.build.rows_done += u64::from(left.len() < rows.len());
             rows = left;
         }

@@ -1,26 +1,26 @@
-//! Decides how long a bulk index build rests, so that other writers keep most of their throughput.
+//! Decides how long a bulk index build pauses, so that other writers keep most of their throughput.
 //!
-//! While it works, a build keeps all replicas of the table busy at once. It therefore rests in proportion to the rate
-//! at which others commit. That rate is averaged over work and rest, because the work itself depresses it.
+//! While it works, a build keeps all replicas of the table busy at once. It therefore pauses in proportion to the
+//! commit rate of other sessions. That rate is averaged over work and pauses, because the work itself lowers it.
 
 use std::time::{Duration, Instant};
 
-/// Below this many commits per second, the build does not rest.
+/// Below this many commits per second, the build does not pause.
 const RATE_MIN: f64 = 20.0;
-/// At this rate, it rests for as long as it has worked.
+/// At this rate, the build pauses for as long as it has worked.
 const RATE_OF_EQUAL_PAUSE: f64 = 100.0;
-/// The longest rest, as a multiple of the work before it.
+/// The longest pause, as a multiple of the work before it.
 const PAUSE_FACTOR_MAX: f64 = 4.0;
-/// Well below the time after which a build is taken for stalled.
+/// Well below the time after which a build is considered stalled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time constant of the average, in seconds.
 const AVERAGING_SECONDS: f64 = 0.5;
 
-/// The load beside one pass of a build.
+/// Tracks the concurrent write load during one pass of a build.
 pub(super) struct Pacer {
     /// When the commits were last counted, and their count then.
     counted: (Instant, u64),
-    /// The commits of others per second.
+    /// The commits per second of other sessions.
     rate: f64,
 }
 
@@ -29,7 +29,7 @@ impl Pacer {
         Pacer { counted: (now, commits), rate: 0.0 }
     }
 
-    /// The rest after a piece of work that has itself made up to `own` of the new `commits`.
+    /// The pause after a piece of work that has itself made up to `own` of the new `commits`.
     pub(super) fn pause_after(&mut self, work: Duration, now: Instant, commits: u64, own: u64) -> Option<Duration> {
         let (then, before) = std::mem::replace(&mut self.counted, (now, commits));
         let by_others = commits.saturating_sub(before + own) as f64;
@@ -43,7 +43,7 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    /// The percentage of the time that a build works, beside a load that commits only while the build rests.
+    /// The percentage of the time that a build works, under a load that commits only while the build pauses.
     fn share_of_work(rate: f64, first_commits: u64) -> u32 {
         const OWN: u64 = 9;
         let (start, work, steps) = (Instant::now(), Duration::from_millis(100), 500);
