@@ -67,11 +67,11 @@ pub(crate) struct Mark {
 
 impl Coordination {
     pub(crate) fn new(database: Arc<dyn Database>, timer: Arc<dyn Timer>, process_id: i32, user: &str) -> Coordination {
-        let member = database.gateways().session_registry().register(process_id, user);
+        let registry_entry = database.gateways().session_registry().register(process_id, user);
         Coordination {
             database,
             timer,
-            registry_entry: member,
+            registry_entry,
             is_used: false.into(),
             waits_inline: false.into(),
             state: Mutex::default(),

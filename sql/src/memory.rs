@@ -262,7 +262,7 @@ impl Database for MemoryDatabase {
         }
         let mut roles = Roles { version: change.version + 1, ..(*state.roles).clone() };
         for (name, role) in change.roles {
-            let oid = roles.all.remove(&name).map_or(FIRST_STORAGE_ID + roles.version as u32, |known| known.oid);
+            let oid = roles.all.remove(&name).map_or(FIRST_STORAGE_ID + roles.version as u32, |old| old.oid);
             roles.all.extend(role.map(|role| (name, GridRole { oid, ..role })));
         }
         state.roles = Arc::new(roles);

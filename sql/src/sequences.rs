@@ -150,7 +150,7 @@ impl SessionSequences {
         let cache = database.sequences().sequence_ranges().for_counter(sequence.counter);
         let has_one = || cache.range().is_some_and(|range| can_draw_from(&range, sequence, epoch));
         if !has_one() {
-            let _turn = cache.refill_lock.lock().await;
+            let _refill_guard = cache.refill_lock.lock().await;
             if !has_one() {
                 let old = cache.range().take();
                 let new = Box::pin(counter::reserve_range(database, sequence, old, None)).await?;

@@ -293,12 +293,12 @@ impl Session {
     pub fn notices(&mut self) -> Vec<NoticeMessage> {
         let mut notices = std::mem::take(&mut self.notices);
         notices.append(&mut self.state.coordination.warnings());
-        let of_routines = self.state.routines.take_notices();
+        let routine_notices = self.state.routines.take_notices();
         if notices.is_empty() {
-            return of_routines;
+            return routine_notices;
         }
         notices.retain(|notice| self.settings.snapshot().shows_notice(notice.severity));
-        notices.into_iter().map(NoticeMessage::from).chain(of_routines).collect()
+        notices.into_iter().map(NoticeMessage::from).chain(routine_notices).collect()
     }
 
     /// Discards a cancel request that was meant for an earlier statement.

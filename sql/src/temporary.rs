@@ -118,9 +118,9 @@ impl TemporaryStore {
     }
 
     pub(crate) fn store_statistics(&self, table: &Table, mut statistics: TableStatistics) {
-        let known = &mut self.state().statistics;
-        statistics.generation = known.get(&table.storage_id).map_or(1, |old| old.generation + 1);
-        known.insert(table.storage_id, Arc::new(statistics));
+        let cache = &mut self.state().statistics;
+        statistics.generation = cache.get(&table.storage_id).map_or(1, |old| old.generation + 1);
+        cache.insert(table.storage_id, Arc::new(statistics));
     }
 
     /// Samples a table's present rows.

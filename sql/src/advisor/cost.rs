@@ -206,7 +206,7 @@ fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets,
     });
     for (step, is_nearby) in steps {
         let (member, layout) = (&group.members[step[0].table as usize], layout_of(&step[0]));
-        let (mut asked, mut is_placed) = (Targets::default(), false);
+        let (mut read_targets, mut is_placed) = (Targets::default(), false);
         for access in step {
             let set = match layout {
                 Layout::Duplicate if is_write(access) => None,
@@ -230,20 +230,21 @@ fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets,
             // The entry's set, and then the row's.
             let is_indirect = set.is_none() && access.kind == AccessKind::EntryLookup;
             for set in placed.unwrap_or_else(|| if is_indirect { vec![draw(), draw()] } else { vec![set] }) {
-                asked.add(set);
+                read_targets.add(set);
                 if access.is_validated {
                     participants.add(set);
                 }
             }
         }
-        let (count, is_scan) = (asked.count(sets) as f64, step.iter().any(|access| access.kind == AccessKind::Scan));
+        let (count, is_scan) =
+            (read_targets.count(sets) as f64, step.iter().any(|access| access.kind == AccessKind::Scan));
         let scanned = if is_scan { member.rows / ROWS_PER_REQUEST / count } else { 0.0 };
         if is_nearby {
             // Clients are assumed to use all instances alike.
             load.work.iter_mut().for_each(|sum| *sum += weight * (scanned + NEARBY_WORK) / sets.count as f64);
         } else {
-            let is_wide = asked.is_all || (is_placed && count > 1.0);
-            asked.charge(weight * (scanned + if is_wide { FAN_OUT_WORK } else { 1.0 }), load);
+            let is_wide = read_targets.is_all || (is_placed && count > 1.0);
+            read_targets.charge(weight * (scanned + if is_wide { FAN_OUT_WORK } else { 1.0 }), load);
         }
         load.requests += weight * count;
     }

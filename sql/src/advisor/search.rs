@@ -221,8 +221,8 @@ pub(super) async fn propose(groups: &[Group], sets: &ReplicaSets) -> Vec<Assignm
     let work = Vec::from_iter(groups.iter().map(|group| cost::of_group(group, &group.present(), sets).total()));
     let (total, mut proposals) = (work.iter().sum::<f64>(), Vec::new());
     for (group, own) in groups.iter().zip(work) {
-        let is_known = group.traces.len() >= TRACES_MIN;
-        proposals.push(if is_known { best_layouts(group, sets, total - own).await } else { group.present() });
+        let has_enough_traces = group.traces.len() >= TRACES_MIN;
+        proposals.push(if has_enough_traces { best_layouts(group, sets, total - own).await } else { group.present() });
     }
     balance_homes(groups, &mut proposals, sets);
     proposals

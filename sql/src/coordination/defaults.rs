@@ -24,25 +24,25 @@ impl Coordination {
     pub(crate) async fn defaults(&self, user: &str) -> Vec<(String, String)> {
         let (registry, now) = (self.database.gateways().session_registry(), self.timer.now().timestamp());
         let (read_at, changes) = {
-            let known = registry.defaults();
-            (known.read_at, known.changes)
+            let cache = registry.defaults();
+            (cache.read_at, cache.changes)
         };
         let is_old = read_at.is_none_or(|at| !(at..at + CACHE_SECONDS).contains(&now));
         if is_old && self.database.require_feature("a default").is_ok() {
             let read = with_timeout(&*self.timer, READ_TIMEOUT, with_retries(|| self.read_defaults()))
                 .await
                 .and_then(Result::ok);
-            let mut known = registry.defaults();
-            if known.changes == changes && (read.is_some() || read_at.is_some()) {
-                known.read_at = Some(now);
+            let mut cache = registry.defaults();
+            if cache.changes == changes && (read.is_some() || read_at.is_some()) {
+                cache.read_at = Some(now);
             }
             // A read from before a change must not replace another session's read from after it.
-            if let Some(read) = read.filter(|_| known.changes == changes || known.read_at.is_none()) {
-                known.all = read;
+            if let Some(read) = read.filter(|_| cache.changes == changes || cache.read_at.is_none()) {
+                cache.all = read;
             }
         }
-        let known = registry.defaults();
-        let of = |role| known.all.iter().filter(move |default| default.role.as_deref() == role);
+        let cache = registry.defaults();
+        let of = |role| cache.all.iter().filter(move |default| default.role.as_deref() == role);
         let chosen = of(None).chain(of(Some(user))).map(|default| (default.name.clone(), default.value.clone()));
         self.database.initial_settings().into_iter().chain(chosen).collect()
     }
@@ -75,8 +75,8 @@ impl Coordination {
         self.database.require_feature("SET in ALTER DATABASE or ALTER ROLE")?;
         let row = SystemRow::defaults();
         let mut all: Vec<SessionDefault> = row.read(ReadMode::EXCLUSIVE, transaction).await?.unwrap_or_default();
-        let is_changed = |known: &str| name.map_or(is_superuser || !needs_superuser(known), |name| known == name);
-        all.retain(|known| known.role.as_deref() != role || !is_changed(&known.name));
+        let is_changed = |stored: &str| name.map_or(is_superuser || !needs_superuser(stored), |name| stored == name);
+        all.retain(|default| default.role.as_deref() != role || !is_changed(&default.name));
         let role = role.map(str::to_owned);
         all.extend(name.zip(value).map(|(name, value)| SessionDefault { role, name: name.to_owned(), value }));
         let value = encode(&all);

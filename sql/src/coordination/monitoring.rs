@@ -51,7 +51,7 @@ impl Coordination {
             };
             for stats in statements {
                 all.entry((stats.user.clone(), stats.text.clone()))
-                    .and_modify(|known| known.add(&stats))
+                    .and_modify(|total| total.add(&stats))
                     .or_insert(stats);
             }
         }

@@ -16,11 +16,11 @@ pub(super) struct WaitGraph {
 }
 
 async fn all_sessions(gateways: &dyn Gateways) -> BTreeMap<SessionToken, SessionLocks> {
-    let asked = gateways
+    let requests = gateways
         .all_numbers()
         .into_iter()
         .map(|gateway| gateways.send_request(gateway, encode(&RegistryRequest::Locks)));
-    let sessions = join_all(asked).await.into_iter().flatten().flat_map(|response| match decode(&response) {
+    let sessions = join_all(requests).await.into_iter().flatten().flat_map(|response| match decode(&response) {
         Ok(RegistryResponse::Locks(sessions)) => sessions,
         _ => Vec::new(),
     });

@@ -98,18 +98,18 @@ impl CatalogAccess for MemoryTransaction {
             return Ok(true);
         }
         let snapshot = self.snapshot(&state);
-        let truth = state
+        let committed = state
             .catalogs
             .iter()
             .rev()
             .find(|(timestamp, _)| *timestamp <= snapshot)
             .map(|(_, catalog)| catalog.clone());
-        let current = match (&self.catalog, &truth) {
-            (Some(given), Some(truth)) => given.stamp() == truth.stamp(),
+        let current = match (&self.catalog, &committed) {
+            (Some(last_read), Some(committed)) => last_read.stamp() == committed.stamp(),
             _ => false,
         };
-        if let (false, Some(truth)) = (current, truth) {
-            *lock(&self.database.cached) = truth;
+        if let (false, Some(committed)) = (current, committed) {
+            *lock(&self.database.cached) = committed;
         }
         Ok(current)
     }
@@ -131,8 +131,9 @@ impl CatalogAccess for MemoryTransaction {
 
     async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let database = self.database.clone();
-        let given = self.catalog.clone().unwrap_or_else(|| lock(&database.cached).clone());
-        let Draft { base, own: old } = self.altered.clone().unwrap_or(Draft { base: given.clone(), own: given });
+        let last_read = self.catalog.clone().unwrap_or_else(|| lock(&database.cached).clone());
+        let Draft { base, own: old } =
+            self.altered.clone().unwrap_or(Draft { base: last_read.clone(), own: last_read });
         self.snapshot(&lock(&database.state));
         if lock(&database.state).merges_ddl() {
             let footprint = new.footprint(&old);

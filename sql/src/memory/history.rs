@@ -57,13 +57,13 @@ impl History for MemoryDatabase {
         Ok(lock(&self.state).epochs.iter().map(|(epoch, _)| *epoch).collect())
     }
 
-    async fn historical_snapshot(&self, moment: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
+    async fn historical_snapshot(&self, target: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         let state = lock(&self.state);
-        let found = state.epochs.iter().rfind(|(epoch, _)| match moment {
+        let found = state.epochs.iter().rfind(|(epoch, _)| match target {
             AsOfTarget::Epoch(number) => epoch.number == number,
             AsOfTarget::Time(time) => epoch.time <= time,
         });
-        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| moment.not_retained_error())?;
+        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| target.not_retained_error())?;
         let (_, catalog) = state.catalogs.iter().rfind(|(at, _)| *at <= snapshot).expect("there is one from the start");
         Ok(Arc::new(MemorySnapshot { database: self.clone(), epoch, snapshot, catalog: catalog.clone() }))
     }

@@ -35,29 +35,29 @@ pub(super) struct Locks {
 
 impl Locks {
     /// Ready with `true` once the lock is granted, or with `false` if SKIP LOCKED skips it.
-    pub(super) fn poll(&mut self, wanted: &LockRequest, context: &Context<'_>) -> Poll<Result<bool, Error>> {
-        let LockRequest { owner, age, range, mode: how, .. } = wanted;
-        let sharers = self.shared.iter().filter(|(held, _)| !how.is_shared() && held.contains(&range.start));
+    pub(super) fn poll(&mut self, request: &LockRequest, context: &Context<'_>) -> Poll<Result<bool, Error>> {
+        let LockRequest { owner, age, range, mode, .. } = request;
+        let sharers = self.shared.iter().filter(|(held, _)| !mode.is_shared() && held.contains(&range.start));
         let holders = self.exclusive.range(range.clone()).map(|(_, holder)| holder).chain(sharers.map(|(_, by)| by));
         let holders: BTreeSet<u64> = holders.copied().filter(|holder| holder != owner).collect();
         let before = self.waiting.remove(owner);
         if holders.is_empty() {
-            match how.is_shared() {
+            match mode.is_shared() {
                 true => self.shared.push((range.clone(), *owner)),
                 false => drop(self.exclusive.insert(range.start.clone(), *owner)),
             }
             return Poll::Ready(Ok(true));
         }
         let unavailable = |message| Poll::Ready(Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message)));
-        match how.if_locked {
+        match mode.if_locked {
             IfLocked::Skip => return Poll::Ready(Ok(false)),
             IfLocked::Fail => return unavailable("could not obtain lock on row"),
-            IfLocked::Wait if !wanted.waits => return unavailable("canceling statement due to lock timeout"),
+            IfLocked::Wait if !request.waits => return unavailable("canceling statement due to lock timeout"),
             IfLocked::Wait => {}
         }
         if self.waits_for(&holders, (*age, *owner)) {
             let mut error = Error::serialization_failure("deadlock detected");
-            if wanted.is_below_serializable {
+            if request.is_below_serializable {
                 error.code = SqlState::DEADLOCK_DETECTED;
             }
             return Poll::Ready(Err(error));
@@ -99,10 +99,10 @@ impl MemoryTransaction {
         &mut self,
         set: usize,
         key: &Bytes,
-        how: RowLock,
+        mode: RowLock,
         is_seen: bool,
     ) -> Result<bool, Error> {
-        if !self.lock(key.clone()..[key, &[0][..]].concat().into(), how).await? {
+        if !self.lock(key.clone()..[key, &[0][..]].concat().into(), mode).await? {
             return Ok(false);
         }
         let database = self.database.clone();
@@ -118,20 +118,20 @@ impl MemoryTransaction {
         Ok(true)
     }
 
-    pub(super) async fn lock(&mut self, range: Range<Bytes>, how: RowLock) -> Result<bool, Error> {
+    pub(super) async fn lock(&mut self, range: Range<Bytes>, mode: RowLock) -> Result<bool, Error> {
         let (owner, age, state) = (self.owner, self.age, self.database.state.clone());
         if let Some(watched) = &self.shared_id {
             watched.store(owner, Ordering::Relaxed);
         }
-        let wanted = LockRequest {
+        let request = LockRequest {
             owner,
             age,
             range,
-            mode: how,
+            mode,
             is_below_serializable: self.read_view.is_some(),
             waits: self.lock_timeout.is_none(),
         };
-        std::future::poll_fn(|context| lock(&state).locks.poll(&wanted, context)).await
+        std::future::poll_fn(|context| lock(&state).locks.poll(&request, context)).await
     }
 }
 

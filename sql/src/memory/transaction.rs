@@ -69,11 +69,11 @@ impl MemoryTransaction {
 
     /// Advances the snapshot to the present if everything read so far is unchanged. Returns whether it did.
     pub(super) fn refresh_snapshot(&mut self, state: &State) -> bool {
-        let holds = self.reads_are_valid(state);
-        if holds {
+        let is_valid = self.reads_are_valid(state);
+        if is_valid {
             self.snapshot = Some(state.clock);
         }
-        holds
+        is_valid
     }
 
     /// The commit as of which a read sees rows, and whether the read must be validated. Below SERIALIZABLE, client
@@ -148,21 +148,21 @@ impl Transaction for MemoryTransaction {
         for (placement, key) in keys {
             let set = Self::sets(*placement).start;
             self.reads.replica_sets.insert(set as u32 + 1);
-            let is_there = match mode {
-                ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
+            let is_available = match mode {
+                ReadMode::Lock(row_lock) => self.lock_key(set, key, row_lock, !key.starts_with(&[0; 3])).await?,
                 ReadMode::UniqueCheck | ReadMode::UniqueRemoval if self.read_view.is_some() => {
                     self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?
                 }
                 _ => true,
             };
-            if !is_there {
+            if !is_available {
                 found.push(None);
                 continue;
             }
             let database = self.database.clone();
             let state = lock(&database.state);
-            let (snapshot, binds) = self.visible_version(mode == ReadMode::Client, &state);
-            if binds {
+            let (snapshot, is_validated) = self.visible_version(mode == ReadMode::Client, &state);
+            if is_validated {
                 self.keys_read.insert((set, key.clone()));
             }
             found.push(match self.visible_writes(mode == ReadMode::Client, key).get(&(set, key.clone())) {
@@ -178,13 +178,13 @@ impl Transaction for MemoryTransaction {
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let database = self.database.clone();
         let state = lock(&database.state);
-        let (snapshot, binds) = self.visible_version(scan.client, &state);
+        let (snapshot, is_validated) = self.visible_version(scan.client, &state);
         let sets = Self::sets(scan.placement);
         let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
         let mut wrote = false;
         for set in sets {
             self.reads.replica_sets.insert(set as u32 + 1);
-            self.ranges_read.extend(binds.then(|| (set, scan.range.clone())));
+            self.ranges_read.extend(is_validated.then(|| (set, scan.range.clone())));
             let writes = self.visible_writes(scan.client, &scan.range.start);
             let own = writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
             wrote |= own.clone().next().is_some();

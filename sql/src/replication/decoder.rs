@@ -118,7 +118,7 @@ impl Decoder {
             Entry::Catalog { .. } => return Ok(()),
         };
         let layout = match self.layouts.entry(id) {
-            std::collections::hash_map::Entry::Occupied(known) => known.into_mut(),
+            std::collections::hash_map::Entry::Occupied(occupied) => occupied.into_mut(),
             std::collections::hash_map::Entry::Vacant(vacant) => {
                 let table = table_of(catalog, id)?;
                 vacant.insert(Layout(table.clone(), codec(table), table.columns.iter().map(|it| it.id).collect()))

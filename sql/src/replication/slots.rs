@@ -155,12 +155,12 @@ impl Feed {
 
     /// Whether a session exists; `None` if its gateway does not respond.
     pub(super) async fn session_exists(&self, holder: Holder) -> Option<bool> {
-        let answer = self
+        let response = self
             .database
             .gateways()
             .send_request(holder.gateway, encode(&RegistryRequest::SessionExists(holder.token)))
             .await?;
-        Some(matches!(decode(&answer).ok()?, RegistryResponse::Yes))
+        Some(matches!(decode(&response).ok()?, RegistryResponse::Yes))
     }
 
     /// The rows of `pg_replication_slots`.

@@ -128,8 +128,8 @@ pub(super) async fn reserve_range(
         let first = match next.filter(|next| (min..=max).contains(next)) {
             Some(next) => next,
             None if cycle => {
-                if let Some(refusal) = cycle_error(sequence, &mut *transaction).await? {
-                    return Ok(Err(refusal));
+                if let Some(error) = cycle_error(sequence, &mut *transaction).await? {
+                    return Ok(Err(error));
                 }
                 counter.next_epoch(sequence, &mut *transaction).await.map(|()| beginning)?
             }
@@ -219,8 +219,9 @@ pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken:
     with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter = Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await?;
-        let known = SystemRow::sequence_epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
-        counter.epoch = counter.epoch.max(known.unwrap_or(0)).max(taken.map_or(0, |taken| taken.epoch));
+        let stored_epoch =
+            SystemRow::sequence_epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
+        counter.epoch = counter.epoch.max(stored_epoch.unwrap_or(0)).max(taken.map_or(0, |taken| taken.epoch));
         counter.next_epoch(sequence, &mut *transaction).await?;
         // No gateway may mistake the next write for the one that reserved its own range.
         counter.serial = counter.serial.max(counter.epoch << 40);

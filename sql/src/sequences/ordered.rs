@@ -168,7 +168,7 @@ async fn allocate(database: &dyn Database, request: &Request) -> Result<Option<A
     if let Some(allocated) = from_cache() {
         return Ok(Some(allocated));
     }
-    let _turn = cache.refill_lock.lock().await;
+    let _refill_guard = cache.refill_lock.lock().await;
     if let Some(allocated) = from_cache() {
         return Ok(Some(allocated));
     }

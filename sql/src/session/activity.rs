@@ -18,7 +18,7 @@ pub struct ActivityHandle(std::sync::Weak<SessionEntry>);
 impl ActivityHandle {
     /// The statement that is running or ran last, without its constants.
     pub fn statement(&self) -> String {
-        self.0.upgrade().map(|member| member.activity().normalised()).unwrap_or_default()
+        self.0.upgrade().map(|entry| entry.activity().normalised()).unwrap_or_default()
     }
 }
 
@@ -28,12 +28,12 @@ impl Session {
     }
 
     pub(super) fn begin_statement(&self, compiled: &CompiledStatement, is_resumed: bool) {
-        let (member, source) = (self.registry_entry(), &compiled.parsed.source);
+        let (entry, source) = (self.registry_entry(), &compiled.parsed.source);
         let counters = compiled
             .counters
-            .get_or_init(|| self.database.gateways().session_registry().statements.counters_for(&member.user, source));
-        member.activity().begin_statement(source.clone(), counters.clone(), is_resumed);
-        member.tracer.begin_statement();
+            .get_or_init(|| self.database.gateways().session_registry().statements.counters_for(&entry.user, source));
+        entry.activity().begin_statement(source.clone(), counters.clone(), is_resumed);
+        entry.tracer.begin_statement();
     }
 
     /// Decides whether a new transaction is sampled for the placement advisor.

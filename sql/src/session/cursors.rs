@@ -120,8 +120,8 @@ impl Session {
         }
         let deadline = self.deadline();
         let cursor = self.cursors.get_mut(&fetch.cursor).ok_or_else(|| undefined_cursor(&fetch.cursor))?;
-        if let (false, Some(lost)) = (cursor.is_persisted, &self.abort_error) {
-            return Err(lost.clone());
+        if let (false, Some(error)) = (cursor.is_persisted, &self.abort_error) {
+            return Err(error.clone());
         }
         if cursor.failed {
             let message = format!("portal \"{}\" cannot be run", fetch.cursor);

@@ -84,8 +84,8 @@ fn locale_of(create: &CreateDatabase, template: &DatabaseInfo) -> Result<Locale,
     };
     let ctype = choose("LC_CTYPE", &create.ctype, &inherited.ctype)?;
     if !template.is_builtin {
-        let [written, kept] = [&icu, &inherited.icu].map(|icu| icu.clone().unwrap_or_else(|| "none".to_owned()));
-        choose("ICU locale", &Some(written), &kept)?;
+        let [written, of_template] = [&icu, &inherited.icu].map(|icu| icu.clone().unwrap_or_else(|| "none".to_owned()));
+        choose("ICU locale", &Some(written), &of_template)?;
         choose("STEMMERS", &create.stemmers.map(|it| it.to_string()), &inherited.stemmers.number().to_string())?;
         return Ok(Locale { collate, ctype, ..inherited.clone() });
     }

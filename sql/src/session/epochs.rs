@@ -29,7 +29,7 @@ pub(super) async fn resolve_as_of(
 ) -> Result<Vec<Arc<dyn HistoricalSnapshot>>, Error> {
     let (positions, catalog) = (&compiled.parsed.positions, session_context.database.cached_catalog());
     let context = session_context.for_statement(&catalog, began);
-    let mut moments = Vec::new();
+    let mut targets = Vec::new();
     for clause in positions.as_of() {
         let types: Vec<_> = compiled.explicit_types.iter().take(parameters.len()).cloned().collect();
         let mut binder = Binder::new(&catalog, &context, positions, &types);
@@ -40,10 +40,10 @@ pub(super) async fn resolve_as_of(
         }
         let scope = Scope { parameters, ..Scope::of(&context) };
         let resolved = evaluate_as_of(&as_of, &scope, session_context.statement_timestamp, &context.format);
-        moments.push(resolved.map_err(|error| binder.locate(error, &clause.expr))?);
+        targets.push(resolved.map_err(|error| binder.locate(error, &clause.expr))?);
     }
     let mut snapshots = Vec::new();
-    for as_of in moments {
+    for as_of in targets {
         snapshots.push(session_context.database.history().historical_snapshot(as_of).await?);
     }
     Ok(snapshots)
@@ -56,10 +56,10 @@ impl Session {
         let mut number = Value::Null;
         if commit_mode == CommitMode::Commit && self.block == Block::None {
             self.commit().await?;
-            let (mut deadline, making) = (self.deadline(), pin!(self.database.history().create_epoch()));
-            let made =
-                interruptible(&self.cancel, deadline.as_mut(), None, making).await.map_err(interrupt_error)??;
-            number = i64::try_from(made).map_or(Value::Null, Value::Int64);
+            let (mut deadline, creation) = (self.deadline(), pin!(self.database.history().create_epoch()));
+            let epoch =
+                interruptible(&self.cancel, deadline.as_mut(), None, creation).await.map_err(interrupt_error)??;
+            number = i64::try_from(epoch).map_or(Value::Null, Value::Int64);
         } else {
             self.open()?;
             self.wants_epoch = true;
@@ -110,9 +110,10 @@ impl Session {
             return refuse(SqlState::READ_ONLY_SQL_TRANSACTION, "cannot be used in a READ WRITE transaction");
         }
         let (session_context, began) = (self.session_context(), self.block_began.unwrap_or_else(|| self.now()));
-        let (mut deadline, finding) =
+        let (mut deadline, resolution) =
             (self.deadline(), pin!(resolve_as_of(compiled, parameters, &session_context, began)));
-        let found = interruptible(&self.cancel, deadline.as_mut(), None, finding).await.map_err(interrupt_error)??;
+        let found =
+            interruptible(&self.cancel, deadline.as_mut(), None, resolution).await.map_err(interrupt_error)??;
         let Some(snapshot) = found.into_iter().next() else {
             return refuse(SqlState::UNDEFINED_PARAMETER, "refers to a parameter that has no value");
         };

@@ -14,7 +14,6 @@ use quorate_levels::Feature;
 
 use super::Session;
 use super::placement::MOVE_LOCK_TIMEOUT;
-use super::savepoints::ends_transaction;
 use super::statement::interrupt_error;
 use crate::cancel::{Deadline, Timer, interruptible};
 use crate::catalog::OutdatedObject;
@@ -79,7 +78,7 @@ impl Session {
             .await
             {
                 Ok(false) => Ok(false),
-                filled => self.end_build(&build, filled.map(drop), None).await.map(|()| true),
+                backfilled => self.end_build(&build, backfilled.map(drop), None).await.map(|()| true),
             }
         })
     }
@@ -105,15 +104,15 @@ impl Session {
     /// the index.
     pub(super) async fn build_index(&mut self, build: Build, mut deadline: Option<&mut Deadline>) -> Result<(), Error> {
         let (context, timer) = (self.internal_context(), &*self.environment.timer);
-        let filled = {
+        let backfilled = {
             let work = pin!(backfill(build.clone(), None, &context, timer));
             interruptible(&self.cancel, deadline.as_deref_mut(), None, work)
                 .await
                 .unwrap_or_else(|interrupt| Err(interrupt_error(interrupt)))
         };
         // The deadline may be the reason for the rollback.
-        let deadline = deadline.filter(|_| filled.is_ok());
-        self.end_build(&build, filled.map(drop), deadline).await
+        let deadline = deadline.filter(|_| backfilled.is_ok());
+        self.end_build(&build, backfilled.map(drop), deadline).await
     }
 
     /// Commits the end of a build. Its wait for open writers can be interrupted, and the commit cannot.
@@ -133,30 +132,30 @@ impl Session {
                 .statement()
                 .declare(Declarations { excluded_readers: Some(ExcludedReaders::Unplanned), ..Default::default() });
         }
-        let is_there = {
+        let exists = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
             interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupt_error)??
         };
-        transaction.commit().await.map(|()| is_there)
+        transaction.commit().await.map(|()| exists)
     }
 
     async fn end_build(
         &mut self,
         build: &Build,
-        filled: Result<(), Error>,
+        backfilled: Result<(), Error>,
         mut deadline: Option<&mut Deadline>,
     ) -> Result<(), Error> {
         // A request that has cancelled the backfill must not cancel its rollback.
         self.cancel.clear();
         let has_table_locks = self.database.feature_level() >= Feature::TableLocks.level();
-        let lock_timeout = match filled {
+        let lock_timeout = match backfilled {
             Err(_) if has_table_locks => Some(ROLLBACK_WAIT),
             _ => self.settings.snapshot().lock_timeout(),
         };
-        let ended = match &filled {
-            Err(error) if ends_transaction(error) => Err(error.clone()),
+        let ended = match &backfilled {
+            Err(error) if error.ends_transaction() => Err(error.clone()),
             _ => loop {
-                let ended = self.commit_end(build, filled.is_ok(), lock_timeout, deadline.as_deref_mut()).await;
+                let ended = self.commit_end(build, backfilled.is_ok(), lock_timeout, deadline.as_deref_mut()).await;
                 self.transaction_id.store(0, Ordering::Relaxed);
                 if !ended.as_ref().is_err_and(is_retryable_step) {
                     break ended;
@@ -166,7 +165,7 @@ impl Session {
         };
         match ended {
             Ok(true) => Ok(()),
-            Ok(false) => filled.and(Err(Error::new(
+            Ok(false) => backfilled.and(Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the index build or online table change was aborted",
             )
@@ -176,7 +175,7 @@ impl Session {
             )
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
             // Its rollback would have to wait for the same writers, so it may as well end later.
-            Err(error) if filled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
+            Err(error) if backfilled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
                 Err(unfinished_build_error(error))
             }
             Err(error)
@@ -184,7 +183,7 @@ impl Session {
                     && [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED].contains(&error.code) =>
             {
                 with_retries(|| build.abandon(&*self.database)).await.map_err(unfinished_build_error)?;
-                filled.and(Err(error))
+                backfilled.and(Err(error))
             }
             Err(error) => Err(unfinished_build_error(error)),
         }
@@ -203,7 +202,7 @@ impl Session {
 /// nothing happened, so only an error that ends the session keeps it.
 fn unfinished_build_error(cause: Error) -> Error {
     let error = match cause.code.class() {
-        "57" | "08" if ends_transaction(&cause) => cause,
+        "57" | "08" if cause.ends_transaction() => cause,
         _ => Error::new(
             SqlState::STATEMENT_COMPLETION_UNKNOWN,
             format!("the outcome of the schema change is not known yet: {}", cause.message),

@@ -21,7 +21,7 @@ pub(super) fn is_user_defined(ty: &Type) -> bool {
 pub fn parameter_type(oid: u32) -> Result<Option<Type>, Error> {
     match (oid, Type::from_oid(oid)) {
         (0, _) | (_, Some(Type::Unknown)) => Ok(None),
-        (_, Some(known)) => Ok(Some(known)),
+        (_, Some(builtin)) => Ok(Some(builtin)),
         (FIRST_USER_OBJECT.., None) => Ok(Some(type_references::by_oid(oid))),
         (_, None) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))),
     }

@@ -163,7 +163,7 @@ fn is_generated(target: &Target, column: usize) -> bool {
 
 /// Whether the value consists of constants and parameters, and so does not depend on when it is evaluated.
 fn is_constant_or_parameter(value: &Expr) -> bool {
-    let mut is_given = true;
-    value.walk(&mut |part| is_given &= matches!(part, Expr::Constant(_) | Expr::Parameter(_) | Expr::Cast(_)));
-    is_given
+    let mut is_fixed = true;
+    value.walk(&mut |part| is_fixed &= matches!(part, Expr::Constant(_) | Expr::Parameter(_) | Expr::Cast(_)));
+    is_fixed
 }

@@ -108,8 +108,8 @@ impl CompiledStatement {
 
     /// The cached plan, if it is valid for `catalog` and `path`.
     pub(super) fn valid_plan(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
-        let kept = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
+        let cached = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        cached.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
     }
 
     /// The plan for `catalog`: the cached one if it is still valid, or else a new one.
@@ -130,7 +130,7 @@ impl CompiledStatement {
         {
             return Ok(plan);
         }
-        let (plan, kept) = RetainedMemory::of(|| {
+        let (plan, memory) = RetainedMemory::of(|| {
             let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit_types, snapshots, literal_format)?;
             if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
                 select.add_row_keys();
@@ -140,7 +140,7 @@ impl CompiledStatement {
         let plan = plan?;
         // AS OF SYSTEM TIME may resolve to another snapshot next time, so such a plan is not cached.
         if self.parsed.positions.as_of().is_empty() {
-            *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some((plan.clone(), kept));
+            *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some((plan.clone(), memory));
         }
         Ok(plan)
     }

@@ -32,11 +32,6 @@ pub(super) struct Savepoint {
     coordination: coordination::Mark,
 }
 
-/// Whether nothing but the end of its transaction is left after an error.
-pub(super) fn ends_transaction(error: &Error) -> bool {
-    error.ends_transaction()
-}
-
 impl Session {
     /// Handles an error, and marks an open block as failed. Without a savepoint, the transaction is rolled back at
     /// once, so that its locks block no other transaction. A second call for the same error has no effect.
@@ -65,14 +60,14 @@ impl Session {
         self.block = Block::Failed;
         match &mut self.open {
             // The client sees this error, so the transaction can no longer be retried automatically.
-            Some(open) if !ends_transaction(error) => open.statement_count += 1,
+            Some(open) if !error.ends_transaction() => open.statement_count += 1,
             _ => {
                 self.open = None;
                 self.transaction_id.store(0, std::sync::atomic::Ordering::Relaxed);
                 self.abort_error.get_or_insert_with(|| {
-                    let mut lost = error.clone();
-                    lost.position = None;
-                    lost
+                    let mut abort_error = error.clone();
+                    abort_error.position = None;
+                    abort_error
                 });
             }
         }

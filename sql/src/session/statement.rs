@@ -12,7 +12,6 @@ use super::parameters::decoded;
 use super::pipeline::{PipelinedStatement, lock_ahead};
 use super::prepared::CompiledStatement;
 use super::retry::run_with_retries;
-use super::savepoints::ends_transaction;
 use super::set_loss::partial_notice;
 use super::streams::{CopyIn, CopyOut, Execution, RowStream, SuspendedStatement};
 use super::transaction::{Block, OpenTransaction};
@@ -342,12 +341,12 @@ impl Session {
         loop {
             self.open_at(session_context.statement_timestamp)?;
             match self.attempt(compiled, &parameters, &session_context, &mut deadline, buffer_bytes, commits).await {
-                Ok(AttemptResult { run, outcome, notices, read_view: view }) => {
+                Ok(AttemptResult { run, outcome, notices, read_view }) => {
                     self.notices.extend(notices);
                     if let Outcome::Building(_, build) = &outcome {
                         Box::pin(self.build_index(build.clone(), deadline.as_mut())).await?;
                     }
-                    return Ok(self.execution(run, outcome, view, deadline, commits));
+                    return Ok(self.execution(run, outcome, read_view, deadline, commits));
                 }
                 Err((error, retry)) => {
                     let has_conflict =
@@ -402,7 +401,7 @@ impl Session {
                 return Err((interrupt_error(interrupt), None));
             }
             Ok(Err(error)) => {
-                self.keep_or_roll_back(open, !ends_transaction(&error)).await;
+                self.keep_or_roll_back(open, !error.ends_transaction()).await;
                 return Err((error, retry));
             }
             Ok(Ok(done)) => done,
@@ -420,7 +419,7 @@ impl Session {
         &mut self,
         mut run: Box<Run>,
         outcome: Outcome,
-        view: Option<DetachedReadView>,
+        read_view: Option<DetachedReadView>,
         deadline: Option<Deadline>,
         commits: bool,
     ) -> Execution {
@@ -431,8 +430,8 @@ impl Session {
             run.ensure_read_point(&mut *open.transaction);
         }
         let suspended = |run: &Run| {
-            let (top_level, point) = (run.context.top_level.clone(), run.context.nesting.read_point.clone());
-            SuspendedStatement { serial, deadline, commits, partial, read_view: view, top_level, read_point: point }
+            let (top_level, read_point) = (run.context.top_level.clone(), run.context.nesting.read_point.clone());
+            SuspendedStatement { serial, deadline, commits, partial, read_view, top_level, read_point }
         };
         match outcome {
             Outcome::Rows(rows, None) => {
@@ -536,9 +535,9 @@ pub(super) async fn plan(
         if let Ok(plan) = &planned
             && (!rights.is_superuser || plan.uses_views())
             && let is_historical = (session_context.is_historical || !snapshots.is_empty())
-            && let Err(refusal) = Box::pin(authorize(plan, &rights, is_historical, &context)).await
+            && let Err(error) = Box::pin(authorize(plan, &rights, is_historical, &context)).await
         {
-            planned = Err(refusal);
+            planned = Err(error);
         }
         let values = planned.as_ref().map_or(Ok(Vec::new()), |it| decoded(parameters, &it.parameters, &context.format));
         if let Err(error) = &values {

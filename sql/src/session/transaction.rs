@@ -78,8 +78,8 @@ impl Session {
 
     /// [`Session::open`] for a statement that started at `now`. Outside a block, its transaction starts then too.
     pub(super) fn open_at(&mut self, now: i64) -> Result<(), Error> {
-        if let Some(lost) = &self.abort_error {
-            return Err(lost.clone());
+        if let Some(error) = &self.abort_error {
+            return Err(error.clone());
         }
         if self.open.is_none() {
             let began = self.block_began.unwrap_or(now);
@@ -352,9 +352,9 @@ impl Session {
         let modes = chain.then(|| self.modes_to_chain(commits));
         self.chained_modes = TransactionModes::default();
         let tag = if commits {
-            if let Some(lost) = self.abort_error.take() {
+            if let Some(error) = self.abort_error.take() {
                 self.roll_back().await;
-                return Err(lost);
+                return Err(error);
             }
             self.commit().await?;
             "COMMIT"

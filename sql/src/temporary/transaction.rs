@@ -391,14 +391,14 @@ impl TableLocks for TemporaryTransaction {
         self.inner.table_locks().involves_ddl()
     }
 
-    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
+    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], access: TableAccess) -> bool {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.table_locks().try_acquire_tables(&stored, how)
+        self.inner.table_locks().try_acquire_tables(&stored, access)
     }
 
-    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
+    async fn acquire_tables(&mut self, tables: &[Arc<Table>], access: TableAccess) -> Result<bool, Error> {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.table_locks().acquire_tables(&stored, how).await
+        self.inner.table_locks().acquire_tables(&stored, access).await
     }
 
     async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {

@@ -124,7 +124,7 @@ struct ChangeInfo<'r> {
 
 impl Config {
     fn has(&self, flag: &str) -> bool {
-        debug_assert!(FLAGS.iter().any(|(known, _)| *known == flag), "{flag} is no option");
+        debug_assert!(FLAGS.iter().any(|(name, _)| *name == flag), "{flag} is no option");
         self.flags.contains(&flag)
     }
 
