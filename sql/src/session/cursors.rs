@@ -24,7 +24,6 @@ use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::response::{Column, CommandTag};
 use crate::value::{Row, Value};
-use sqlparser::ast::{Query, SetExpr};
 
 /// The maximum number of cursors in a session.
 const CURSORS_MAX: usize = 1000;
@@ -93,7 +92,7 @@ impl Session {
                 hold,
                 is_persisted: single_statement,
                 failed: false,
-                locks: matches!(&*declare.query, Statement::Query(query) if has_locks(query)),
+                locks: declare.query.has_locking_clause(),
                 shared: self.state.routines.reserve_cursor_name(&declare.name),
             },
         );
@@ -283,10 +282,6 @@ impl Session {
         self.cursors.retain(|_, cursor| cursor.is_persisted || cursor.savepoints < savepoint);
         self.state.cursor_rows.roll_back_to(savepoint);
     }
-}
-
-fn has_locks(query: &Query) -> bool {
-    !query.locks.is_empty() || matches!(&*query.body, SetExpr::Query(inner) if has_locks(inner))
 }
 
 fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {

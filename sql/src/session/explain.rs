@@ -32,10 +32,11 @@ impl Session {
         compiled: &CompiledStatement,
         commit_mode: CommitMode,
     ) -> Result<Execution, Error> {
-        let Statement::Execute { name, arguments } = &*explain.statement else {
+        let Statement::Execute { name, .. } = &*explain.statement else {
             return Err(Error::internal("EXPLAIN names no prepared statement"));
         };
-        let (prepared, values) = Box::pin(self.execute_arguments(name, arguments, &compiled.parsed.positions)).await?;
+        let (prepared, values) =
+            Box::pin(self.execute_arguments(&explain.statement, &compiled.parsed.positions)).await?;
         let Some(inner) = prepared.compiled.as_ref().filter(|inner| inner.parsed.statement.is_query_or_dml()) else {
             let message = format!("prepared statement \"{name}\" is not a query, INSERT, UPDATE or DELETE");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));

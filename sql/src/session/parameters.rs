@@ -10,7 +10,7 @@ use crate::parse::type_references;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) fn is_user_defined(ty: &Type) -> bool {
+fn is_user_defined(ty: &Type) -> bool {
     matches!(ty.element().unwrap_or(ty), Type::User(_))
 }
 

@@ -230,9 +230,8 @@ impl Session {
         if let Statement::CreateEpoch = &*statement {
             return Box::pin(self.call_epoch_create(commit_mode)).await;
         }
-        if let Statement::Execute { name, arguments } = &*statement {
-            let (prepared, values) =
-                Box::pin(self.execute_arguments(name, arguments, &compiled.parsed.positions)).await?;
+        if let Statement::Execute { .. } = &*statement {
+            let (prepared, values) = Box::pin(self.execute_arguments(&statement, &compiled.parsed.positions)).await?;
             let Some(inner) = prepared.compiled.clone() else { return Ok(Execution::Empty) };
             return Box::pin(self.run_planned(&inner, values, commit_mode)).await;
         }

@@ -2,17 +2,12 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast;
-
 use super::Session;
-use super::parameters::is_user_defined;
 use super::prepared::{CompiledStatement, Prepared};
 use super::statement::interrupt_error;
 use super::streams::{Execution, RowStream};
 use crate::bind::binder::Binder;
-use crate::bind::name_scope::Clause;
 use crate::cancel::interruptible;
-use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
@@ -161,10 +156,12 @@ impl Session {
     /// The statement that EXECUTE names, and the values of its parameters.
     pub(super) async fn execute_arguments(
         &mut self,
-        name: &str,
-        arguments: &[ast::Expr],
+        execute: &Statement,
         positions: &Positions,
     ) -> Result<(Arc<Prepared>, Vec<Value>), Error> {
+        let Statement::Execute { name, arguments } = execute else {
+            return Err(Error::internal("the statement is not EXECUTE"));
+        };
         let prepared = self.statement(name)?;
         if arguments.len() != prepared.parameters.len() {
             let detail = format!("Expected {} parameters but got {}.", prepared.parameters.len(), arguments.len());
@@ -173,26 +170,10 @@ impl Session {
         }
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.session_context().for_statement(&catalog, self.now());
-        let bind = |argument, ty: &Type| {
-            let mut binder = Binder::new(&catalog, &context, positions, &[]);
-            let typed = binder.in_scope(Clause::Execute, |binder| binder.expression(argument))?;
-            // A literal of a user-defined type is decoded when the statement is planned.
-            let is_literal = typed.ty == Type::Unknown && is_user_defined(ty);
-            let expr = if is_literal { typed.expr } else { binder.coerce(typed, ty, CastContext::Assignment)? };
-            if !binder.init_plans.is_empty() || !binder.parameters.is_empty() {
-                return Err(Error::unsupported(
-                    "a subquery or parameter in EXECUTE",
-                    "Use constants as the arguments of EXECUTE.",
-                ));
-            }
-            if !binder.sequences.is_empty() {
-                return Err(Error::unsupported("nextval() in EXECUTE", "Put it into the prepared statement."));
-            }
-            Ok(expr)
-        };
         let mut values = Vec::with_capacity(arguments.len());
         for (argument, ty) in arguments.iter().zip(&prepared.parameters) {
-            values.push(evaluate::without_transaction(&bind(argument, ty)?, &context).await?);
+            let expr = Binder::new(&catalog, &context, positions, &[]).execute_argument(argument, ty)?;
+            values.push(evaluate::without_transaction(&expr, &context).await?);
         }
         Ok((prepared, values))
     }
