@@ -11,12 +11,13 @@ mod notifications;
 mod replication;
 mod wait_graph;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use notifications::Notification;
 pub(crate) use replication::require_replication;
@@ -27,7 +28,7 @@ use crate::catalog::{Rights, permission_denied};
 use crate::context::{GridCall, SessionCall};
 use crate::error::Error;
 use crate::response::Notice;
-use crate::session_registry::{RegistryRequest, RegistryResponse, SessionEntry, Signal, locked};
+use crate::session_registry::{RegistryRequest, RegistryResponse, SessionEntry, Signal};
 use crate::storage::system_rows::{decode, encode};
 use crate::storage::{Database, Transaction, TransactionOptions};
 use crate::types::Type;
@@ -84,7 +85,7 @@ impl Coordination {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.is_used.store(true, Ordering::Relaxed);
-        locked(&self.state)
+        self.state.lock()
     }
 
     fn state_if_used(&self) -> Option<MutexGuard<'_, State>> {

@@ -19,15 +19,16 @@ mod transaction;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 
 use crate::catalog::{Catalog, GridRole, ObjectDescriptor, Roles, RolesChange, Sequence};
 use crate::error::Error;
-use crate::session_registry::{SessionRegistry, locked as lock};
+use crate::session_registry::SessionRegistry;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
     BoundRequest, Database, Durability, Epoch, Gateways, History, Isolation, NoBackfill, NoTableLocks, ReadCounters,
@@ -138,7 +139,7 @@ impl MemoryDatabase {
     fn gateway(state: Arc<Mutex<State>>, catalog: Arc<Catalog>) -> MemoryDatabase {
         let registry = Arc::<SessionRegistry>::default();
         let number = {
-            let registries = &mut lock(&state).registries;
+            let registries = &mut state.lock().registries;
             registries.push(Arc::downgrade(&registry));
             registries.len() as u32 - 1
         };
@@ -158,27 +159,27 @@ impl MemoryDatabase {
 
     /// Requires sessions to authenticate from now on.
     pub fn secure(&self) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
     }
 
     /// Leaves out a safeguard of concurrent DDL.
     pub fn inject(&self, fault: DdlFault) {
-        lock(&self.state).ddl_fault = Some(fault);
+        self.state.lock().ddl_fault = Some(fault);
     }
 
     /// Every catalog that was committed, the oldest first.
     pub fn catalog_history(&self) -> Vec<Arc<Catalog>> {
-        lock(&self.state).catalogs.iter().map(|(_, catalog)| catalog.clone()).collect()
+        self.state.lock().catalogs.iter().map(|(_, catalog)| catalog.clone()).collect()
     }
 
     /// Makes the next `count` commits fail with 40001.
     pub fn inject_conflicts(&self, count: u32) {
-        lock(&self.state).conflicts_to_inject = count;
+        self.state.lock().conflicts_to_inject = count;
     }
 
     fn transaction(&self, options: &TransactionOptions) -> MemoryTransaction {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let age = options.retry_age.unwrap_or(state.next_age);
         let owner = state.next_age;
         state.next_age += 1;
@@ -223,7 +224,7 @@ impl Database for MemoryDatabase {
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
-        lock(&self.cached).clone()
+        self.cached.lock().clone()
     }
 
     fn gateways(&self) -> &dyn Gateways {
@@ -231,32 +232,32 @@ impl Database for MemoryDatabase {
     }
 
     fn default_collation(&self) -> Option<Arc<str>> {
-        lock(&self.state).collation.clone()
+        self.state.lock().collation.clone()
     }
 
     fn stemmers(&self) -> crate::databases::Stemmers {
-        lock(&self.state).stemmers
+        self.state.lock().stemmers
     }
 
     fn slot_owners(&self) -> Vec<usize> {
-        let sets = lock(&self.state).replica_sets;
+        let sets = self.state.lock().replica_sets;
         (0..usize::from(crate::key::SLOTS)).map(|slot| slot % sets).collect()
     }
 
     fn has_auto_placement(&self) -> bool {
-        lock(&self.state).has_auto_placement
+        self.state.lock().has_auto_placement
     }
 
     fn feature_level(&self) -> u32 {
-        lock(&self.state).feature_level
+        self.state.lock().feature_level
     }
 
     fn roles(&self) -> Arc<Roles> {
-        lock(&self.state).roles.clone()
+        self.state.lock().roles.clone()
     }
 
     async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.roles.version != change.version {
             return Err(Error::serialization_failure("the roles were changed by another session"));
         }
@@ -270,7 +271,7 @@ impl Database for MemoryDatabase {
     }
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
-        Ok(lock(&self.state).outcomes.get(&txid).copied())
+        Ok(self.state.lock().outcomes.get(&txid).copied())
     }
 
     fn durability(&self) -> Durability {

@@ -19,7 +19,6 @@ mod temporary;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use bound::Bound;
 pub use bound::is_usable_bound;
@@ -27,6 +26,7 @@ pub use counter::{is_counted_in, renew_bound};
 pub(crate) use counter::{position, restore};
 use ordered::Batch;
 pub use ordered::serve;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::catalog::{Catalog, Sequence};
 use crate::error::{Error, SqlState};
@@ -71,7 +71,7 @@ fn can_draw_from(range: &SequenceRange, sequence: &Sequence, epoch: u64) -> bool
 
 impl SessionSequences {
     fn state(&self) -> MutexGuard<'_, SequenceState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Makes the next draw from each sequence check its epoch again.

@@ -8,8 +8,9 @@ mod snapshot;
 mod transaction;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_async_trait::async_trait;
 
 use snapshot::Snapshot;
@@ -20,7 +21,6 @@ use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::OnCommit;
 use crate::sampling::{self, Probe, Source};
-use crate::session_registry::locked;
 use crate::storage::RangeRows;
 use crate::table_statistics::TableStatistics;
 
@@ -53,7 +53,7 @@ struct State {
 
 impl TemporaryStore {
     fn state(&self) -> MutexGuard<'_, State> {
-        locked(&self.0)
+        self.0.lock()
     }
 
     /// A stored catalog with the temporary objects as the open transaction has them.

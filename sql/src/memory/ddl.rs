@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 
-use super::{MemoryTransaction, State, lock};
+use super::{MemoryTransaction, State};
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::Error;
 use crate::storage::changes::append_ddl;
@@ -42,7 +42,7 @@ impl State {
 
 impl MemoryTransaction {
     async fn take_ddl_locks(&mut self, ids: Vec<u32>, shared: bool) -> Result<(), Error> {
-        if matches!(lock(&self.database.state).ddl_fault, Some(DdlFault::LocksAreLost | DdlFault::ConflictsAreIgnored))
+        if matches!(self.database.state.lock().ddl_fault, Some(DdlFault::LocksAreLost | DdlFault::ConflictsAreIgnored))
         {
             return Ok(());
         }
@@ -92,7 +92,7 @@ impl CatalogAccess for MemoryTransaction {
 
     async fn is_current(&mut self) -> Result<bool, Error> {
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         self.catalog_read |= self.read_view.is_none() || !state.merges_ddl();
         if self.altered.is_some() {
             return Ok(true);
@@ -109,7 +109,7 @@ impl CatalogAccess for MemoryTransaction {
             _ => false,
         };
         if let (false, Some(committed)) = (current, committed) {
-            *lock(&self.database.cached) = committed;
+            *self.database.cached.lock() = committed;
         }
         Ok(current)
     }
@@ -120,26 +120,26 @@ impl CatalogAccess for MemoryTransaction {
 
     async fn lock_objects(&mut self, objects: &[u32]) -> Result<(), Error> {
         let database = self.database.clone();
-        if !lock(&database.state).merges_ddl() {
+        if !database.state.lock().merges_ddl() {
             return current_catalog(self).await.map(drop);
         }
         self.take_ddl_locks(objects.to_vec(), false).await?;
-        let state = lock(&database.state);
+        let state = database.state.lock();
         self.renew_catalog(&state);
         if self.refresh_snapshot(&state) { self.rebase(&state) } else { Err(conflict()) }
     }
 
     async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let database = self.database.clone();
-        let last_read = self.catalog.clone().unwrap_or_else(|| lock(&database.cached).clone());
+        let last_read = self.catalog.clone().unwrap_or_else(|| database.cached.lock().clone());
         let Draft { base, own: old } =
             self.altered.clone().unwrap_or(Draft { base: last_read.clone(), own: last_read });
-        self.snapshot(&lock(&database.state));
-        if lock(&database.state).merges_ddl() {
+        self.snapshot(&database.state.lock());
+        if database.state.lock().merges_ddl() {
             let footprint = new.footprint(&old);
             self.take_ddl_locks(footprint.changed.iter().copied().collect(), false).await?;
             self.take_ddl_locks(footprint.read.iter().copied().chain(new.newly_shadowed(&old)).collect(), true).await?;
-            let state = lock(&database.state);
+            let state = database.state.lock();
             if state.ddl_fault != Some(DdlFault::ConflictsAreIgnored) && !footprint.is_intact(&base, state.catalog()) {
                 return Err(conflict());
             }
@@ -149,14 +149,14 @@ impl CatalogAccess for MemoryTransaction {
     }
 
     async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         state.next_storage_id += 1;
         Ok(state.next_storage_id - 1)
     }
 
     fn uses_table(&mut self, table: &Table) {
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         self.snapshot(&state);
         // The transaction's own changes are checked when they are rebased.
         let committed = self.altered.as_ref().map_or(Some(table), |draft| Some(draft.base.table_by_id(table.id)?));
@@ -167,7 +167,7 @@ impl CatalogAccess for MemoryTransaction {
 
     fn uses_sequence(&mut self, sequence: &Sequence) {
         let database = self.database.clone();
-        self.snapshot(&lock(&database.state));
+        self.snapshot(&database.state.lock());
         let committed =
             self.altered.as_ref().map_or(Some(sequence), |draft| Some(draft.base.sequence_by_id(sequence.id)?));
         if let Some(sequence) = committed.filter(|sequence| !self.sequences_used.contains(sequence)) {
@@ -177,7 +177,7 @@ impl CatalogAccess for MemoryTransaction {
 
     fn uses_catalog_row(&mut self, id: u32) {
         let database = self.database.clone();
-        self.snapshot(&lock(&database.state));
+        self.snapshot(&database.state.lock());
         if let Some(catalog) = self.altered.as_ref().map(|draft| &draft.base).or(self.catalog.as_ref()) {
             self.rows_used.entry(id).or_insert_with(|| catalog.descriptor(id));
         }

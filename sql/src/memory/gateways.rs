@@ -6,12 +6,12 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
 use super::MemoryDatabase;
-use crate::session_registry::{SessionRegistry, locked};
+use crate::session_registry::SessionRegistry;
 use crate::storage::{Gateways, LockWait};
 
 impl MemoryDatabase {
     fn registry_of(&self, gateway: u32) -> Option<Arc<SessionRegistry>> {
-        locked(&self.state).registries.get(gateway as usize)?.upgrade()
+        self.state.lock().registries.get(gateway as usize)?.upgrade()
     }
 }
 
@@ -38,7 +38,7 @@ impl Gateways for MemoryDatabase {
     }
 
     async fn lock_waits(&self) -> Vec<LockWait> {
-        let waits = locked(&self.state).locks.waits();
+        let waits = self.state.lock().locks.waits();
         waits.into_iter().map(|(waiter, blocker)| LockWait { waiter, blocker, is_queued: false }).collect()
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_async_trait::async_trait;
 
-use super::{MemoryDatabase, lock};
+use super::MemoryDatabase;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::storage::{AsOfTarget, Epoch, HistoricalSnapshot, History, Transaction, TransactionOptions};
@@ -43,7 +43,7 @@ impl HistoricalSnapshot for MemorySnapshot {
 #[async_trait]
 impl History for MemoryDatabase {
     async fn create_epoch(&self) -> Result<u64, Error> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let (number, clock) = (state.epochs.len() as u64 + 1, state.clock);
         state.epochs.push((Epoch { number, time: timestamp_from_system(std::time::SystemTime::now()) }, clock));
         Ok(number)
@@ -54,11 +54,11 @@ impl History for MemoryDatabase {
     }
 
     async fn epochs(&self) -> Result<Vec<Epoch>, Error> {
-        Ok(lock(&self.state).epochs.iter().map(|(epoch, _)| *epoch).collect())
+        Ok(self.state.lock().epochs.iter().map(|(epoch, _)| *epoch).collect())
     }
 
     async fn historical_snapshot(&self, target: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let found = state.epochs.iter().rfind(|(epoch, _)| match target {
             AsOfTarget::Epoch(number) => epoch.number == number,
             AsOfTarget::Time(time) => epoch.time <= time,
@@ -70,7 +70,7 @@ impl History for MemoryDatabase {
 
     async fn historical_snapshot_after(&self, after: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error> {
         let current = {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             state.epochs.last().filter(|(_, clock)| *clock == state.clock).map(|(epoch, _)| epoch.number)
         };
         match current {

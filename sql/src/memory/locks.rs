@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{MemoryTransaction, lock};
+use super::MemoryTransaction;
 use crate::error::{Error, SqlState};
 use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, RowLocks, Transaction as _};
 
@@ -106,7 +106,7 @@ impl MemoryTransaction {
             return Ok(false);
         }
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         let changed = state.newest(set, key).map_or(0, |(timestamp, _)| *timestamp);
         let is_newer = is_seen
             && self.isolation == Some(Isolation::RepeatableRead)
@@ -131,7 +131,7 @@ impl MemoryTransaction {
             is_below_serializable: self.read_view.is_some(),
             waits: self.lock_timeout.is_none(),
         };
-        std::future::poll_fn(|context| lock(&state).locks.poll(&request, context)).await
+        std::future::poll_fn(|context| state.lock().locks.poll(&request, context)).await
     }
 }
 

@@ -1,31 +1,31 @@
 //! The options of the database in memory, which tests set.
 
-use super::{MemoryDatabase, lock};
+use super::MemoryDatabase;
 use crate::databases::Stemmers;
 
 impl MemoryDatabase {
     /// Sets the database's option PLACEMENT, which at first is `hash`.
     pub fn set_auto_placement(&self, is_auto: bool) {
-        lock(&self.state).has_auto_placement = is_auto;
+        self.state.lock().has_auto_placement = is_auto;
     }
 
     /// Sets the number of replica sets that the placement advisor sees, which at first is 1.
     pub fn set_replica_sets(&self, sets: usize) {
-        lock(&self.state).replica_sets = sets;
+        self.state.lock().replica_sets = sets;
     }
 
     /// Sets the default collation, before the first table is created.
     pub fn set_default_collation(&self, name: &str) {
-        lock(&self.state).collation = Some(name.into());
+        self.state.lock().collation = Some(name.into());
     }
 
     /// Sets the option STEMMERS, before the first table is created.
     pub fn set_stemmers(&self, stemmers: Stemmers) {
-        lock(&self.state).stemmers = stemmers;
+        self.state.lock().stemmers = stemmers;
     }
 
     /// Sets the feature level that sessions see, which at first is above all.
     pub fn set_feature_level(&self, level: u32) {
-        lock(&self.state).feature_level = level;
+        self.state.lock().feature_level = level;
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_async_trait::async_trait;
 
-use super::{MemoryTransaction, lock};
+use super::MemoryTransaction;
 use crate::error::Error;
 use crate::storage::{Declarations, DetachedReadView, Isolation, StatementControl, Transaction as _};
 
@@ -49,7 +49,7 @@ impl StatementControl for MemoryTransaction {
         if self.isolation != Some(Isolation::ReadCommitted) || self.historical_catalog.is_some() {
             return None;
         }
-        let now = lock(&self.database.state).clock;
+        let now = self.database.state.lock().clock;
         Some(Box::new(self.read_view.replace(now)))
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{MemoryTransaction, PAGE_ROWS, SETS, Savepoint, State, lock, pages};
+use super::{MemoryTransaction, PAGE_ROWS, SETS, Savepoint, State, pages};
 use crate::error::Error;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
@@ -38,7 +38,7 @@ impl MemoryTransaction {
 
     /// Refreshes the gateway's catalog cache, so that a retry does not use the outdated catalog again.
     pub(super) fn renew_catalog(&self, state: &State) {
-        *lock(&self.database.cached) = state.catalog().clone();
+        *self.database.cached.lock() = state.catalog().clone();
     }
 
     /// Whether everything read so far is still as it was at the snapshot.
@@ -90,7 +90,7 @@ impl MemoryTransaction {
 
 impl Drop for MemoryTransaction {
     fn drop(&mut self) {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         state.locks.release(self.owner);
         if let Some(txid) = self.txid {
             state
@@ -106,7 +106,7 @@ impl Transaction for MemoryTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         (self.lock_timeout, self.read_mark) = (options.lock_timeout, None);
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         match self.isolation.get_or_insert(options.isolation) {
             _ if self.historical_catalog.is_some() => return,
             Isolation::Serializable => return,
@@ -160,7 +160,7 @@ impl Transaction for MemoryTransaction {
                 continue;
             }
             let database = self.database.clone();
-            let state = lock(&database.state);
+            let state = database.state.lock();
             let (snapshot, is_validated) = self.visible_version(mode == ReadMode::Client, &state);
             if is_validated {
                 self.keys_read.insert((set, key.clone()));
@@ -177,7 +177,7 @@ impl Transaction for MemoryTransaction {
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         let (snapshot, is_validated) = self.visible_version(scan.client, &state);
         let sets = Self::sets(scan.placement);
         let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
@@ -248,7 +248,7 @@ impl Transaction for MemoryTransaction {
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         let counter = state.next_row_id;
         state.next_row_id += 1;
         let slot = 7;
@@ -259,7 +259,7 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         if let Some(txid) = self.txid {
             return Ok(txid);
         }
@@ -293,7 +293,7 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn validate(&mut self) -> Result<(), Error> {
-        let state = lock(&self.database.state);
+        let state = self.database.state.lock();
         if self.reads_are_valid(&state) {
             return Ok(());
         }
@@ -307,7 +307,7 @@ impl Transaction for MemoryTransaction {
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         let database = self.database.clone();
-        let mut state = lock(&database.state);
+        let mut state = database.state.lock();
         if state.conflicts_to_inject > 0 {
             state.conflicts_to_inject -= 1;
             drop(state);
@@ -336,7 +336,7 @@ impl Transaction for MemoryTransaction {
             let catalog = self.final_catalog(&state);
             state.add_record(std::mem::take(&mut self.changes), catalog.as_deref())?;
             if let Some(catalog) = catalog {
-                *lock(&database.cached) = catalog.clone();
+                *database.cached.lock() = catalog.clone();
                 state.catalogs.push((now, catalog));
             }
         }

@@ -3,12 +3,13 @@
 //! Both directions pause while a replica set is down, and neither waits for the other.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use parking_lot::Mutex;
 use quorate_replication::Lsn;
 use quorate_replication::command::Options;
 use quorate_replication::stream::Status;
@@ -22,7 +23,6 @@ use super::{Feed, is_transient};
 use crate::cancel::{with_timeout, yield_now};
 use crate::context::EvalContext;
 use crate::error::Error;
-use crate::session_registry::locked;
 use crate::storage::ReadMode;
 use crate::value::timestamp_from_system;
 
@@ -82,7 +82,7 @@ impl State {
 impl Consumer {
     /// Records a status update. Positions that were not sent yet cannot be acknowledged.
     pub fn acknowledge(&self, status: Status) {
-        let state = &mut *locked(&self.state);
+        let state = &mut *self.state.lock();
         let sent = state.progress.positions[0];
         state.progress.positions = [sent, status.written.0, status.flushed.0, status.applied.0];
         state.progress.replied = Some(timestamp_from_system(self.feed.timer.now().into()));
@@ -107,7 +107,7 @@ impl Consumer {
 
     async fn store(&self, releases: bool) -> Result<(), Error> {
         let mut new = {
-            let State { slot, boundaries, progress } = &mut *locked(&self.state);
+            let State { slot, boundaries, progress } = &mut *self.state.lock();
             let acknowledged = boundaries.partition_point(|boundary| boundary.lsn <= slot.confirmed);
             slot.restart = boundaries.drain(..acknowledged).next_back().unwrap_or(slot.restart);
             Slot { progress: (!releases).then_some(*progress), ..slot.clone() }
@@ -153,7 +153,7 @@ impl Source {
         self.must_pause |= is_last;
         let messages = std::mem::take(&mut self.decoder.output).messages;
         let end = self.reader.as_ref().map_or(0, |reader| reader.position.lsn).max(self.slot.confirmed);
-        let progress = &mut locked(&self.consumer.state).progress;
+        let progress = &mut self.consumer.state.lock().progress;
         progress.positions[0] = messages.iter().map(|(lsn, ..)| lsn.0).fold(progress.positions[0].max(end), u64::max);
         progress.is_caught_up |= is_last;
         Ok(Batch { messages: messages.into_iter().map(|(lsn, _, data)| (lsn, data)).collect(), end: Lsn(end), is_last })
@@ -168,7 +168,7 @@ impl Source {
         for _ in 0..BATCH_EVENTS {
             let Some(event) = reader.next().await? else { return Ok(true) };
             if matches!(event, Event::Commit) {
-                locked(&self.consumer.state).note_boundary(reader.position);
+                self.consumer.state.lock().note_boundary(reader.position);
             }
             self.decoder.decode(event, &reader.catalog)?;
             if self.decoder.output.bytes >= BATCH_BYTES {

@@ -1,8 +1,9 @@
 //! Prepared statements, their cached plans, and the session's cache of parsed query texts.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use quorate_budget::RetainedMemory;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -103,12 +104,12 @@ impl CompiledStatement {
 
     /// The cached plan, which may be outdated.
     pub(super) fn last_plan(&self) -> Option<Arc<Plan>> {
-        self.plan.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(plan, _)| plan.clone())
+        self.plan.lock().as_ref().map(|(plan, _)| plan.clone())
     }
 
     /// The cached plan, if it is valid for `catalog` and `path`.
     pub(super) fn valid_plan(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
-        let cached = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = self.plan.lock();
         cached.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
     }
 
@@ -140,7 +141,7 @@ impl CompiledStatement {
         let plan = plan?;
         // AS OF SYSTEM TIME may resolve to another snapshot next time, so such a plan is not cached.
         if self.parsed.positions.as_of().is_empty() {
-            *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some((plan.clone(), memory));
+            *self.plan.lock() = Some((plan.clone(), memory));
         }
         Ok(plan)
     }

@@ -74,7 +74,7 @@ impl TemporaryTransaction {
         }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, super::State> {
+    fn state(&self) -> parking_lot::MutexGuard<'_, super::State> {
         self.store.0.state()
     }
 

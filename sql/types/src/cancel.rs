@@ -7,14 +7,15 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
 use futures::future::{BoxFuture, Either, select};
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 
 use crate::error::{Error, SqlState};
 
@@ -153,7 +154,7 @@ impl Deadline {
     }
 
     fn is_expired(&mut self, context: &mut Context<'_>) -> bool {
-        self.sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context).is_ready()
+        self.sleep.get_mut().as_mut().poll(context).is_ready()
     }
 }
 
