@@ -1,26 +1,80 @@
-//! Statements that are repeated within their transaction: all at READ COMMITTED, and those that may wait for an advisory lock.
+//! The automatic retry of statements.
 //!
-//! Such a statement runs behind a savepoint of its own, and its rows are held back. When it has lost a race that leaves the transaction whole, its
-//! writes are taken back and it runs again, at a new moment and with the locks that it has.
+//! | Unit | When | After | Code |
+//! |---|---|---|---|
+//! | Transaction | The client has seen none of its results | 40001, 40P01 | `Session::run_buffered` |
+//! | Statement | READ COMMITTED | 40001 | [`run_with_retries`] |
+//! | Statement | Any isolation level | An unavailable advisory lock | [`run_with_retries`] |
+//! | Deferred checks | A READ COMMITTED block | 40001 | [`check_deferred`] |
+//!
+//! An unknown outcome (40003) is never retried, because the commit may have succeeded. Neither is an error that a
+//! routine has raised, or a statement of which a routine has committed a part.
+//!
+//! A statement that may be retried within its transaction runs under an internal savepoint, and its rows are held back.
+//! After a conflict, its writes are rolled back, and it runs again with a new read view. It keeps its locks, so each
+//! attempt starts with more of the rows that it needs.
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::prepared::CompiledStatement;
-use super::statement::{AttemptResult, HELD_BACK_BYTES_MAX, SessionContext, backoff, finish, plan};
+use super::statement::{AttemptResult, HELD_BACK_BYTES_MAX, SessionContext, finish, plan};
 use super::transaction::OpenTransaction;
 use crate::error::Error;
 use crate::exec::Run;
 use crate::exec::deferred::run_deferred;
 use crate::exec::routines::TopLevel;
 use crate::exec::statement::{Outcome, perform, validate_error};
-use crate::storage::{Declarations, Isolation};
+use crate::storage::{Declarations, Isolation, Transaction};
 use crate::value::Value;
 
-/// How often it is repeated before its 40001 is reported. Each time it has more of the rows that it wants.
+/// The attempts after which a conflict is reported to the client.
 const ATTEMPTS_MAX: u32 = 20;
+/// The first retry is immediate. The pauses before later ones double from the first of these up to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Runs a statement that was planned as `run`.
+/// Counts the retries of one unit after conflicts.
+#[derive(Default)]
+pub(super) struct Retries(u32);
+
+impl Retries {
+    pub(super) fn are_left(&self) -> bool {
+        self.0 + 1 < ATTEMPTS_MAX
+    }
+
+    /// Counts a retry, marks the context as retried, and pauses.
+    pub(super) async fn back_off(&mut self, session_context: &mut SessionContext) {
+        (self.0, session_context.is_retry) = (self.0 + 1, true);
+        if let Some(doublings) = self.0.checked_sub(2) {
+            let pause = PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX);
+            session_context.session_state.coordination.timer.sleep(pause).await;
+        }
+    }
+}
+
+/// Until an upgrade is finalized, a transaction is serializable whatever level it has requested.
+fn is_read_committed(session_context: &SessionContext) -> bool {
+    session_context.settings.isolation() == Isolation::ReadCommitted
+        && session_context.database.require_feature("READ COMMITTED").is_ok()
+}
+
+/// Saves the session's part of the transaction's state. The returned function restores it, after the storage
+/// transaction was rolled back to the statement's savepoint.
+fn save_session_state(session_context: &SessionContext) -> impl Fn(&mut dyn Transaction) + use<> {
+    let (state, savepoint) = (session_context.session_state.clone(), session_context.savepoint);
+    let deferred = state.deferred().mark();
+    let (coordination, routines) = (state.coordination.mark(), state.routines.checkpoint());
+    move |transaction| {
+        state.deferred().restore(&deferred);
+        state.coordination.restore(coordination);
+        state.routines.roll_back_to(savepoint, transaction);
+        state.routines.rewind(&routines);
+    }
+}
+
+/// Runs a statement that was planned as `run`, and retries it within its transaction.
 pub(super) async fn run_with_retries(
     mut run: Box<Run>,
     compiled: &CompiledStatement,
@@ -31,9 +85,8 @@ pub(super) async fn run_with_retries(
 ) -> Result<AttemptResult, Error> {
     let (session_state, buffer_bytes) = (&session_context.session_state, buffer_bytes.max(HELD_BACK_BYTES_MAX));
     let (coordination, savepoint) = (&session_state.coordination, session_context.savepoint);
-    let marks = (session_state.deferred().mark(), coordination.mark(), session_state.routines.checkpoint());
-    let mut retry_context = Cow::Borrowed(session_context);
-    let mut attempt = 1;
+    let restore_session_state = save_session_state(session_context);
+    let (mut retry_context, mut retries) = (Cow::Borrowed(session_context), Retries::default());
     open.transaction.savepoint(savepoint);
     loop {
         let mut notices = Vec::new();
@@ -41,12 +94,12 @@ pub(super) async fn run_with_retries(
             let mode = retry_context.mode(&run.plan, buffer_bytes);
             let outcome = perform(&mut run, mode, &mut *open.transaction, &mut notices).await?;
             let is_suspended = matches!(outcome, Outcome::Rows(_, Some(_)) | Outcome::CopyOut(_));
-            let view = if is_suspended { open.transaction.statement().detach_read_view().await? } else { None };
+            let read_view = if is_suspended { open.transaction.statement().detach_read_view().await? } else { None };
             finish(&outcome, &retry_context, &mut *open.transaction, &mut notices).await?;
-            Ok((outcome, view))
+            Ok((outcome, read_view))
         };
         let error = match performed.await {
-            Ok((outcome, view)) => {
+            Ok((outcome, read_view)) => {
                 open.transaction.release(savepoint);
                 open.has_streamed |= !outcome.is_complete();
                 if !session_context.commits
@@ -55,34 +108,26 @@ pub(super) async fn run_with_retries(
                 {
                     open.transaction.table_locks().release_unplanned_tables();
                 }
-                return Ok(AttemptResult { run, outcome, notices, read_view: view });
+                return Ok(AttemptResult { run, outcome, notices, read_view });
             }
             Err(error) => error,
         };
         let awaited_lock = coordination.awaited_lock();
         let error = if awaited_lock.is_some() { error } else { validate_error(error, &mut *open.transaction).await };
-        let has_conflict = error.is_retryable() && retry_context.settings.isolation() == Isolation::ReadCommitted;
-        // Until an upgrade is finalised the transaction is serializable, whatever it is called.
-        let has_conflict = has_conflict && retry_context.database.require_feature("READ COMMITTED").is_ok();
-        let may_retry = awaited_lock.is_some() || (has_conflict && attempt < ATTEMPTS_MAX);
+        let may_retry = awaited_lock.is_some()
+            || (error.is_retryable() && is_read_committed(session_context) && retries.are_left());
         if !may_retry || retry_context.has_committed() || open.transaction.rollback_to(savepoint).await.is_err() {
             return Err(error);
         }
-        session_state.deferred().restore(&marks.0);
-        coordination.restore(marks.1);
+        restore_session_state(&mut *open.transaction);
         coordination.undo_statement();
-        session_state.routines.roll_back_to(savepoint, &mut *open.transaction);
-        session_state.routines.rewind(&marks.2);
         if let Some(lock) = awaited_lock {
             coordination.await_lock(lock, retry_context.settings.lock_timeout()).await?;
         } else {
-            (attempt, retry_context.to_mut().is_retry) = (attempt + 1, true);
-            if let Some(pause) = backoff(attempt) {
-                coordination.timer.sleep(pause).await;
-            }
+            retries.back_off(retry_context.to_mut()).await;
         }
         open.transaction.statement().restart().await?;
-        // Its read point must not outlast the attempt.
+        // The failed attempt's read point must be released before the next attempt begins.
         drop(run);
         run = plan(compiled, parameters, &retry_context, open).await?;
     }
@@ -94,16 +139,12 @@ pub(super) async fn check_deferred(
     mut session_context: SessionContext,
     open: &mut OpenTransaction,
 ) -> Result<Arc<TopLevel>, Error> {
-    let (session_state, savepoint) = (session_context.session_state.clone(), session_context.savepoint);
-    let marks =
-        (session_state.deferred().mark(), session_state.coordination.mark(), session_state.routines.checkpoint());
-    let is_retried = !open.single_statement
-        && session_context.settings.isolation() == Isolation::ReadCommitted
-        && session_context.database.require_feature("READ COMMITTED").is_ok();
+    let (savepoint, restore_session_state) = (session_context.savepoint, save_session_state(&session_context));
+    let is_retried = !open.single_statement && is_read_committed(&session_context);
     if is_retried {
         open.transaction.savepoint(savepoint);
     }
-    let mut attempt = 1;
+    let mut retries = Retries::default();
     loop {
         if is_retried {
             open.transaction.begin_statement(session_context.statement_options());
@@ -118,21 +159,13 @@ pub(super) async fn check_deferred(
             return Ok(context.top_level.clone());
         };
         let error = validate_error(error, &mut *open.transaction).await;
-        let may_retry = is_retried && error.is_retryable() && attempt < ATTEMPTS_MAX;
-        if !may_retry || session_state.coordination.awaited_lock().is_some() {
+        let awaits_lock = session_context.session_state.coordination.awaited_lock().is_some();
+        let may_retry = is_retried && error.is_retryable() && !awaits_lock && retries.are_left();
+        if !may_retry || open.transaction.rollback_to(savepoint).await.is_err() {
             return Err(error);
         }
-        if open.transaction.rollback_to(savepoint).await.is_err() {
-            return Err(error);
-        }
-        session_state.deferred().restore(&marks.0);
-        session_state.coordination.restore(marks.1);
-        session_state.routines.roll_back_to(savepoint, &mut *open.transaction);
-        session_state.routines.rewind(&marks.2);
-        (attempt, session_context.is_retry) = (attempt + 1, true);
-        if let Some(pause) = backoff(attempt) {
-            session_state.coordination.timer.sleep(pause).await;
-        }
+        restore_session_state(&mut *open.transaction);
+        retries.back_off(&mut session_context).await;
         open.transaction.statement().restart().await?;
     }
 }

@@ -4,14 +4,13 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 
 use super::parameters::decoded;
 use super::pipeline::{PipelinedStatement, lock_ahead};
 use super::prepared::CompiledStatement;
-use super::retry::run_with_retries;
+use super::retry::{Retries, run_with_retries};
 use super::set_loss::partial_notice;
 use super::streams::{CopyIn, CopyOut, Execution, RowStream, SuspendedStatement};
 use super::transaction::{Block, OpenTransaction};
@@ -42,11 +41,6 @@ use crate::value::Value;
 /// The bytes of result rows that are held back until their transaction has committed. Larger results are streamed, and
 /// a serialization conflict is then reported at their end.
 pub const HELD_BACK_BYTES_MAX: usize = 4 << 20;
-/// How often a statement is repeated before its 40001 is reported.
-const ATTEMPTS_MAX: u32 = 20;
-/// Repetitions wait from the third on, twice as long each time, up to the last of these.
-const BACKOFF_FIRST: Duration = Duration::from_millis(2);
-const BACKOFF_LAST: Duration = Duration::from_millis(200);
 
 /// Whether the transaction ends with a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -336,7 +330,7 @@ impl Session {
         }
         let mut deadline = self.deadline();
         let buffer_bytes = if commits { buffer_bytes } else { 0 };
-        let mut attempt = 1;
+        let mut retries = Retries::default();
         loop {
             self.open_at(session_context.statement_timestamp)?;
             match self.attempt(compiled, &parameters, &session_context, &mut deadline, buffer_bytes, commits).await {
@@ -354,18 +348,14 @@ impl Session {
                     let has_conflict = has_conflict
                         && self.state.coordination.awaited_lock().is_none()
                         && !session_context.has_committed();
-                    let Some((age, began)) = retry.filter(|_| has_conflict && attempt < ATTEMPTS_MAX) else {
+                    let Some((age, began)) = retry.filter(|_| has_conflict && retries.are_left()) else {
                         return Err(error);
                     };
-                    attempt += 1;
-                    session_context.is_retry = true;
                     self.open = Some(self.begin(Some(age), began)?);
                     self.state.coordination.undo_statement();
                     self.state.routines.rewind(&checkpoint);
-                    if let Some(wait) = backoff(attempt) {
-                        let sleep = pin!(self.environment.timer.sleep(wait));
-                        interruptible(&self.cancel, deadline.as_mut(), None, sleep).await.map_err(interrupt_error)?;
-                    }
+                    let pause = pin!(retries.back_off(&mut session_context));
+                    interruptible(&self.cancel, deadline.as_mut(), None, pause).await.map_err(interrupt_error)?;
                 }
             }
         }
@@ -501,11 +491,7 @@ pub(super) async fn finish(
     Ok(())
 }
 
-/// The pause before an attempt, counted from 1.
-pub(super) fn backoff(attempt: u32) -> Option<Duration> {
-    attempt.checked_sub(3).map(|doubled| BACKOFF_FIRST.saturating_mul(1 << doubled.min(16)).min(BACKOFF_LAST))
-}
-
+/// Begins the statement in the transaction, and plans it until the plan's catalog is confirmed as current.
 pub(super) async fn plan(
     compiled: &CompiledStatement,
     parameters: &[Value],
