@@ -27,6 +27,7 @@ use std::time::Duration;
 
 pub use maintenance::{Maintenance, expired_ranges};
 pub(crate) use plugins::boolean_option;
+use quorate_platform::{Pause, RetryPolicy, retry_with_timer};
 pub use quorate_sql_catalog::replication::{ReplicationCall, SlotLoss, SlotStatus};
 pub(crate) use slots::{Holder, NewSlot};
 pub use streaming::{Batch, Consumer, Streaming};
@@ -35,9 +36,9 @@ use crate::cancel::Timer;
 use crate::error::{Error, SqlState};
 use crate::storage::{AsOfTarget, Database, Declarations, HistoricalSnapshot, Transaction, TransactionOptions};
 
-/// The attempts at a step that conflicts with other transactions, and the growth of the pause between them.
-const ATTEMPTS_MAX: u32 = 30;
-const PAUSE_STEP: Duration = Duration::from_millis(5);
+/// For a step that conflicts with other transactions.
+const RETRIES: RetryPolicy =
+    RetryPolicy { pause: Pause::Linear(Duration::from_millis(5)), attempts_max: Some(30), ..RetryPolicy::UNLIMITED };
 
 /// The change feed of one database, as one gateway reaches it.
 #[derive(Clone)]
@@ -96,17 +97,7 @@ impl Feed {
     }
 
     /// Retries an idempotent step after conflicts.
-    async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        mut step: impl FnMut() -> F,
-    ) -> Result<T, Error> {
-        for attempt in 1..ATTEMPTS_MAX {
-            match step().await {
-                Err(error) if is_conflict(&error) => {}
-                result => return result,
-            }
-            self.timer.sleep(PAUSE_STEP * attempt).await;
-        }
-        step().await
+    async fn with_retries<T, F: Future<Output = Result<T, Error>>>(&self, step: impl FnMut() -> F) -> Result<T, Error> {
+        retry_with_timer(|pause| self.timer.sleep(pause), RETRIES, is_conflict, step).await
     }
 }

@@ -50,6 +50,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-sql",
         &[
+            "quorate-platform",
             "quorate-levels",
             "quorate-budget",
             "quorate-replication",

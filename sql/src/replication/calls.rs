@@ -26,13 +26,13 @@ const YIELD_INTERVAL: u32 = 256;
 
 impl Feed {
     async fn next_event(&self, reader: &mut Reader) -> Result<Option<Event>, Error> {
-        for attempt in 1..super::ATTEMPTS_MAX {
+        let mut backoff = quorate_platform::Backoff::new(super::RETRIES);
+        loop {
             match reader.next().await {
-                Err(error) if is_conflict(&error) => self.timer.sleep(super::PAUSE_STEP * attempt).await,
+                Err(error) if is_conflict(&error) => self.timer.sleep(backoff.next_pause().ok_or(error)?).await,
                 result => return result,
             }
         }
-        reader.next().await
     }
 
     /// Reads the transactions that commit before `until`, as long as the decoder has fewer than `rows_max` rows.

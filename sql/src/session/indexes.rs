@@ -11,6 +11,7 @@ use bulk::{PassEnd, backfill_pass};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_levels::Feature;
+use quorate_platform::{Pause, RetryPolicy, retry_with_timer};
 
 use super::Session;
 use super::placement::MOVE_LOCK_TIMEOUT;
@@ -315,11 +316,6 @@ async fn retry_step<T, F: Future<Output = Result<T, Error>>>(
     timer: &dyn Timer,
     step: impl Fn() -> F,
 ) -> Result<T, Error> {
-    loop {
-        match step().await {
-            Err(error) if is_retryable_step(&error) => {}
-            ended => return ended,
-        }
-        timer.sleep(RETRY_DELAY).await;
-    }
+    let policy = RetryPolicy { pause: Pause::Fixed(RETRY_DELAY), ..RetryPolicy::UNLIMITED };
+    retry_with_timer(|pause| timer.sleep(pause), policy, is_retryable_step, step).await
 }

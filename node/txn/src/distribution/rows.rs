@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_platform::{Pause, RetryPolicy, retry};
 
 use super::mover::{Mover, StoredCatalog};
 use super::{Extent, Phase, Schema};
@@ -53,14 +54,8 @@ pub(super) async fn with_retries<T, Work>(schema: &dyn Schema, work: impl Fn() -
 where
     Work: Future<Output = Result<T, TxnError>>,
 {
-    let mut pause = BACKOFF;
-    loop {
-        match work().await {
-            Err(error) if may_retry(schema, &error) => tokio::time::sleep(pause).await,
-            other => return other,
-        }
-        pause = (pause * 2).min(BACKOFF_MAX);
-    }
+    let policy = RetryPolicy { pause: Pause::Doubling(BACKOFF, BACKOFF_MAX), ..RetryPolicy::UNLIMITED };
+    retry(policy, |error| may_retry(schema, error), work).await
 }
 
 /// A scanned row, and the set to copy it to.
