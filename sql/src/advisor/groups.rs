@@ -201,12 +201,9 @@ fn connect(traces: &[Trace]) -> BTreeMap<u32, u32> {
     }
     let mut roots = BTreeMap::new();
     for &root in neighbors.keys() {
-        let mut next = vec![root];
-        while let Some(table) = next.pop() {
-            if let std::collections::btree_map::Entry::Vacant(entry) = roots.entry(table) {
-                entry.insert(root);
-                next.extend(&neighbors[&table]);
-            }
+        if !roots.contains_key(&root) {
+            let group = quorate_platform::reachable([root], |table| neighbors[&table].iter().copied());
+            roots.extend(group.into_iter().map(|table| (table, root)));
         }
     }
     roots

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use quorate_platform::{find_cycle, reachable};
 
 use super::Coordination;
 use crate::session_registry::{Lock, LockTarget, RegistryRequest, RegistryResponse, SessionLocks, SessionToken};
@@ -32,13 +33,9 @@ pub async fn advisory_waits(gateways: &dyn Gateways) -> Vec<(u64, u64)> {
     let (graph, mut waits) = (WaitGraph { sessions: all_sessions(gateways).await, lock_waits: Vec::new() }, Vec::new());
     for waiter in graph.sessions.values().filter(|it| it.transaction != 0 && it.waiting_for.is_some()) {
         // The sessions in between may have no transaction.
-        let (mut next, mut seen) = (vec![waiter], BTreeSet::new());
-        while let Some(session) = next.pop() {
-            for holder in graph.blockers(session).filter(|holder| seen.insert(holder.token)) {
-                waits.extend((holder.transaction != 0).then_some((waiter.transaction, holder.transaction)));
-                next.push(holder);
-            }
-        }
+        let holders = reachable(graph.blockers(waiter.token), |token| graph.blockers(token));
+        let transactions = holders.iter().map(|token| graph.sessions[token].transaction).filter(|id| *id != 0);
+        waits.extend(transactions.map(|holder| (waiter.transaction, holder)));
     }
     waits
 }
@@ -54,14 +51,17 @@ impl Coordination {
 }
 
 impl WaitGraph {
-    fn blockers<'a>(&'a self, waiter: &'a SessionLocks) -> impl Iterator<Item = &'a SessionLocks> {
+    /// The sessions that a session in the graph waits for directly.
+    fn blockers(&self, token: SessionToken) -> Vec<SessionToken> {
+        let waiter = &self.sessions[&token];
         let holders: Vec<u64> =
             self.lock_waits.iter().filter(|wait| wait.waiter == waiter.transaction).map(|wait| wait.blocker).collect();
-        self.sessions.values().filter(move |other| {
+        let blockers = self.sessions.values().filter(|other| {
             let has_lock =
                 waiter.waiting_for.is_some_and(|wanted| other.held.iter().any(|held| held.conflicts_with(wanted)));
-            other.token != waiter.token && (has_lock || holders.contains(&other.transaction))
-        })
+            other.token != token && (has_lock || holders.contains(&other.transaction))
+        });
+        blockers.map(|blocker| blocker.token).collect()
     }
 
     /// The locks that all sessions hold or wait for, for `pg_locks`.
@@ -87,7 +87,7 @@ impl WaitGraph {
     /// The process ids of the sessions that block a session.
     pub(super) fn blockers_of(&self, process_id: i32) -> BTreeSet<i32> {
         let waiter = self.sessions.values().filter(|session| session.process_id == process_id);
-        waiter.flat_map(|waiter| self.blockers(waiter)).map(|blocker| blocker.process_id).collect()
+        waiter.flat_map(|waiter| self.blockers(waiter.token)).map(|token| self.sessions[&token].process_id).collect()
     }
 
     /// The process id of the next session in a cycle whose victim is the session with this token. Of the sessions in a
@@ -95,19 +95,9 @@ impl WaitGraph {
     /// victim, because the waiter passes that lock.
     pub(super) fn find_deadlock(mut self, token: SessionToken) -> Option<i32> {
         self.lock_waits.retain(|wait| !wait.is_queued);
-        let mut seen = BTreeSet::new();
-        let found = self.blockers(self.sessions.get(&token)?).find(|first| {
-            let mut next = vec![*first];
-            while let Some(session) = next.pop() {
-                if session.token == token {
-                    return true;
-                }
-                if (session.waiting_for.is_none() || session.token < token) && seen.insert(session.token) {
-                    next.extend(self.blockers(session));
-                }
-            }
-            false
-        });
-        found.map(|session| session.process_id)
+        let ranks_lower = |other: SessionToken| other < token || self.sessions[&other].waiting_for.is_none();
+        let blockers_of = |other| if ranks_lower(other) { self.blockers(other) } else { Vec::new() };
+        let next = find_cycle(token, self.blockers(self.sessions.get(&token)?.token), blockers_of)?;
+        Some(self.sessions[&next].process_id)
     }
 }

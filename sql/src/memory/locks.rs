@@ -73,12 +73,11 @@ impl Locks {
 
     /// Whether one of `holders` waits for the transaction `owner`, through older transactions only.
     fn waits_for(&self, holders: &BTreeSet<u64>, (age, owner): (u64, u64)) -> bool {
-        let (mut seen, mut next) = (BTreeSet::new(), Vec::from_iter(holders.iter().copied()));
-        while let Some(holder) = next.pop() {
-            let older = self.waiting.get(&holder).filter(|(its, _)| (*its, holder) < (age, owner));
-            next.extend(older.into_iter().flat_map(|(_, holders)| holders).filter(|further| seen.insert(**further)));
-        }
-        seen.contains(&owner)
+        let blockers_of = |waiter: u64| {
+            let older = self.waiting.get(&waiter).filter(|(waiter_age, _)| (*waiter_age, waiter) < (age, owner));
+            older.into_iter().flat_map(|(_, holders)| holders).copied()
+        };
+        quorate_platform::find_cycle(owner, holders.iter().copied(), blockers_of).is_some()
     }
 
     pub(super) fn release(&mut self, owner: u64) {

@@ -1,5 +1,5 @@
 //! Sockets and threads: the parts of the operating system that the deterministic simulation replaces. Also the
-//! runner of background [`Tasks`], and [`retry()`].
+//! runner of background [`Tasks`], [`retry()`], and the deadlock detectors' [`find_cycle`].
 //!
 //! Everything here does the ordinary thing, unless a [`simulation::Simulator`] is installed on the calling thread.
 //! The choice is made at run time, so the simulation runs the same compiled code as a server. Clocks, random numbers
@@ -7,6 +7,7 @@
 //!
 //! Server code must open sockets and start threads through this crate. `tests/tests/tidy.rs` checks that.
 
+mod graph;
 mod net;
 mod pending;
 mod retry;
@@ -17,6 +18,7 @@ use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::time::Duration;
 
+pub use graph::{find_cycle, reachable};
 pub use net::{Listener, Socket};
 pub use pending::PendingConnections;
 pub use retry::{Backoff, Pause, RetryPolicy, retry, retry_with_timer};

@@ -4,10 +4,11 @@
 //! youngest in a cycle. A cycle lasts until one of its members aborts, so it is found although the responses are from
 //! different moments. Finding a cycle that has just ended only costs a retry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_platform::find_cycle;
 
 use super::error::{RetryCause, TxnError};
 use super::shared::CoordinatorState;
@@ -49,16 +50,15 @@ impl CoordinatorState {
 
 /// An edge from `txn` that leads back to it through older transactions only.
 fn find_cycle_edge(waits: &[WaitEdge], txn: TxnId) -> Option<&WaitEdge> {
-    let rank = waits.iter().filter(|wait| wait.txn == txn).map(|wait| (wait.age, txn)).max()?;
-    let mut waiters: BTreeMap<TxnId, Vec<TxnId>> = BTreeMap::new();
+    let mut own = waits.iter().filter(|wait| wait.txn == txn);
+    let rank = own.clone().map(|wait| (wait.age, txn)).max()?;
+    let mut holders: BTreeMap<TxnId, Vec<TxnId>> = BTreeMap::new();
     for wait in waits.iter().filter(|wait| (wait.age, wait.txn) < rank) {
-        waiters.entry(wait.holder).or_default().push(wait.txn);
+        holders.entry(wait.txn).or_default().push(wait.holder);
     }
-    let (mut behind, mut next) = (BTreeSet::new(), vec![txn]);
-    while let Some(holder) = next.pop() {
-        next.extend(waiters.remove(&holder).into_iter().flatten().filter(|waiter| behind.insert(*waiter)));
-    }
-    waits.iter().find(|wait| wait.txn == txn && behind.contains(&wait.holder))
+    let blockers = own.clone().map(|wait| wait.holder).filter(|holder| *holder != txn);
+    let next = find_cycle(txn, blockers, |waiter| holders.remove(&waiter).unwrap_or_default())?;
+    own.find(|wait| wait.holder == next)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{join, join_all};
 use quorate_levels::Feature;
+use quorate_platform::{find_cycle, reachable};
 use quorate_sql::session::advisory_waits;
 use quorate_sql::storage::{Gateways as _, LockWait, TableLockInfo};
 use quorate_txn::element::LOCK_SILENCE_MAX;
@@ -22,7 +23,7 @@ use quorate_txn::protocol::TxnId;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{DdlLock, LockTableState, OwnerState, Request, Txn, Usage, Wait};
+use super::{Blocker, DdlLock, LockTableState, OwnerState, Request, Txn, Usage, Wait};
 use crate::database::gateways::TABLE_LOCKS_TAG;
 use crate::database::state::DatabaseState;
 
@@ -76,17 +77,13 @@ struct WaitGraph {
 }
 
 impl WaitGraph {
-    /// Whether `from` waits for `to`, however indirectly. `counts` selects among the waits for tables.
-    fn waits_for(&self, from: Txn, to: Txn, counts: impl Fn(Txn, &Wait, bool) -> bool) -> bool {
-        let (mut next, mut seen) = (vec![from], BTreeSet::from([from]));
-        while let Some(txn) = next.pop() {
-            let rows = self.rows.iter().filter(|(waiter, _)| *waiter == txn).map(|(_, holder)| *holder);
-            let blockers =
-                self.tables.get(&txn).into_iter().flat_map(|wait| wait.blockers.iter().map(move |it| (wait, it)));
-            let tables = blockers.filter(|(wait, it)| counts(txn, wait, it.is_queued)).map(|(_, it)| it.txn);
-            next.extend(rows.chain(tables).filter(|holder| seen.insert(*holder)));
-        }
-        seen.contains(&to)
+    /// The transactions that `txn` waits for directly. `counts` selects among its waits for tables.
+    fn blockers(&self, txn: Txn, counts: impl Fn(&Wait, &Blocker) -> bool) -> Vec<Txn> {
+        let rows = self.rows.iter().filter(|(waiter, _)| *waiter == txn).map(|(_, holder)| *holder);
+        let counts = &counts;
+        let tables =
+            self.tables.get(&txn).into_iter().flat_map(|wait| wait.blockers.iter().filter(move |it| counts(wait, it)));
+        rows.chain(tables.map(|it| it.txn)).collect()
     }
 
     /// The owners of the queued DDL locks that a waiter is behind.
@@ -96,15 +93,16 @@ impl WaitGraph {
 
     /// The owners of queued DDL locks that a waiter has to pass, because they are waiting for it.
     fn passes(&self, txn: Txn) -> Vec<Txn> {
-        self.ahead_of(txn).filter(|owner| self.waits_for(*owner, txn, |_, _, _| true)).collect()
+        let blockers_of = |other| self.blockers(other, |_, _| true);
+        self.ahead_of(txn).filter(|owner| reachable([*owner], blockers_of).contains(&txn)).collect()
     }
 
     /// The next transaction in a cycle whose victim is `txn`.
     fn deadlock(&self, txn: Txn) -> Option<Txn> {
         let rank = |txn, wait: &Wait| (wait.usages.is_empty(), wait.age, txn);
         let own = self.tables.get(&txn)?;
-        let counts = |other, wait: &Wait, is_queued: bool| !is_queued && rank(other, wait) < rank(txn, own);
-        own.blockers.iter().find(|it| !it.is_queued && self.waits_for(it.txn, txn, counts)).map(|it| it.txn)
+        let blockers_of = |other| self.blockers(other, |wait, it| !it.is_queued && rank(other, wait) < rank(txn, own));
+        find_cycle(txn, own.blockers.iter().filter(|it| !it.is_queued).map(|it| it.txn), blockers_of)
     }
 }
 
@@ -258,7 +256,6 @@ impl DatabaseState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::database::table_locks::Blocker;
 
     /// Transaction 1 is DDL that waits for 2, which waits for a row of 3, which waits for a table of 1.
     fn cycle(is_queued: bool) -> WaitGraph {
