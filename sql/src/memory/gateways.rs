@@ -26,7 +26,7 @@ impl Gateways for MemoryDatabase {
     }
 
     fn all_numbers(&self) -> Vec<u32> {
-        (0..locked(&self.state).registries.len() as u32).collect()
+        (0..self.state.lock().registries.len() as u32).collect()
     }
 
     async fn send_request(&self, gateway: u32, request: Bytes) -> Option<Bytes> {
