@@ -1,9 +1,9 @@
 //! A database in memory, which serves the built-in `postgres` database and the tests. It implements the storage traits
 //! with snapshots, validation, locks and outdated catalogs, and nothing distributed.
 //!
-//! It keeps versions in three "replica sets" and puts rows where their [`Placement`] says, so that a read in the wrong place finds nothing,
-//! as it would in a grid. Each [`MemoryDatabase`] handle is one gateway with a catalog cache of its own, which is only renewed when a
-//! transaction finds it outdated. Scans come in small pages.
+//! It keeps row versions in three simulated replica sets, according to each row's [`Placement`]. A read from the wrong
+//! set therefore finds nothing, as in a grid. Each [`MemoryDatabase`] handle is one gateway with its own catalog cache,
+//! which is refreshed only when a transaction finds it outdated. Scans return small pages.
 
 mod changes;
 mod ddl;
@@ -19,15 +19,16 @@ mod transaction;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 
 use crate::catalog::{Catalog, GridRole, ObjectDescriptor, Roles, RolesChange, Sequence};
 use crate::error::Error;
-use crate::session_registry::{SessionRegistry, locked as lock};
+use crate::session_registry::SessionRegistry;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
     BoundRequest, Database, Durability, Epoch, Gateways, History, Isolation, NoBackfill, NoTableLocks, ReadCounters,
@@ -41,7 +42,7 @@ pub use ddl::DdlFault;
 const SETS: usize = 3;
 /// Rows of a page of a scan.
 const PAGE_ROWS: usize = 100;
-/// Ids below are left to a system that would have tables of its own.
+/// Lower ids are reserved for system tables.
 const FIRST_STORAGE_ID: u32 = 16_384;
 
 /// Versions of a row, the newest last.
@@ -58,11 +59,11 @@ struct State {
     next_age: u64,
     outcomes: HashMap<i64, &'static str>,
     locks: Locks,
-    /// Of all gateways, by their numbers.
+    /// The session registries of all gateways, by gateway number.
     registries: Vec<Weak<SessionRegistry>>,
-    /// Commits that are still to fail with 40001, for tests.
+    /// The number of upcoming commits that fail with 40001, for tests.
     conflicts_to_inject: u32,
-    /// Each with the newest commit in it. None is ever let go of.
+    /// Each epoch with its newest commit. Epochs never expire.
     epochs: Vec<(Epoch, u64)>,
     roles: Arc<Roles>,
     feature_level: u32,
@@ -138,7 +139,7 @@ impl MemoryDatabase {
     fn gateway(state: Arc<Mutex<State>>, catalog: Arc<Catalog>) -> MemoryDatabase {
         let registry = Arc::<SessionRegistry>::default();
         let number = {
-            let registries = &mut lock(&state).registries;
+            let registries = &mut state.lock().registries;
             registries.push(Arc::downgrade(&registry));
             registries.len() as u32 - 1
         };
@@ -156,29 +157,29 @@ impl MemoryDatabase {
         MemoryDatabase::gateway(self.state.clone(), self.cached_catalog())
     }
 
-    /// Sessions have to prove their roles from now on.
+    /// Requires sessions to authenticate from now on.
     pub fn secure(&self) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
     }
 
     /// Leaves out a safeguard of concurrent DDL.
     pub fn inject(&self, fault: DdlFault) {
-        lock(&self.state).ddl_fault = Some(fault);
+        self.state.lock().ddl_fault = Some(fault);
     }
 
     /// Every catalog that was committed, the oldest first.
     pub fn catalog_history(&self) -> Vec<Arc<Catalog>> {
-        lock(&self.state).catalogs.iter().map(|(_, catalog)| catalog.clone()).collect()
+        self.state.lock().catalogs.iter().map(|(_, catalog)| catalog.clone()).collect()
     }
 
     /// Makes the next `count` commits fail with 40001.
     pub fn inject_conflicts(&self, count: u32) {
-        lock(&self.state).conflicts_to_inject = count;
+        self.state.lock().conflicts_to_inject = count;
     }
 
     fn transaction(&self, options: &TransactionOptions) -> MemoryTransaction {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let age = options.retry_age.unwrap_or(state.next_age);
         let owner = state.next_age;
         state.next_age += 1;
@@ -223,7 +224,7 @@ impl Database for MemoryDatabase {
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
-        lock(&self.cached).clone()
+        self.cached.lock().clone()
     }
 
     fn gateways(&self) -> &dyn Gateways {
@@ -231,38 +232,38 @@ impl Database for MemoryDatabase {
     }
 
     fn default_collation(&self) -> Option<Arc<str>> {
-        lock(&self.state).collation.clone()
+        self.state.lock().collation.clone()
     }
 
     fn stemmers(&self) -> crate::databases::Stemmers {
-        lock(&self.state).stemmers
+        self.state.lock().stemmers
     }
 
     fn slot_owners(&self) -> Vec<usize> {
-        let sets = lock(&self.state).replica_sets;
+        let sets = self.state.lock().replica_sets;
         (0..usize::from(crate::key::SLOTS)).map(|slot| slot % sets).collect()
     }
 
     fn has_auto_placement(&self) -> bool {
-        lock(&self.state).has_auto_placement
+        self.state.lock().has_auto_placement
     }
 
     fn feature_level(&self) -> u32 {
-        lock(&self.state).feature_level
+        self.state.lock().feature_level
     }
 
     fn roles(&self) -> Arc<Roles> {
-        lock(&self.state).roles.clone()
+        self.state.lock().roles.clone()
     }
 
     async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.roles.version != change.version {
             return Err(Error::serialization_failure("the roles were changed by another session"));
         }
         let mut roles = Roles { version: change.version + 1, ..(*state.roles).clone() };
         for (name, role) in change.roles {
-            let oid = roles.all.remove(&name).map_or(FIRST_STORAGE_ID + roles.version as u32, |known| known.oid);
+            let oid = roles.all.remove(&name).map_or(FIRST_STORAGE_ID + roles.version as u32, |old| old.oid);
             roles.all.extend(role.map(|role| (name, GridRole { oid, ..role })));
         }
         state.roles = Arc::new(roles);
@@ -270,7 +271,7 @@ impl Database for MemoryDatabase {
     }
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
-        Ok(lock(&self.state).outcomes.get(&txid).copied())
+        Ok(self.state.lock().outcomes.get(&txid).copied())
     }
 
     fn durability(&self) -> Durability {
@@ -310,10 +311,10 @@ impl SequenceStore for MemoryDatabase {
 struct MemoryTransaction {
     database: MemoryDatabase,
     age: u64,
-    /// Differs from all others, repetitions included.
+    /// Identifies the transaction as a lock owner. Unlike `age`, it is new for each retry.
     owner: u64,
     snapshot: Option<u64>,
-    /// It reads at an epoch, which had this catalog.
+    /// The catalog of the epoch that the transaction reads, if it reads a historical snapshot.
     historical_catalog: Option<Arc<Catalog>>,
     keys_read: BTreeSet<(usize, Bytes)>,
     ranges_read: Vec<(usize, Range<Bytes>)>,
@@ -321,14 +322,14 @@ struct MemoryTransaction {
     /// Versions of the tables used, by their ids.
     tables_used: HashMap<u32, u32>,
     sequences_used: Vec<Sequence>,
-    /// Other catalog rows that it relies on, by their ids.
+    /// The other catalog rows that the transaction depends on, by id.
     rows_used: HashMap<u32, Option<ObjectDescriptor>>,
     expected: Vec<(Bytes, Option<Bytes>)>,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
-    /// The catalog given out last.
+    /// The catalog that was last returned to the session.
     catalog: Option<Arc<Catalog>>,
-    /// It relies on the catalog as a whole.
+    /// The transaction depends on the whole catalog.
     catalog_read: bool,
     altered: Option<Draft>,
     savepoints: Vec<Savepoint>,
@@ -339,17 +340,17 @@ struct MemoryTransaction {
     changes: ChangeLog,
     txid: Option<i64>,
     shared_id: Option<Arc<AtomicU64>>,
-    /// Of its first statement.
+    /// The isolation level of the first statement.
     isolation: Option<Isolation>,
-    /// Below serializable, the commit that its client reads at.
+    /// Below SERIALIZABLE, the commit as of which the client's queries read.
     read_view: Option<u64>,
-    /// There is no clock here: who has one does not wait.
+    /// This database has no timers, so a transaction with a lock timeout fails instead of waiting.
     lock_timeout: Option<Duration>,
     table_locks: NoTableLocks,
     backfill: NoBackfill,
 }
 
-/// What a savepoint brings back.
+/// The state that a rollback to a savepoint restores.
 struct Savepoint {
     number: u64,
     log_length: usize,

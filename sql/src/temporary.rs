@@ -1,15 +1,16 @@
 //! The temporary tables and sequences of one session: a catalog overlay, and rows in ordered maps.
 //!
 //! All of it is in the session's memory, in persistent maps, so a savepoint is a cheap copy. A session has one open
-//! transaction at a time. [`transaction`] wraps it, and is the only way by which `current` becomes `committed`.
-//! Sessions that never create a temporary object use unwrapped transactions.
+//! transaction at a time. [`transaction`] wraps it, and only its commit turns `current` into `committed`. Sessions that
+//! never create a temporary object use unwrapped transactions.
 
 mod snapshot;
 mod transaction;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_async_trait::async_trait;
 
 use snapshot::Snapshot;
@@ -20,7 +21,6 @@ use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::OnCommit;
 use crate::sampling::{self, Probe, Source};
-use crate::session_registry::locked;
 use crate::storage::RangeRows;
 use crate::table_statistics::TableStatistics;
 
@@ -28,12 +28,12 @@ use crate::table_statistics::TableStatistics;
 #[derive(Default)]
 pub(crate) struct TemporaryStore(Mutex<State>);
 
-/// The running DDL statement's relation to temporary objects.
+/// How the running DDL statement uses temporary objects.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct DdlScope {
     /// New ids are temporary ones.
     pub temporary_ids: bool,
-    /// It uses nothing of the stored catalog, which therefore need not be validated.
+    /// The statement uses nothing of the stored catalog, which therefore need not be validated.
     pub is_local: bool,
 }
 
@@ -42,7 +42,7 @@ struct State {
     committed: Snapshot,
     /// With the changes of the open transaction.
     current: Snapshot,
-    /// Not rolled back, so that no cached plan or statistics meet an id twice.
+    /// Not rolled back, so that cached plans and statistics never see an id reused.
     ids_used: u32,
     scope: DdlScope,
     /// The last merged catalog, with the stamp and overlay that it was made of. A stable stamp keeps plans cached.
@@ -53,7 +53,7 @@ struct State {
 
 impl TemporaryStore {
     fn state(&self) -> MutexGuard<'_, State> {
-        locked(&self.0)
+        self.0.lock()
     }
 
     /// A stored catalog with the temporary objects as the open transaction has them.
@@ -118,9 +118,9 @@ impl TemporaryStore {
     }
 
     pub(crate) fn store_statistics(&self, table: &Table, mut statistics: TableStatistics) {
-        let known = &mut self.state().statistics;
-        statistics.generation = known.get(&table.storage_id).map_or(1, |old| old.generation + 1);
-        known.insert(table.storage_id, Arc::new(statistics));
+        let cache = &mut self.state().statistics;
+        statistics.generation = cache.get(&table.storage_id).map_or(1, |old| old.generation + 1);
+        cache.insert(table.storage_id, Arc::new(statistics));
     }
 
     /// Samples a table's present rows.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_async_trait::async_trait;
 
-use super::{MemoryDatabase, lock};
+use super::MemoryDatabase;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::storage::{AsOfTarget, Epoch, HistoricalSnapshot, History, Transaction, TransactionOptions};
@@ -43,7 +43,7 @@ impl HistoricalSnapshot for MemorySnapshot {
 #[async_trait]
 impl History for MemoryDatabase {
     async fn create_epoch(&self) -> Result<u64, Error> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let (number, clock) = (state.epochs.len() as u64 + 1, state.clock);
         state.epochs.push((Epoch { number, time: timestamp_from_system(std::time::SystemTime::now()) }, clock));
         Ok(number)
@@ -54,23 +54,23 @@ impl History for MemoryDatabase {
     }
 
     async fn epochs(&self) -> Result<Vec<Epoch>, Error> {
-        Ok(lock(&self.state).epochs.iter().map(|(epoch, _)| *epoch).collect())
+        Ok(self.state.lock().epochs.iter().map(|(epoch, _)| *epoch).collect())
     }
 
-    async fn historical_snapshot(&self, moment: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
-        let state = lock(&self.state);
-        let found = state.epochs.iter().rfind(|(epoch, _)| match moment {
+    async fn historical_snapshot(&self, target: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
+        let state = self.state.lock();
+        let found = state.epochs.iter().rfind(|(epoch, _)| match target {
             AsOfTarget::Epoch(number) => epoch.number == number,
             AsOfTarget::Time(time) => epoch.time <= time,
         });
-        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| moment.not_retained_error())?;
+        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| target.not_retained_error())?;
         let (_, catalog) = state.catalogs.iter().rfind(|(at, _)| *at <= snapshot).expect("there is one from the start");
         Ok(Arc::new(MemorySnapshot { database: self.clone(), epoch, snapshot, catalog: catalog.clone() }))
     }
 
     async fn historical_snapshot_after(&self, after: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error> {
         let current = {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             state.epochs.last().filter(|(_, clock)| *clock == state.clock).map(|(epoch, _)| epoch.number)
         };
         match current {

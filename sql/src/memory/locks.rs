@@ -1,4 +1,5 @@
-//! The locks of the database in memory: on ranges of keys, shared or not, without queues. The youngest of a deadlock gives up at once.
+//! The locks of the database in memory: shared or exclusive, on key ranges, and without queues. The youngest
+//! transaction in a deadlock fails at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,62 +9,61 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{MemoryTransaction, lock};
+use super::MemoryTransaction;
 use crate::error::{Error, SqlState};
 use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, RowLocks, Transaction as _};
 
-/// What a transaction asks for.
 pub(super) struct LockRequest {
     pub owner: u64,
     pub age: u64,
     pub range: Range<Bytes>,
     pub mode: RowLock,
-    /// Its level is below serializable.
+    /// The transaction's isolation level is below SERIALIZABLE.
     pub is_below_serializable: bool,
     pub waits: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Locks {
-    /// By their keys.
+    /// The holder of each exclusively locked key.
     exclusive: BTreeMap<Bytes, u64>,
     shared: Vec<(Range<Bytes>, u64)>,
-    /// Who waits: its age, and for whom.
+    /// For each waiting transaction, its age and the holders that it waits for.
     waiting: BTreeMap<u64, (u64, BTreeSet<u64>)>,
     wakers: Vec<Waker>,
 }
 
 impl Locks {
-    /// Ready with whether it is locked, and not passed over.
-    pub(super) fn poll(&mut self, wanted: &LockRequest, context: &Context<'_>) -> Poll<Result<bool, Error>> {
-        let LockRequest { owner, age, range, mode: how, .. } = wanted;
-        let sharers = self.shared.iter().filter(|(held, _)| !how.is_shared() && held.contains(&range.start));
+    /// Ready with `true` once the lock is granted, or with `false` if SKIP LOCKED skips it.
+    pub(super) fn poll(&mut self, request: &LockRequest, context: &Context<'_>) -> Poll<Result<bool, Error>> {
+        let LockRequest { owner, age, range, mode, .. } = request;
+        let sharers = self.shared.iter().filter(|(held, _)| !mode.is_shared() && held.contains(&range.start));
         let holders = self.exclusive.range(range.clone()).map(|(_, holder)| holder).chain(sharers.map(|(_, by)| by));
         let holders: BTreeSet<u64> = holders.copied().filter(|holder| holder != owner).collect();
         let before = self.waiting.remove(owner);
         if holders.is_empty() {
-            match how.is_shared() {
+            match mode.is_shared() {
                 true => self.shared.push((range.clone(), *owner)),
                 false => drop(self.exclusive.insert(range.start.clone(), *owner)),
             }
             return Poll::Ready(Ok(true));
         }
         let unavailable = |message| Poll::Ready(Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message)));
-        match how.if_locked {
+        match mode.if_locked {
             IfLocked::Skip => return Poll::Ready(Ok(false)),
             IfLocked::Fail => return unavailable("could not obtain lock on row"),
-            IfLocked::Wait if !wanted.waits => return unavailable("canceling statement due to lock timeout"),
+            IfLocked::Wait if !request.waits => return unavailable("canceling statement due to lock timeout"),
             IfLocked::Wait => {}
         }
         if self.waits_for(&holders, (*age, *owner)) {
             let mut error = Error::serialization_failure("deadlock detected");
-            if wanted.is_below_serializable {
+            if request.is_below_serializable {
                 error.code = SqlState::DEADLOCK_DETECTED;
             }
             return Poll::Ready(Err(error));
         }
         if before.is_none_or(|(_, before)| before != holders) {
-            // One of them may be the youngest of a circle that is closed now.
+            // This wait may close a cycle whose youngest member is another waiter.
             self.wakers.drain(..).for_each(Waker::wake);
         }
         self.waiting.insert(*owner, (*age, holders));
@@ -71,14 +71,13 @@ impl Locks {
         Poll::Pending
     }
 
-    /// Whether one of `holders` waits for a transaction, by way of older ones only.
+    /// Whether one of `holders` waits for the transaction `owner`, through older transactions only.
     fn waits_for(&self, holders: &BTreeSet<u64>, (age, owner): (u64, u64)) -> bool {
-        let (mut seen, mut next) = (BTreeSet::new(), Vec::from_iter(holders.iter().copied()));
-        while let Some(holder) = next.pop() {
-            let older = self.waiting.get(&holder).filter(|(its, _)| (*its, holder) < (age, owner));
-            next.extend(older.into_iter().flat_map(|(_, holders)| holders).filter(|further| seen.insert(**further)));
-        }
-        seen.contains(&owner)
+        let blockers_of = |waiter: u64| {
+            let older = self.waiting.get(&waiter).filter(|(waiter_age, _)| (*waiter_age, waiter) < (age, owner));
+            older.into_iter().flat_map(|(_, holders)| holders).copied()
+        };
+        quorate_platform::find_cycle(owner, holders.iter().copied(), blockers_of).is_some()
     }
 
     pub(super) fn release(&mut self, owner: u64) {
@@ -94,19 +93,19 @@ impl Locks {
 }
 
 impl MemoryTransaction {
-    /// Locks a key and moves the snapshot up to its newest version; `false` if it is passed over.
+    /// Locks a key, and advances the snapshot to its newest version. Returns `false` if SKIP LOCKED skips the key.
     pub(super) async fn lock_key(
         &mut self,
         set: usize,
         key: &Bytes,
-        how: RowLock,
+        mode: RowLock,
         is_seen: bool,
     ) -> Result<bool, Error> {
-        if !self.lock(key.clone()..[key, &[0][..]].concat().into(), how).await? {
+        if !self.lock(key.clone()..[key, &[0][..]].concat().into(), mode).await? {
             return Ok(false);
         }
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         let changed = state.newest(set, key).map_or(0, |(timestamp, _)| *timestamp);
         let is_newer = is_seen
             && self.isolation == Some(Isolation::RepeatableRead)
@@ -118,20 +117,20 @@ impl MemoryTransaction {
         Ok(true)
     }
 
-    pub(super) async fn lock(&mut self, range: Range<Bytes>, how: RowLock) -> Result<bool, Error> {
+    pub(super) async fn lock(&mut self, range: Range<Bytes>, mode: RowLock) -> Result<bool, Error> {
         let (owner, age, state) = (self.owner, self.age, self.database.state.clone());
         if let Some(watched) = &self.shared_id {
             watched.store(owner, Ordering::Relaxed);
         }
-        let wanted = LockRequest {
+        let request = LockRequest {
             owner,
             age,
             range,
-            mode: how,
+            mode,
             is_below_serializable: self.read_view.is_some(),
             waits: self.lock_timeout.is_none(),
         };
-        std::future::poll_fn(|context| lock(&state).locks.poll(&wanted, context)).await
+        std::future::poll_fn(|context| state.lock().locks.poll(&request, context)).await
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{MemoryTransaction, PAGE_ROWS, SETS, Savepoint, State, lock, pages};
+use super::{MemoryTransaction, PAGE_ROWS, SETS, Savepoint, State, pages};
 use crate::error::Error;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
@@ -36,9 +36,9 @@ impl MemoryTransaction {
         own.unwrap_or_else(|| self.database.cached_catalog()).duplicate_key(key)
     }
 
-    /// Forgets an outdated catalog, so that a repetition does not meet it again.
+    /// Refreshes the gateway's catalog cache, so that a retry does not use the outdated catalog again.
     pub(super) fn renew_catalog(&self, state: &State) {
-        *lock(&self.database.cached) = state.catalog().clone();
+        *self.database.cached.lock() = state.catalog().clone();
     }
 
     /// Whether everything read so far is still as it was at the snapshot.
@@ -67,16 +67,17 @@ impl MemoryTransaction {
         tables && sequences && rows && expected && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
-    /// Moves the snapshot up to now, if all that was read is unchanged; whether it is.
+    /// Advances the snapshot to the present if everything read so far is unchanged. Returns whether it did.
     pub(super) fn refresh_snapshot(&mut self, state: &State) -> bool {
-        let holds = self.reads_are_valid(state);
-        if holds {
+        let is_valid = self.reads_are_valid(state);
+        if is_valid {
             self.snapshot = Some(state.clock);
         }
-        holds
+        is_valid
     }
 
-    /// What a read sees: the client's view, or the snapshot, which is the newest below serializable.
+    /// The commit as of which a read sees rows, and whether the read must be validated. Below SERIALIZABLE, client
+    /// reads use the read view, and other reads use a refreshed snapshot.
     fn visible_version(&mut self, client: bool, state: &State) -> (u64, bool) {
         match self.read_view {
             Some(view) if client => return (view, false),
@@ -89,7 +90,7 @@ impl MemoryTransaction {
 
 impl Drop for MemoryTransaction {
     fn drop(&mut self) {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         state.locks.release(self.owner);
         if let Some(txid) = self.txid {
             state
@@ -105,7 +106,7 @@ impl Transaction for MemoryTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         (self.lock_timeout, self.read_mark) = (options.lock_timeout, None);
         let database = self.database.clone();
-        let state = lock(&database.state);
+        let state = database.state.lock();
         match self.isolation.get_or_insert(options.isolation) {
             _ if self.historical_catalog.is_some() => return,
             Isolation::Serializable => return,
@@ -147,21 +148,21 @@ impl Transaction for MemoryTransaction {
         for (placement, key) in keys {
             let set = Self::sets(*placement).start;
             self.reads.replica_sets.insert(set as u32 + 1);
-            let is_there = match mode {
-                ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
+            let is_available = match mode {
+                ReadMode::Lock(row_lock) => self.lock_key(set, key, row_lock, !key.starts_with(&[0; 3])).await?,
                 ReadMode::UniqueCheck | ReadMode::UniqueRemoval if self.read_view.is_some() => {
                     self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?
                 }
                 _ => true,
             };
-            if !is_there {
+            if !is_available {
                 found.push(None);
                 continue;
             }
             let database = self.database.clone();
-            let state = lock(&database.state);
-            let (snapshot, binds) = self.visible_version(mode == ReadMode::Client, &state);
-            if binds {
+            let state = database.state.lock();
+            let (snapshot, is_validated) = self.visible_version(mode == ReadMode::Client, &state);
+            if is_validated {
                 self.keys_read.insert((set, key.clone()));
             }
             found.push(match self.visible_writes(mode == ReadMode::Client, key).get(&(set, key.clone())) {
@@ -176,14 +177,14 @@ impl Transaction for MemoryTransaction {
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let database = self.database.clone();
-        let state = lock(&database.state);
-        let (snapshot, binds) = self.visible_version(scan.client, &state);
+        let state = database.state.lock();
+        let (snapshot, is_validated) = self.visible_version(scan.client, &state);
         let sets = Self::sets(scan.placement);
         let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
         let mut wrote = false;
         for set in sets {
             self.reads.replica_sets.insert(set as u32 + 1);
-            self.ranges_read.extend(binds.then(|| (set, scan.range.clone())));
+            self.ranges_read.extend(is_validated.then(|| (set, scan.range.clone())));
             let writes = self.visible_writes(scan.client, &scan.range.start);
             let own = writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
             wrote |= own.clone().next().is_some();
@@ -231,7 +232,7 @@ impl Transaction for MemoryTransaction {
             if insert {
                 match self.own(set, &key) {
                     Some(Some(_)) => return Err(self.duplicate_key(&key)),
-                    // Deleted by this transaction: room again.
+                    // This transaction has deleted the row, so the key is free.
                     Some(None) => {}
                     None => drop(self.inserts.insert((set, key.clone()))),
                 }
@@ -247,7 +248,7 @@ impl Transaction for MemoryTransaction {
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         let counter = state.next_row_id;
         state.next_row_id += 1;
         let slot = 7;
@@ -258,7 +259,7 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
-        let mut state = lock(&self.database.state);
+        let mut state = self.database.state.lock();
         if let Some(txid) = self.txid {
             return Ok(txid);
         }
@@ -292,7 +293,7 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn validate(&mut self) -> Result<(), Error> {
-        let state = lock(&self.database.state);
+        let state = self.database.state.lock();
         if self.reads_are_valid(&state) {
             return Ok(());
         }
@@ -306,7 +307,7 @@ impl Transaction for MemoryTransaction {
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         let database = self.database.clone();
-        let mut state = lock(&database.state);
+        let mut state = database.state.lock();
         if state.conflicts_to_inject > 0 {
             state.conflicts_to_inject -= 1;
             drop(state);
@@ -335,7 +336,7 @@ impl Transaction for MemoryTransaction {
             let catalog = self.final_catalog(&state);
             state.add_record(std::mem::take(&mut self.changes), catalog.as_deref())?;
             if let Some(catalog) = catalog {
-                *lock(&database.cached) = catalog.clone();
+                *database.cached.lock() = catalog.clone();
                 state.catalogs.push((now, catalog));
             }
         }

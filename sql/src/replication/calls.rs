@@ -1,7 +1,7 @@
 //! The SQL functions that read and advance slots, and that log messages.
 //!
-//! They do not acquire their slot, so a cancelled call leaves nothing behind. They advance it only if nobody else has
-//! touched it meanwhile.
+//! They do not acquire their slot, so a cancelled call leaves nothing behind. They advance the slot only if no other
+//! session has changed it meanwhile.
 
 use std::sync::Arc;
 
@@ -26,13 +26,13 @@ const YIELD_INTERVAL: u32 = 256;
 
 impl Feed {
     async fn next_event(&self, reader: &mut Reader) -> Result<Option<Event>, Error> {
-        for attempt in 1..super::ATTEMPTS_MAX {
+        let mut backoff = quorate_platform::Backoff::new(super::RETRIES);
+        loop {
             match reader.next().await {
-                Err(error) if is_conflict(&error) => self.timer.sleep(super::PAUSE_STEP * attempt).await,
+                Err(error) if is_conflict(&error) => self.timer.sleep(backoff.next_pause().ok_or(error)?).await,
                 result => return result,
             }
         }
-        reader.next().await
     }
 
     /// Reads the transactions that commit before `until`, as long as the decoder has fewer than `rows_max` rows.
@@ -86,7 +86,7 @@ impl Feed {
         self.move_slot(&slot, restart, confirmed).await
     }
 
-    /// `pg_logical_slot_get_changes` and its relatives.
+    /// `pg_logical_slot_get_changes` and its variants.
     pub(crate) async fn changes(
         &self,
         request: &ChangesRequest,

@@ -1,4 +1,4 @@
-//! What a session does with epochs: it asks for new ones, and finds those that statements and blocks are to read.
+//! A session's use of epochs: it creates them, and resolves AS OF SYSTEM TIME to one for statements and blocks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::response::{CommandTag, Notice};
 use crate::storage::{Durability, HistoricalSnapshot};
 use crate::value::Value;
 
-/// The past of each AS OF SYSTEM TIME of a statement; none if their `parameters` are not known yet. `began` is `now()`.
+/// The historical snapshot for each AS OF SYSTEM TIME clause of a statement. Empty if a clause uses a parameter that
+/// has no value yet. `began` is `now()`.
 pub(super) async fn resolve_as_of(
     compiled: &CompiledStatement,
     parameters: &[Value],
@@ -28,7 +29,7 @@ pub(super) async fn resolve_as_of(
 ) -> Result<Vec<Arc<dyn HistoricalSnapshot>>, Error> {
     let (positions, catalog) = (&compiled.parsed.positions, session_context.database.cached_catalog());
     let context = session_context.for_statement(&catalog, began);
-    let mut moments = Vec::new();
+    let mut targets = Vec::new();
     for clause in positions.as_of() {
         let types: Vec<_> = compiled.explicit_types.iter().take(parameters.len()).cloned().collect();
         let mut binder = Binder::new(&catalog, &context, positions, &types);
@@ -39,25 +40,26 @@ pub(super) async fn resolve_as_of(
         }
         let scope = Scope { parameters, ..Scope::of(&context) };
         let resolved = evaluate_as_of(&as_of, &scope, session_context.statement_timestamp, &context.format);
-        moments.push(resolved.map_err(|error| binder.locate(error, &clause.expr))?);
+        targets.push(resolved.map_err(|error| binder.locate(error, &clause.expr))?);
     }
     let mut snapshots = Vec::new();
-    for as_of in moments {
+    for as_of in targets {
         snapshots.push(session_context.database.history().historical_snapshot(as_of).await?);
     }
     Ok(snapshots)
 }
 
 impl Session {
-    /// `CALL epoch_create()`. Within a transaction that goes on, the epoch is made behind its commit, and has no number yet.
+    /// `CALL epoch_create()`. If the transaction stays open, the epoch is created after its commit, and the call
+    /// returns NULL.
     pub(super) async fn call_epoch_create(&mut self, commit_mode: CommitMode) -> Result<Execution, Error> {
         let mut number = Value::Null;
         if commit_mode == CommitMode::Commit && self.block == Block::None {
             self.commit().await?;
-            let (mut deadline, making) = (self.deadline(), pin!(self.database.history().create_epoch()));
-            let made =
-                interruptible(&self.cancel, deadline.as_mut(), None, making).await.map_err(interrupt_error)??;
-            number = i64::try_from(made).map_or(Value::Null, Value::Int64);
+            let (mut deadline, creation) = (self.deadline(), pin!(self.database.history().create_epoch()));
+            let epoch =
+                interruptible(&self.cancel, deadline.as_mut(), None, creation).await.map_err(interrupt_error)??;
+            number = i64::try_from(epoch).map_or(Value::Null, Value::Int64);
         } else {
             self.open()?;
             self.wants_epoch = true;
@@ -66,7 +68,8 @@ impl Session {
         Ok(Execution::Rows(RowStream::from_rows(columns, vec![vec![number]], CommandTag::plain("CALL"))))
     }
 
-    /// Behind a commit that has asked for an epoch of its `own`, or to wait for the next. A failure is an error (40003) only where the commit may be lost.
+    /// Makes a commit part of an epoch: creates one if `own` is set, or else waits for the next. A failure is an error
+    /// (40003) only if the commit may be lost, and otherwise a warning.
     pub(super) async fn epoch_for_commit(&mut self, own: bool) -> Result<(), Error> {
         let database = self.database.clone();
         let waiting = pin!(async {
@@ -87,7 +90,7 @@ impl Session {
         ))
     }
 
-    /// Has the block that has just begun read the past that BEGIN or SET TRANSACTION names.
+    /// Applies the AS OF SYSTEM TIME clause of BEGIN or SET TRANSACTION to the block that has just begun.
     pub(super) async fn begin_as_of(
         &mut self,
         compiled: &CompiledStatement,
@@ -107,9 +110,10 @@ impl Session {
             return refuse(SqlState::READ_ONLY_SQL_TRANSACTION, "cannot be used in a READ WRITE transaction");
         }
         let (session_context, began) = (self.session_context(), self.block_began.unwrap_or_else(|| self.now()));
-        let (mut deadline, finding) =
+        let (mut deadline, resolution) =
             (self.deadline(), pin!(resolve_as_of(compiled, parameters, &session_context, began)));
-        let found = interruptible(&self.cancel, deadline.as_mut(), None, finding).await.map_err(interrupt_error)??;
+        let found =
+            interruptible(&self.cancel, deadline.as_mut(), None, resolution).await.map_err(interrupt_error)??;
         let Some(snapshot) = found.into_iter().next() else {
             return refuse(SqlState::UNDEFINED_PARAMETER, "refers to a parameter that has no value");
         };

@@ -1,4 +1,4 @@
-//! What a session does about indexes outside its own transaction: it drives builds, and compares indexes with their tables.
+//! Index work outside the session's own transaction: drives index builds, and verifies indexes against their tables.
 
 mod bulk;
 mod pace;
@@ -11,10 +11,10 @@ use bulk::{PassEnd, backfill_pass};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_levels::Feature;
+use quorate_platform::{Pause, RetryPolicy, retry_with_timer};
 
 use super::Session;
 use super::placement::MOVE_LOCK_TIMEOUT;
-use super::savepoints::ends_transaction;
 use super::statement::interrupt_error;
 use crate::cancel::{Deadline, Timer, interruptible};
 use crate::catalog::OutdatedObject;
@@ -23,22 +23,23 @@ use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
 
-/// Most rows that a build locks at once; their writers wait for one commit of so many entries.
+/// The most rows that a build locks at once. Their writers wait for one commit of that many entries.
 const BATCH_ROWS_MAX: usize = 512;
 const BATCH_ROWS_MIN: usize = 32;
 /// A step that takes longer is followed by one with fewer rows.
 const STEP_DURATION: Duration = Duration::from_millis(100);
-/// A snapshot costs writers a moment when it is taken, and keeps old versions while it lasts.
+/// Taking a snapshot delays writers briefly, and holding it retains old row versions.
 const PAGES_PER_SNAPSHOT: usize = 64;
-/// Also within a page, so that a slow build is not taken for one that stands still.
+/// Progress is also reported within a page, so that a slow build is not mistaken for a stalled one.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// So many transactions during one step show that others are writing. The builder then rests for as long as it has worked.
+/// This many commits during one step show that other sessions are writing. The build then pauses for as long as the
+/// step took.
 const BUSY_WRITE_COUNT: u64 = 5;
-/// A failed pass loses all its work, so after so many in a row the build keeps to row locks.
+/// A failed bulk pass loses all its work, so after this many consecutive failures the build uses only row locks.
 const FAILED_PASSES_MAX: usize = 3;
-/// Before a step that has lost a race is repeated.
+/// The pause before a step is retried after a conflict.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// How long a failed statement waits for open writers, before it leaves its rollback to a deputy.
+/// How long a failed statement waits for open writers, before it leaves its rollback to a background session.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -46,18 +47,19 @@ impl Session {
         self.session_context().for_statement(&self.database.cached_catalog(), self.now())
     }
 
-    /// The builds of indexes that are under way in the database. One that is the same some seconds later has lost its session.
+    /// The index builds in progress in the database. A build that is unchanged some seconds later has lost its session.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn index_builds(&mut self) -> BoxFuture<'_, Result<Vec<Build>, Error>> {
         Box::pin(async move { with_retries(|| Build::all(&*self.database)).await })
     }
 
-    /// Brings a build to its end as the deputy of its session, or leaves it as soon as somebody else is seen to work on it. Whether it has ended.
+    /// Finishes a build that has lost its session, and returns whether the build has ended. Stops as soon as another
+    /// session is seen to work on it.
     ///
     /// # Errors
-    /// 23505 and others of the rows, after which the index is gone; 40003, after which another session
+    /// 23505 and other errors caused by rows, after which the index is dropped; 40003, after which another session
     /// resumes the build.
     pub fn resume_build(&mut self, build: Build) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
@@ -77,7 +79,7 @@ impl Session {
             .await
             {
                 Ok(false) => Ok(false),
-                filled => self.end_build(&build, filled.map(drop), None).await.map(|()| true),
+                backfilled => self.end_build(&build, backfilled.map(drop), None).await.map(|()| true),
             }
         })
     }
@@ -88,10 +90,10 @@ impl Session {
     }
 
     /// Begins to rebuild an outdated index online, for [`Session::resume_build`] to complete. `None` if the grid's
-    /// feature level has no newer semantics for it, or another build is in the way.
+    /// feature level has no newer semantics for it, or another build conflicts with it.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn begin_rebuild(&mut self, index: u32) -> BoxFuture<'_, Result<Option<Build>, Error>> {
         Box::pin(async move {
             let (semantics, database) = (self.internal_context().grid_semantics(), &*self.database);
@@ -99,18 +101,19 @@ impl Session {
         })
     }
 
-    /// Builds what this session has begun. Errors as of [`Session::resume_build`]; an interrupt takes the index back too.
+    /// Runs a build that this session has begun. Errors are as for [`Session::resume_build`]; an interrupt also drops
+    /// the index.
     pub(super) async fn build_index(&mut self, build: Build, mut deadline: Option<&mut Deadline>) -> Result<(), Error> {
         let (context, timer) = (self.internal_context(), &*self.environment.timer);
-        let filled = {
+        let backfilled = {
             let work = pin!(backfill(build.clone(), None, &context, timer));
             interruptible(&self.cancel, deadline.as_deref_mut(), None, work)
                 .await
                 .unwrap_or_else(|interrupt| Err(interrupt_error(interrupt)))
         };
         // The deadline may be the reason for the rollback.
-        let deadline = deadline.filter(|_| filled.is_ok());
-        self.end_build(&build, filled.map(drop), deadline).await
+        let deadline = deadline.filter(|_| backfilled.is_ok());
+        self.end_build(&build, backfilled.map(drop), deadline).await
     }
 
     /// Commits the end of a build. Its wait for open writers can be interrupted, and the commit cannot.
@@ -130,30 +133,30 @@ impl Session {
                 .statement()
                 .declare(Declarations { excluded_readers: Some(ExcludedReaders::Unplanned), ..Default::default() });
         }
-        let is_there = {
+        let exists = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
             interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupt_error)??
         };
-        transaction.commit().await.map(|()| is_there)
+        transaction.commit().await.map(|()| exists)
     }
 
     async fn end_build(
         &mut self,
         build: &Build,
-        filled: Result<(), Error>,
+        backfilled: Result<(), Error>,
         mut deadline: Option<&mut Deadline>,
     ) -> Result<(), Error> {
         // A request that has cancelled the backfill must not cancel its rollback.
         self.cancel.clear();
         let has_table_locks = self.database.feature_level() >= Feature::TableLocks.level();
-        let lock_timeout = match filled {
+        let lock_timeout = match backfilled {
             Err(_) if has_table_locks => Some(ROLLBACK_WAIT),
             _ => self.settings.snapshot().lock_timeout(),
         };
-        let ended = match &filled {
-            Err(error) if ends_transaction(error) => Err(error.clone()),
+        let ended = match &backfilled {
+            Err(error) if error.ends_transaction() => Err(error.clone()),
             _ => loop {
-                let ended = self.commit_end(build, filled.is_ok(), lock_timeout, deadline.as_deref_mut()).await;
+                let ended = self.commit_end(build, backfilled.is_ok(), lock_timeout, deadline.as_deref_mut()).await;
                 self.transaction_id.store(0, Ordering::Relaxed);
                 if !ended.as_ref().is_err_and(is_retryable_step) {
                     break ended;
@@ -163,7 +166,7 @@ impl Session {
         };
         match ended {
             Ok(true) => Ok(()),
-            Ok(false) => filled.and(Err(Error::new(
+            Ok(false) => backfilled.and(Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the index build or online table change was aborted",
             )
@@ -173,7 +176,7 @@ impl Session {
             )
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
             // Its rollback would have to wait for the same writers, so it may as well end later.
-            Err(error) if filled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
+            Err(error) if backfilled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
                 Err(unfinished_build_error(error))
             }
             Err(error)
@@ -181,7 +184,7 @@ impl Session {
                     && [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED].contains(&error.code) =>
             {
                 with_retries(|| build.abandon(&*self.database)).await.map_err(unfinished_build_error)?;
-                filled.and(Err(error))
+                backfilled.and(Err(error))
             }
             Err(error) => Err(unfinished_build_error(error)),
         }
@@ -190,7 +193,7 @@ impl Session {
     /// Compares all indexes with their tables.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn verify_indexes(&mut self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
         Box::pin(async move { verify::indexes(&self.internal_context()).await })
     }
@@ -200,7 +203,7 @@ impl Session {
 /// nothing happened, so only an error that ends the session keeps it.
 fn unfinished_build_error(cause: Error) -> Error {
     let error = match cause.code.class() {
-        "57" | "08" if ends_transaction(&cause) => cause,
+        "57" | "08" if cause.ends_transaction() => cause,
         _ => Error::new(
             SqlState::STATEMENT_COMPLETION_UNKNOWN,
             format!("the outcome of the schema change is not known yet: {}", cause.message),
@@ -212,7 +215,8 @@ fn unfinished_build_error(cause: Error) -> Error {
     )
 }
 
-/// A deputy has the progress that it `last_seen`, and gives `false` if somebody else changes that: builders beside each other only slow each other down.
+/// Writes the index entries of all rows. A resuming builder passes the progress that it has `last_seen`, and returns
+/// `false` if another session changes it: concurrent builders only slow each other down.
 async fn backfill(
     mut build: Build,
     mut last_seen: Option<Build>,
@@ -238,7 +242,7 @@ async fn backfill(
                 continue;
             }
             Ok(PassEnd::Unavailable) => {}
-            // The locking path keeps its progress whatever interrupts it, so it does the next rows.
+            // The locking path keeps its progress across conflicts, so it handles the next rows.
             Err(error) if is_retryable_step(&error) => {
                 (build.rows_done, failed_passes, runs_max) = (rows_done, failed_passes + 1, 1)
             }
@@ -276,7 +280,7 @@ async fn backfill(
     }
 }
 
-/// Tries the first of the rows, and adjusts how many those are. Gives the rows that are left.
+/// Tries to index the first `batch_rows` rows, and adapts that number. Returns the remaining rows.
 async fn step<'a>(
     build: &Build,
     rows: &'a [(Placement, Bytes)],
@@ -289,7 +293,7 @@ async fn step<'a>(
     match build.add(some, context).await {
         Ok(()) if began.elapsed() < STEP_DURATION => *batch_rows = (*batch_rows * 2).min(BATCH_ROWS_MAX),
         Ok(()) => *batch_rows = (*batch_rows / 2).max(BATCH_ROWS_MIN),
-        // Down to the one row that is in the way, which is waited for without holding others.
+        // The batch shrinks to the one conflicting row, so that the build waits for it without holding other locks.
         Err(error) if is_retryable_step(&error) => {
             *batch_rows = batch_rows.div_ceil(4);
             timer.sleep(RETRY_DELAY).await;
@@ -303,7 +307,7 @@ async fn step<'a>(
     Ok(rest)
 }
 
-/// Steps of a build may be done twice, so an unknown outcome is as good as a lost race.
+/// The steps of a build are idempotent, so an unknown outcome (40003) is retried like a conflict.
 fn is_retryable_step(error: &Error) -> bool {
     error.code.class() == "40"
 }
@@ -312,11 +316,6 @@ async fn retry_step<T, F: Future<Output = Result<T, Error>>>(
     timer: &dyn Timer,
     step: impl Fn() -> F,
 ) -> Result<T, Error> {
-    loop {
-        match step().await {
-            Err(error) if is_retryable_step(&error) => {}
-            ended => return ended,
-        }
-        timer.sleep(RETRY_DELAY).await;
-    }
+    let policy = RetryPolicy { pause: Pause::Fixed(RETRY_DELAY), ..RetryPolicy::UNLIMITED };
+    retry_with_timer(|pause| timer.sleep(pause), policy, is_retryable_step, step).await
 }

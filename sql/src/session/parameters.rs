@@ -10,18 +10,18 @@ use crate::parse::type_references;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) fn is_user_defined(ty: &Type) -> bool {
+fn is_user_defined(ty: &Type) -> bool {
     matches!(ty.element().unwrap_or(ty), Type::User(_))
 }
 
-/// The type of a parameter by the OID that a client gave; `None` if it is left to the statement.
+/// The type of a parameter, from the OID that the client sent; `None` if it is to be inferred.
 ///
 /// # Errors
 /// 42704 for an unknown built-in type. The OID of a user-defined type is looked up when the statement is planned.
 pub fn parameter_type(oid: u32) -> Result<Option<Type>, Error> {
     match (oid, Type::from_oid(oid)) {
         (0, _) | (_, Some(Type::Unknown)) => Ok(None),
-        (_, Some(known)) => Ok(Some(known)),
+        (_, Some(builtin)) => Ok(Some(builtin)),
         (FIRST_USER_OBJECT.., None) => Ok(Some(type_references::by_oid(oid))),
         (_, None) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))),
     }

@@ -30,7 +30,7 @@ use crate::value::Value;
 pub type PipelinedStatement = (Arc<Prepared>, Vec<Value>);
 
 impl Session {
-    /// [`Session::execute`], when the client has sent the `following` statements right behind this one.
+    /// [`Session::execute`], when the client has already sent the `following` statements.
     ///
     /// # Errors
     /// The errors of executing `statement`, as with [`Session::execute`].
@@ -163,7 +163,7 @@ fn is_generated(target: &Target, column: usize) -> bool {
 
 /// Whether the value consists of constants and parameters, and so does not depend on when it is evaluated.
 fn is_constant_or_parameter(value: &Expr) -> bool {
-    let mut is_given = true;
-    value.walk(&mut |part| is_given &= matches!(part, Expr::Constant(_) | Expr::Parameter(_) | Expr::Cast(_)));
-    is_given
+    let mut is_fixed = true;
+    value.walk(&mut |part| is_fixed &= matches!(part, Expr::Constant(_) | Expr::Parameter(_) | Expr::Cast(_)));
+    is_fixed
 }

@@ -118,13 +118,13 @@ type Members = Vec<(&'static str, String)>;
 struct ChangeInfo<'r> {
     action: &'static str,
     new: Option<&'r [Value]>,
-    /// The row that has the old identity, and the positions of that.
+    /// The row that has the old replica identity, and the ordinals of the identity's columns.
     old: Option<(&'r [Value], Vec<usize>)>,
 }
 
 impl Config {
     fn has(&self, flag: &str) -> bool {
-        debug_assert!(FLAGS.iter().any(|(known, _)| *known == flag), "{flag} is no option");
+        debug_assert!(FLAGS.iter().any(|(name, _)| *name == flag), "{flag} is no option");
         self.flags.contains(&flag)
     }
 
