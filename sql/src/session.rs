@@ -70,6 +70,7 @@ use crate::catalog::SearchPath;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, SessionState};
+use crate::exec::routines::Interpreters;
 use crate::format::FormatSettings;
 use crate::parse::TransactionModes;
 use crate::settings::Settings;
@@ -142,7 +143,7 @@ impl Session {
             settings,
             cancel: coordination.registry_entry.cancel.clone(),
             transaction_id: coordination.registry_entry.transaction.clone(),
-            state: Arc::new(SessionState::new(coordination, scratch, work_memory)),
+            state: Arc::new(SessionState::new(coordination, scratch, work_memory, &Interpreters)),
             block: Block::None,
             block_began: None,
             chained_modes: TransactionModes::default(),

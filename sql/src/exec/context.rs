@@ -1,5 +1,15 @@
 //! What functions may ask of the session while a statement runs.
 
+mod cursor_rows;
+pub(crate) mod cursors;
+pub(crate) mod deferred;
+pub(crate) mod read_points;
+pub(crate) mod routine_runner;
+pub(crate) mod routine_state;
+mod table_owner;
+mod transaction_chain;
+pub(crate) mod waits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -8,12 +18,15 @@ use quorate_levels::Feature;
 use quorate_sql_catalog::row_identifiers::{RowIdentifiers, next_xmin};
 use quorate_sql_types::extended::xid::Xid;
 
-use super::Build;
-use super::cursor_rows::CursorRows;
-use super::deferred::Deferred;
-use super::routines::{Nesting, RoutineState, TopLevel};
+pub(crate) use routine_runner::{RoutineRunner, TriggerCall};
+pub(crate) use routine_state::{Nesting, RoutineState, TopLevel};
+pub(crate) use transaction_chain::TransactionChain;
+
+use self::cursor_rows::CursorRows;
+use self::deferred::Deferred;
+use self::waits::{Request, Waits};
+use super::build_progress::Build;
 use super::spill::{Spool, SpoolSpace};
-use super::waits::{Request, Waits};
 use crate::bind::binder::Binder;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
@@ -65,7 +78,7 @@ pub struct StatementContext {
     pub(crate) session_state: Arc<SessionState>,
     pub(crate) top_level: Arc<TopLevel>,
     pub(crate) nesting: Nesting,
-    /// Set only while an [attempt](super::waits) is repeated.
+    /// Set only while an [attempt](waits) is repeated.
     pub(crate) waits: Option<Arc<Mutex<Waits>>>,
 }
 
@@ -76,6 +89,7 @@ pub(crate) struct SessionState {
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     pub cursor_rows: CursorRows,
     pub routines: RoutineState,
+    pub runner: &'static dyn RoutineRunner,
     /// The result of `pg_export_snapshot()`.
     pub exported_snapshot: Mutex<Option<String>>,
     pub scratch: Arc<Scratch>,
@@ -96,7 +110,12 @@ pub(crate) struct SessionState {
 }
 
 impl SessionState {
-    pub(crate) fn new(coordination: Coordination, scratch: Arc<Scratch>, work_memory: usize) -> SessionState {
+    pub(crate) fn new(
+        coordination: Coordination,
+        scratch: Arc<Scratch>,
+        work_memory: usize,
+        runner: &'static dyn RoutineRunner,
+    ) -> SessionState {
         let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
         SessionState {
             sequences: numbers,
@@ -104,6 +123,7 @@ impl SessionState {
             temporary,
             cursor_rows,
             routines: RoutineState::default(),
+            runner,
             exported_snapshot: Mutex::default(),
             scratch,
             work_memory,
@@ -437,7 +457,7 @@ impl SideEffects for StatementContext {
     }
 
     fn call_routine(&self, call: &crate::context::RoutineCall, arguments: Vec<Value>) -> Result<Vec<Value>, Error> {
-        super::routines::call_without_tables(call, arguments, self)
+        self.session_state.runner.call_without_tables(call, arguments, self)
     }
 
     fn call_session(&self, call: SessionCall<'_>) -> Result<Value, Error> {
@@ -720,7 +740,7 @@ impl StatementContext {
         self.session_state.deferred()
     }
 
-    /// The `wanted` columns of a system table, for the selected objects or for all. Some tables [wait](super::waits).
+    /// The `wanted` columns of a system table, for the selected objects or for all. Some tables [wait](waits).
     pub(super) fn virtual_rows(
         &self,
         table: &VirtualTable,

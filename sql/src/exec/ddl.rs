@@ -11,6 +11,7 @@ mod collations;
 mod columns;
 mod comments;
 mod constraints;
+pub(crate) mod create_as;
 mod domains;
 mod drop;
 mod exclusions;
@@ -26,8 +27,10 @@ mod policies;
 mod privileges;
 mod publications;
 mod rewrite;
+pub(crate) mod roles;
 mod routines;
 mod schemas;
+pub(crate) mod scope;
 mod sequences;
 mod tables;
 mod triggers;
@@ -39,10 +42,11 @@ use std::sync::Arc;
 
 use quorate_levels::Feature;
 
-pub(super) use views::is_promoted_to_temporary;
+pub(crate) use scope::run_statement;
 
-use super::source::TableRows;
-use super::{Build, StatementContext};
+use super::build_progress::Build;
+use super::context::StatementContext;
+use super::query::source::TableRows;
 use crate::catalog::{Catalog, Object, ObjectDescriptor, Rights, Sequence, Table, TypeDefinition};
 use crate::context::{EvalContext as _, SessionInfo as _};
 use crate::corrections::Semantics;
@@ -62,7 +66,7 @@ pub(crate) async fn run(
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Build>, Error> {
     if context.session_state.has_deferred_work() {
-        Box::pin(super::deferred::narrow_checks(context, transaction)).await?;
+        Box::pin(super::dml::deferred::narrow_checks(context, transaction)).await?;
     }
     // Whether a table exists is no matter for a catalog that may be outdated.
     let is_read_only = context.read_only;
@@ -112,7 +116,7 @@ pub(crate) async fn run(
         Change::Hint { feature, table } => {
             if let Some(name) = table {
                 let table = editor.table(editor.find_stored_table(name)?);
-                super::locking::await_maintenance_gate(&table, editor.transaction).await?;
+                super::table_locks::await_maintenance_gate(&table, editor.transaction).await?;
             }
             editor.ignore(feature);
         }

@@ -1,4 +1,4 @@
-//! EXPLAIN ANALYZE: runs a statement, discards its rows, and measures each of its plans.
+//! Measures each plan of a statement for EXPLAIN ANALYZE.
 //!
 //! A statement that is not analyzed has no [`Profile`], and pays one check per batch for it.
 
@@ -6,13 +6,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{Run, SelectStream, change, insert, merge, run_parts};
-use crate::error::Error;
 use crate::physical::measurements::{Measurements, PlanActuals, Stage, Timing};
-use crate::physical::statement::Body;
-use crate::plan::Explanation;
-use crate::storage::{Database, ReadCounters, Transaction};
-use crate::value::Row;
+use crate::storage::{ReadCounters, Transaction};
 
 /// The measurements of one execution so far.
 #[derive(Clone, Default)]
@@ -33,7 +28,7 @@ struct PlanState {
 
 /// The parts of a plan that are timed.
 #[derive(Clone, Copy)]
-pub(super) enum Part {
+pub(crate) enum Part {
     Source,
     Whole,
 }
@@ -62,6 +57,22 @@ impl Profile {
         let meter = Meter { profile: self.clone(), id };
         meter.update(|plan| plan.actuals.loops += 1);
         meter
+    }
+
+    /// The measurements of a statement that returned `rows` and wrote `spilled` bytes of temporary files.
+    pub(super) fn finish(
+        &self,
+        transaction: &mut dyn Transaction,
+        rows: u64,
+        spilled: u64,
+        time: Duration,
+    ) -> Measurements {
+        self.collect_reads(transaction);
+        let State { plans, reads } = std::mem::take(&mut *self.state());
+        let actuals = |(id, PlanState { actuals, clocks: [source, whole] })| {
+            (id, PlanActuals { source: source.timing, whole: whole.timing, ..actuals })
+        };
+        Measurements { plans: plans.into_iter().map(actuals).collect(), reads, rows, spilled, time }
     }
 
     /// Adds the reads of `transaction` since the last call to the totals, and returns their rows.
@@ -119,7 +130,7 @@ impl Meter {
 }
 
 /// See [`Meter::time`].
-pub(super) struct Stopwatch(Meter, Part);
+pub(crate) struct Stopwatch(Meter, Part);
 
 impl Drop for Stopwatch {
     fn drop(&mut self) {
@@ -130,57 +141,5 @@ impl Drop for Stopwatch {
                 (clock.timing.total, clock.since) = (clock.elapsed(), None);
             }
         });
-    }
-}
-
-/// Executes the plan of `run`, and returns the rows of EXPLAIN ANALYZE.
-///
-/// # Errors
-/// Those of the statement.
-pub async fn explain_analyze(
-    explanation: Explanation,
-    run: &mut Run,
-    database: &dyn Database,
-    transaction: &mut dyn Transaction,
-) -> Result<Vec<Row>, Error> {
-    let profile = run.profile.insert(Profile::default()).clone();
-    // These are the reads of earlier statements.
-    transaction.take_read_counters();
-    let began = Instant::now();
-    let rows = if run.has_parts() {
-        run_parts(run, database, transaction).await?.rows.len()
-    } else {
-        run.run_init_plans(database, transaction).await?;
-        execute(run, transaction).await?
-    };
-    let time = began.elapsed();
-    profile.collect_reads(transaction);
-    let State { plans, reads } = std::mem::take(&mut *profile.state());
-    let actuals = |(id, PlanState { actuals, clocks: [source, whole] })| {
-        (id, PlanActuals { source: source.timing, whole: whole.timing, ..actuals })
-    };
-    let (plans, spilled) = (plans.into_iter().map(actuals).collect(), run.spool_space().written());
-    let measurements = Measurements { plans, reads, rows: rows as u64, spilled, time };
-    let lines = explanation.rows(&run.plan, Some(&measurements), &run.context);
-    run.plan.explain_result(&lines)
-}
-
-/// Returns the number of rows that the client would have received.
-async fn execute(run: &Run, transaction: &mut dyn Transaction) -> Result<usize, Error> {
-    match &run.plan.body {
-        Body::Select(plan) => {
-            let (mut stream, mut rows) = (SelectStream::new(plan, run)?, 0);
-            while let Some(batch) = stream.next(plan, run, transaction).await? {
-                rows += batch.len();
-                crate::cancel::yield_now().await;
-            }
-            Ok(rows)
-        }
-        Body::Insert(plan) => Ok(insert(plan, run, transaction, None).await?.rows.len()),
-        Body::Change(plan) => Ok(change(plan, run, transaction, None).await?.rows.len()),
-        Body::Merge(plan) => Ok(merge(plan, run, transaction, None).await?.rows.len()),
-        Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => {
-            Err(Error::internal("a utility statement cannot be analyzed"))
-        }
     }
 }

@@ -10,7 +10,7 @@ mod reservation;
 mod sort;
 mod spool;
 
-pub(super) use partitions::{Partitions, hash_key};
-pub(super) use reservation::Reservation;
-pub(super) use sort::{SortedRows, Sorter, compare_rows, sort_rows};
+pub(crate) use partitions::{Partitions, hash_key};
+pub(crate) use reservation::{Reservation, SpillContext};
+pub(crate) use sort::{SortedRows, Sorter, compare_rows, sort_rows};
 pub(crate) use spool::{Spool, SpoolReader, SpoolSpace};

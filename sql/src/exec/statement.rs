@@ -1,16 +1,22 @@
 //! The steps that top-level statements and statements inside routines share: authorization, validation of the
 //! catalog, and execution.
 
+mod explain;
+
 use std::sync::Arc;
 
-use super::copy::{CopyInState, CopyOutState};
-use super::deferred::set_constraints;
-use super::locking::lock_tables;
-use super::routines::{call_statement, do_statement};
-use super::{
-    Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, explain_analyze, insert, memory,
-    merge, run_parts,
-};
+use self::explain::explain_analyze;
+use super::build_progress::Build;
+use super::context::StatementContext;
+use super::ddl;
+use super::dml::copy::{CopyInState, CopyOutState};
+use super::dml::deferred::set_constraints;
+use super::dml::merge::merge;
+use super::dml::parts::run_parts;
+use super::dml::write::{change, insert};
+use super::query::{Frame, Reader, Run, SelectStream, evaluate};
+use super::rows::memory;
+use super::table_locks::lock_tables;
 use crate::catalog::{Catalog, Rights, permission_denied};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
@@ -23,7 +29,7 @@ use crate::settings::check_privilege;
 use crate::storage::{
     Database, Durability, TableAccess, Transaction, TransactionOptions, current_catalog, with_retries,
 };
-use crate::value::Row;
+use crate::value::{Row, Value};
 
 /// The circumstances in which a plan runs.
 #[derive(Clone, Copy)]
@@ -225,7 +231,7 @@ pub(crate) async fn perform(
     notices: &mut Vec<Notice>,
 ) -> Result<Outcome, Error> {
     if run.plan.table_query.is_some() {
-        super::create_as::become_view_owner(run)?;
+        super::ddl::create_as::become_view_owner(run)?;
     }
     if run.plan.effects.calls_routines {
         run.ensure_read_point(transaction);
@@ -300,7 +306,9 @@ pub(crate) async fn perform(
                 // The query of CREATE TABLE AS runs after the catalog was changed.
                 run.context.nesting.within_ddl |= plan.table_query.is_none();
                 Ok(
-                    match Box::pin(ddl_scope::run(statement, mode.single_statement, run, transaction, notices)).await? {
+                    match Box::pin(ddl::run_statement(statement, mode.single_statement, run, transaction, notices))
+                        .await?
+                    {
                         (tag, Some(build)) => Outcome::Building(tag, build),
                         (tag, None) => Outcome::Done(tag),
                     },
@@ -319,10 +327,10 @@ pub(crate) async fn perform(
                 Ok(Outcome::Done(CommandTag::plain(statement.tag)))
             }
             Statement::Call(_) => {
-                Ok(Outcome::Written(call_statement(run, transaction).await?, CommandTag::plain("CALL")))
+                Ok(Outcome::Written(Box::pin(call_statement(run, transaction)).await?, CommandTag::plain("CALL")))
             }
             Statement::Do(body) => {
-                do_statement(body, &run.context, transaction).await?;
+                run.context.session_state.runner.run_block(body, &run.context, transaction).await?;
                 Ok(Outcome::Done(CommandTag::plain("DO")))
             }
             _ => Err(Error::internal("a statement of the session was planned")),
@@ -369,4 +377,18 @@ async fn set_default(
         _ => None,
     };
     context.session_state.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
+}
+
+/// CALL. Returns the row of the output parameters, if there are any.
+async fn call_statement(run: &Run, transaction: &mut dyn Transaction) -> Result<Vec<Row>, Error> {
+    let (procedure, arguments) = run.plan.call.as_ref().ok_or_else(|| Error::internal("CALL has no procedure"))?;
+    let arguments = evaluate::values(arguments, &[], run, transaction).await?;
+    let result = run.context.session_state.runner.call(procedure, arguments, &run.context, transaction).await?.pop();
+    Ok(match (&run.plan.columns, result) {
+        (None, _) => Vec::new(),
+        (Some(_), Some(Value::Record(record))) => vec![record.values().to_vec()],
+        (Some(_), _) => {
+            return Err(Error::new(SqlState::new("P0001"), "procedure returned null record"));
+        }
+    })
 }

@@ -19,7 +19,7 @@ use super::statement::CommitMode;
 use super::streams::{Execution, RowStream};
 use super::transaction::Block;
 use crate::error::{Error, SqlState};
-use crate::exec::routines::{DeclaredCursor, Position};
+use crate::exec::context::cursors::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::response::{Column, CommandTag};

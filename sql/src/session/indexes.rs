@@ -20,7 +20,8 @@ use crate::cancel::{Deadline, Timer, interruptible};
 use crate::catalog::OutdatedObject;
 use crate::context::{CatalogInfo as _, EvalContext as _};
 use crate::error::{Error, SqlState};
-use crate::exec::{Build, IndexReport, StatementContext, verify};
+use crate::exec::maintenance::verify;
+use crate::exec::{Build, IndexReport, StatementContext};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
 
 /// Most rows that a build locks at once; their writers wait for one commit of so many entries.

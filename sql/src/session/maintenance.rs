@@ -6,7 +6,7 @@ use crate::bind::names::find_table;
 use crate::cancel::interruptible;
 use crate::context::SessionInfo as _;
 use crate::error::Error;
-use crate::exec::locking::await_maintenance_gate;
+use crate::exec::table_locks::await_maintenance_gate;
 use crate::parse::Maintenance;
 use crate::response::{CommandTag, Notice};
 

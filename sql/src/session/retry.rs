@@ -11,8 +11,8 @@ use super::statement::{AttemptResult, HELD_BACK_BYTES_MAX, SessionContext, backo
 use super::transaction::OpenTransaction;
 use crate::error::Error;
 use crate::exec::Run;
-use crate::exec::deferred::run_deferred;
-use crate::exec::routines::TopLevel;
+use crate::exec::context::TopLevel;
+use crate::exec::dml::deferred::run_deferred;
 use crate::exec::statement::{Outcome, perform, validate_error};
 use crate::storage::{Declarations, Isolation};
 use crate::value::Value;

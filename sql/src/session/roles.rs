@@ -9,7 +9,7 @@ use super::transaction::Block;
 use crate::catalog::Rights;
 use crate::catalog::StagedRoles;
 use crate::error::Error;
-use crate::exec::roles;
+use crate::exec::ddl::roles;
 use crate::exec::statement::{latest_catalog, redact_error};
 use crate::parse::RoleStatement;
 use crate::parse::privileges::{ObjectKind, Privileges};

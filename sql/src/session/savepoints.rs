@@ -11,7 +11,7 @@ use super::Session;
 use super::transaction::{Block, OpenTransaction};
 use crate::coordination;
 use crate::error::{Error, SqlState};
-use crate::exec::deferred::DeferredMark;
+use crate::exec::context::deferred::DeferredMark;
 use crate::parse::TransactionModes;
 use crate::response::CommandTag;
 use crate::settings::Mark;

@@ -4,7 +4,8 @@ use futures::future::BoxFuture;
 
 use super::Session;
 use crate::error::Error;
-use crate::exec::{OrphanReport, orphans, repair};
+use crate::exec::OrphanReport;
+use crate::exec::maintenance::{orphans, repair};
 use crate::parse::ddl::RelationKind;
 use crate::response::Notice;
 use crate::storage::{Transaction, TransactionOptions, current_catalog};

@@ -20,9 +20,7 @@ use crate::cancel::{CancelHandle, Deadline, Interrupt, interruptible};
 use crate::catalog::Catalog;
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
-use crate::exec::context::{Identity, SessionState};
-use crate::exec::routines::TransactionChain;
-use crate::exec::routines::{Nesting, TopLevel};
+use crate::exec::context::{Identity, Nesting, SessionState, TopLevel, TransactionChain};
 use crate::exec::statement::{
     Mode, Outcome, Start, authorize, check_writable, confirm_catalog, declare_dependencies, outlives_retries, perform,
     validate_error,

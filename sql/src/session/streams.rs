@@ -15,8 +15,11 @@ use super::statement::{CommitMode, interrupt_error};
 use super::transaction::{Block, OpenTransaction};
 use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
-use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
-use crate::exec::routines::{CursorMove, ReadPoint, Suspended, TopLevel};
+use crate::exec::context::TopLevel;
+use crate::exec::context::cursors::CursorMove;
+use crate::exec::context::read_points::ReadPoint;
+use crate::exec::dml::copy::{CopyInState, CopyLines, CopyOutState};
+use crate::exec::routines::Suspended;
 use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::validate_error;
 use crate::exec::{Frame, Reader, Run, SelectStream};
@@ -485,7 +488,7 @@ impl Session {
     /// Computes the next `count` rows of a cursor that a routine has opened, if it does not have them yet.
     pub(super) async fn compute_cursor_rows(&mut self, name: &str, count: u64) -> Result<(), Error> {
         let movement = CursorMove::Forward(count);
-        while let Some((mut query, missing)) = self.state.routines.take_cursor_query(name, movement)? {
+        while let Some((mut query, missing)) = self.state.routines.take_cursor_query::<Suspended>(name, movement)? {
             let Suspended { run, stream, read_view: view } = &mut *query;
             run.context.top_level = Arc::new(TopLevel::new(self.settings.mark()));
             let mut suspended = SuspendedStatement {

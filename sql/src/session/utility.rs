@@ -14,7 +14,7 @@ use crate::bind::name_scope::Clause;
 use crate::cancel::interruptible;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
-use crate::exec::evaluate;
+use crate::exec::query::evaluate;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
 use crate::response::{Column, CommandTag};
 use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};

@@ -5,9 +5,9 @@ use super::names::expand_whole_row_references;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
-use crate::exec::evaluate::StoredEvaluator;
-use crate::exec::old_rows::contains_nulls;
-use crate::exec::row_limits;
+use crate::exec::dml::row_limits;
+use crate::exec::maintenance::old_rows::contains_nulls;
+use crate::exec::query::evaluate::StoredEvaluator;
 use crate::format::{FormatSettings, encode_text};
 use crate::parse::ddl::{ColumnChange, ColumnDefinition, Generated, SequenceOptions, ValueSource};
 

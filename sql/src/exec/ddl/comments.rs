@@ -1,5 +1,7 @@
 //! COMMENT ON. A comment is stored in the descriptor of its object, and goes when its target is dropped.
 
+use quorate_levels::Feature;
+
 use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{
@@ -8,7 +10,6 @@ use crate::catalog::{
 use crate::error::Error;
 use crate::parse::ddl::{CommentTarget, TypeName};
 use crate::virtual_tables::{Marker, awaits_key, split_marker};
-use quorate_levels::Feature;
 
 fn has_home_marker(table: &Table) -> bool {
     matches!(Marker::of(table, Part::Whole), Some(Marker::Home(_)))

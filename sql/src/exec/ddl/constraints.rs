@@ -2,25 +2,26 @@
 
 use std::sync::Arc;
 
+use quorate_levels::Feature;
+
 use super::Editor;
 use super::names::require_unused_constraint_name;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Check, Constraint, ForeignKey, Index, IndexKey, Reference, Role, Table};
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
-use crate::exec::evaluate::StoredEvaluator;
-use crate::exec::integrity::{missing_parent_error, needs_parent, without_parent};
-use crate::exec::old_rows::violated_by_some_row;
-use crate::exec::source::TableRows;
+use crate::exec::context::StatementContext;
+use crate::exec::dml::integrity::{missing_parent_error, needs_parent, without_parent};
+use crate::exec::maintenance::old_rows::violated_by_some_row;
+use crate::exec::query::evaluate::StoredEvaluator;
+use crate::exec::query::source::TableRows;
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, ReplicaIdentity, Rule, Timing,
+    Action, AlterOperation, ColumnChange, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names,
+    ReplicaIdentity, Rule, Timing,
 };
-use crate::parse::ddl::{AlterOperation, ColumnChange};
 use crate::physical::access::Access;
 use crate::storage::{Transaction, current_catalog};
 use crate::value::Value;
-use quorate_levels::Feature;
 
 fn column_ids(table: &Table, names: &Names) -> Result<Vec<usize>, Error> {
     let id = |(name, _): &(String, _)| {

@@ -5,7 +5,7 @@ use super::user_types::with_dependents;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Catalog, Check, Table};
 use crate::error::{Error, SqlState};
-use crate::exec::evaluate::StoredEvaluator;
+use crate::exec::query::evaluate::StoredEvaluator;
 use crate::logical::expression::Expr;
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Rule, ValueSource};
 use crate::types::Type;

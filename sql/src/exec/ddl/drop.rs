@@ -10,8 +10,7 @@ use crate::context::CatalogInfo as _;
 use crate::error::{Error, SqlState};
 use crate::functions::{routine_signature, user_type_name};
 use crate::parse::TableName;
-use crate::parse::ddl::RelationKind;
-use crate::parse::ddl::RoutineKind;
+use crate::parse::ddl::{RelationKind, RoutineKind};
 
 pub(super) fn required(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))

@@ -1,4 +1,4 @@
-//! Defines EXCLUDE constraints and keys WITHOUT OVERLAPS. [`crate::exec::exclusion`] enforces them.
+//! Defines EXCLUDE constraints and keys WITHOUT OVERLAPS. [`crate::exec::dml::exclusion`] enforces them.
 
 use quorate_levels::Feature;
 

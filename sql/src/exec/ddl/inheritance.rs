@@ -14,8 +14,7 @@ use super::partitions::require_parent_columns;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
-use crate::parse::ddl::OnCommit;
-use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, Rule, ValueSource};
+use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, OnCommit, Rule, ValueSource};
 
 fn wrong_type(message: impl Into<String>) -> Error {
     Error::new(SqlState::WRONG_OBJECT_TYPE, message.into())

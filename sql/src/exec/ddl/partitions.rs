@@ -12,8 +12,8 @@ mod references;
 use std::sync::Arc;
 
 pub(super) use columns::require_parent_columns;
-use inheritance::Scope as InheritanceScope;
 
+use self::inheritance::Scope as InheritanceScope;
 use super::Editor;
 use crate::catalog::{Partition, PartitionParent, Partitioning, Table};
 use crate::error::{Error, SqlState};

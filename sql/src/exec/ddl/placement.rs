@@ -9,7 +9,7 @@ use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Sequence, ShadowTable, Table};
 use crate::error::{Error, SqlState};
-use crate::exec::index_build::replacement;
+use crate::exec::maintenance::index_build::replacement;
 use crate::parse::TableName;
 use crate::parse::ddl::{DistributeBy, RelationKind};
 use crate::storage::system_rows::SystemRow;

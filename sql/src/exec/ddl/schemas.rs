@@ -9,8 +9,7 @@ use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::parse::TableName;
-use crate::parse::ddl::RelationKind;
-use crate::parse::ddl::{Change, SchemaElement, is_temporary_schema};
+use crate::parse::ddl::{Change, RelationKind, SchemaElement, is_temporary_schema};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 

@@ -3,6 +3,8 @@
 mod like;
 mod storage_options;
 
+use quorate_levels::Feature;
+
 use super::Editor;
 use super::views::check_operation;
 use crate::catalog::{Distribution, Index, Table};
@@ -14,7 +16,6 @@ use crate::parse::ddl::{
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::storage::changes::{self, Entry};
-use quorate_levels::Feature;
 
 /// Keys come before what may refer to them.
 fn constraint_order(constraint: &ConstraintDefinition) -> u8 {

@@ -8,7 +8,7 @@ use crate::bind::expressions::collation::stored_collation;
 use crate::bind::views::definition::ViewDefinition;
 use crate::catalog::{Address, Catalog, Column, Distribution, Part, Table, View};
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
 use crate::parse::TableName;
 use crate::parse::ddl::{
     AlterOperation, ColumnChange, ColumnDefinition, CreateView, DistributeBy, RelationKind, TEMPORARY_SCHEMA,
@@ -17,7 +17,7 @@ use crate::parse::ddl::{
 use crate::parse::privileges::ObjectKind;
 
 /// Whether a view becomes temporary because its query uses a temporary object.
-pub(in crate::exec) fn is_promoted_to_temporary(create: &CreateView, context: &StatementContext) -> bool {
+pub(super) fn is_promoted_to_temporary(create: &CreateView, context: &StatementContext) -> bool {
     !create.is_materialized
         && context.catalog.temporary_schema().is_some()
         && context.binder().view_definition(create).is_ok_and(|definition| definition.uses_temporary_objects())

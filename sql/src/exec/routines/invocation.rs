@@ -3,18 +3,16 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use super::RoutineState;
 use crate::cancel::check_interrupt;
 use crate::catalog::{Catalog, Routine};
 use crate::context::SessionInfo as _;
 use crate::coordination;
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
-use crate::exec::deferred::DeferredMark;
+use crate::exec::context::deferred::DeferredMark;
+use crate::exec::context::{RoutineState, StatementContext};
 use crate::exec::statement::redact_error;
 use crate::parse::SetScope;
-use crate::parse::ddl::RoutineVolatility;
-use crate::parse::ddl::{Language, RoutineKind};
+use crate::parse::ddl::{Language, RoutineKind, RoutineVolatility};
 use crate::response::NoticeMessage;
 use crate::settings::{self, AppliedClauses};
 use crate::storage::{Transaction, WriteMark};

@@ -9,14 +9,16 @@ use std::sync::{Arc, Mutex};
 use quorate_budget::RetainedMemory;
 
 use super::Invocation;
-use super::no_tables::table_access;
 use crate::bind::variables::{NestedPlan, RoutineScope, Variables};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::no_tables::table_access;
+use crate::exec::query::{Frame, Reader, Run, SelectStream, evaluate};
+use crate::exec::rows::memory;
 use crate::exec::statement::{
     Mode, Outcome, Start, authorize, check_writable, confirm_catalog, declare_dependencies, perform, validate_error,
 };
-use crate::exec::{Frame, Reader, Run, SelectStream, StatementContext, evaluate, memory};
 use crate::logical::expression::Scope;
 use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;

@@ -22,12 +22,11 @@ use self::control::Flow;
 use self::raise::{Caught, extra_check};
 use self::variables::State;
 use super::Invocation;
-use super::trigger_call::TriggerCall;
 use crate::bind::variables::NamedRelation;
 use crate::catalog::Routine;
 use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
-use crate::exec::{Run, StatementContext};
+use crate::exec::context::{StatementContext, TriggerCall};
 use crate::response::{Column, NoticeMessage};
 use crate::storage::Transaction;
 use crate::types::Type;
@@ -142,12 +141,12 @@ pub(super) async fn run_block(code: &str, invocation: &mut Invocation<'_>) -> Re
 
 pub(super) async fn run_trigger(
     call: TriggerCall<'_>,
-    run: &Run,
+    caller: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<Option<Row>, Error> {
-    let routine = run.context.catalog.routine(call.trigger.function);
+    let routine = caller.catalog.routine(call.trigger.function);
     let routine = routine.ok_or_else(|| Error::internal("the function of a trigger does not exist"))?;
-    let mut invocation = Invocation::of_trigger(routine, &run.context, transaction)?;
+    let mut invocation = Invocation::of_trigger(routine, caller, transaction)?;
     let compile = || Compiled::of_trigger(routine, call.table.row_type(), invocation.context());
     let compiled = invocation.compiled(routine, call.table.id, &[], compile)?;
     let state = trigger_state(&call, &compiled)?;

@@ -3,11 +3,10 @@
 use super::Invocation;
 use crate::context::{EvalContext as _, SessionInfo as _};
 use crate::error::{Error, SqlState};
-use crate::exec::ddl_scope::creates_temporary;
+use crate::exec::ddl::scope::creates_temporary;
 use crate::exec::statement::Outcome;
-use crate::parse::RoleStatement;
 use crate::parse::ddl::Change;
-use crate::parse::{Parsed, SetScope, SetValue, Statement};
+use crate::parse::{Parsed, RoleStatement, SetScope, SetValue, Statement};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
 use crate::response::CommandTag;
@@ -123,7 +122,7 @@ impl Invocation<'_> {
             let message = format!("{} is not allowed in a non-volatile function", statement.tag);
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let (staged, notices) = crate::exec::roles::stage(statement, &self.context).await?;
+        let (staged, notices) = crate::exec::ddl::roles::stage(statement, &self.context).await?;
         self.context.change_settings(|settings| {
             settings.stage_roles(staged);
             Ok(())

@@ -7,7 +7,7 @@ use crate::bind::routine_result::ResultType;
 use crate::bind::variables::RoutineScope;
 use crate::context::{RoutineCall, SessionInfo as _};
 use crate::error::Error;
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
 use crate::parse::Statement;
 use crate::planner::sql_routine::{self, Parameters};
 use crate::value::{Row, Value};

@@ -3,58 +3,17 @@
 //! Both are allowed only if the top-level statement is all of its transaction, and only CALL and DO lie in between.
 //! The transaction is replaced by a new one underneath the statement. After that the statement is never retried.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Invocation;
 use crate::error::{Error, SqlState};
-use crate::exec::deferred::run_deferred;
-use crate::session_registry::locked;
-
+use crate::exec::context::TransactionChain;
+use crate::exec::dml::deferred::run_deferred;
 use crate::exec::statement::validate_error;
-use crate::settings::Mark;
+use crate::session_registry::locked;
 use crate::storage::{Isolation, StatementOptions, TransactionOptions};
 use crate::value::timestamp_from_system;
-
-/// The transactions of one top-level CALL or DO that may end them.
-pub(crate) struct TransactionChain {
-    /// Where the session shows the id of its transaction.
-    id: Arc<AtomicU64>,
-    /// The savepoint that the session may hold around the statement.
-    savepoint: u64,
-    has_committed: AtomicBool,
-    state: Mutex<ChainState>,
-}
-
-struct ChainState {
-    /// The number of transactions that have been replaced.
-    ended: u64,
-    /// `now()` of the present one, unless that is the first.
-    began: Option<i64>,
-    /// The settings at the start of the present one.
-    settings: Mark,
-}
-
-impl TransactionChain {
-    pub(crate) fn new(id: Arc<AtomicU64>, savepoint: u64, settings: Mark) -> TransactionChain {
-        let state = Mutex::new(ChainState { ended: 0, began: None, settings });
-        TransactionChain { id, savepoint, has_committed: AtomicBool::new(false), state }
-    }
-
-    /// Whether a part of the statement may be permanent, so that a retry would repeat it.
-    pub(crate) fn has_committed(&self) -> bool {
-        self.has_committed.load(Ordering::Relaxed)
-    }
-
-    /// The number of transactions that have ended.
-    pub(super) fn ended(&self) -> u64 {
-        locked(&self.state).ended
-    }
-
-    pub(super) fn began(&self) -> Option<i64> {
-        locked(&self.state).began
-    }
-}
 
 fn invalid_termination(message: &'static str) -> Error {
     Error::new(SqlState::new("2D000"), message)
@@ -87,7 +46,7 @@ impl Invocation<'_> {
     pub(crate) async fn end_transaction(&mut self, commits: bool) -> Result<(), Error> {
         let may_end = self.context.nesting.chain.is_some() && !self.context.nesting.in_subtransaction;
         for name in self.routines().suspended_cursors().into_iter().filter(|_| may_end) {
-            self.compute_cursor_rows(&name, super::CursorMove::Forward(u64::MAX)).await?;
+            self.compute_cursor_rows(&name, crate::exec::context::cursors::CursorMove::Forward(u64::MAX)).await?;
         }
         let chain = self.chain_to_end(commits)?;
         let session_state = self.context.session_state.clone();

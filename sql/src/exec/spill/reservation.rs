@@ -4,14 +4,28 @@
 //! share, because spilling costs it more than it costs a sort. Either spills earlier if the session comes close to its
 //! own limit, so a plan with many operators does not fail.
 
-use crate::exec::Frame;
-use crate::scratch::MemoryLoan;
+use std::sync::Arc;
+
+use super::SpoolSpace;
+use crate::scratch::{MemoryLoan, Scratch};
 
 /// Memory is granted in steps of this size. The first step is granted however short memory is.
 const STEP_BYTES: usize = 256 << 10;
 
+/// The limits and the temporary space of the plan that an operator belongs to.
+pub(crate) trait SpillContext {
+    /// Whether the plan may spill at all.
+    fn may_spill(&self) -> bool;
+    /// The bytes that an operator may hold before it spills, unless it can borrow more.
+    fn spill_threshold(&self) -> usize;
+    /// Whether the session has set its work memory, which rules out borrowing.
+    fn has_fixed_work_memory(&self) -> bool;
+    fn scratch(&self) -> &Arc<Scratch>;
+    fn spool_space(&self) -> &Arc<SpoolSpace>;
+}
+
 /// The memory of one operator.
-pub(in crate::exec) struct Reservation {
+pub(crate) struct Reservation {
     granted: usize,
     /// The number of reservations that divide one work memory.
     parts: usize,
@@ -20,7 +34,7 @@ pub(in crate::exec) struct Reservation {
 }
 
 impl Reservation {
-    pub(in crate::exec) fn for_hash_table() -> Reservation {
+    pub(crate) fn for_hash_table() -> Reservation {
         Reservation { granted: 0, parts: 1, may_borrow: true, loan: None }
     }
 
@@ -31,13 +45,13 @@ impl Reservation {
 
     /// Whether the operator may hold this many bytes in total.
     #[inline]
-    pub(in crate::exec) fn fits(&mut self, held: usize, frame: &Frame<'_>) -> bool {
-        held <= self.granted || self.grow(held, frame)
+    pub(crate) fn fits(&mut self, held: usize, context: &impl SpillContext) -> bool {
+        held <= self.granted || self.grow(held, context)
     }
 
-    fn grow(&mut self, held: usize, frame: &Frame<'_>) -> bool {
-        let (scratch, wanted) = (&frame.context.session_state.scratch, held.next_multiple_of(STEP_BYTES));
-        if !frame.may_spill || !scratch.has_disk() {
+    fn grow(&mut self, held: usize, context: &impl SpillContext) -> bool {
+        let (scratch, wanted) = (context.scratch(), held.next_multiple_of(STEP_BYTES));
+        if !context.may_spill() || !scratch.has_disk() {
             self.granted = wanted;
             return true;
         }
@@ -46,13 +60,13 @@ impl Reservation {
             self.granted = STEP_BYTES.min(self.granted);
             return false;
         }
-        let own = frame.spill_threshold() / self.parts;
+        let own = context.spill_threshold() / self.parts;
         if held <= own {
             self.granted = wanted.min(own);
             return true;
         }
         let is_lent = self.may_borrow
-            && frame.context.settings.work_memory().is_none()
+            && !context.has_fixed_work_memory()
             && self.loan.get_or_insert_with(|| MemoryLoan::new(scratch.clone())).grow_to(wanted - own);
         if is_lent {
             self.granted = wanted;

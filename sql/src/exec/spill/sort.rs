@@ -5,11 +5,11 @@
 
 use std::cmp::Ordering;
 
-use super::reservation::Reservation;
-use super::spool::{BLOCK_BYTES, Spool, SpoolReader};
+use super::spool::BLOCK_BYTES;
+use super::{Reservation, SpillContext, Spool, SpoolReader};
 use crate::cancel::check_interrupt;
 use crate::error::Error;
-use crate::exec::{BATCH_BYTES, BATCH_ROWS, Frame, memory};
+use crate::exec::rows::{BATCH_BYTES, BATCH_ROWS, memory};
 use crate::logical::query::SortKey;
 use crate::value::{Row, Value, row_memory};
 
@@ -25,7 +25,7 @@ const PREFIX_ROWS_MIN: usize = 256;
 const LONG_SORT_ROWS: usize = 50_000;
 
 /// ORDER BY's order of two values.
-pub(in crate::exec) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
+pub(crate) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
     keys.iter()
         .map(|key| key.compare(&a[key.ordinal], &b[key.ordinal]))
         .find(|order| order.is_ne())
@@ -60,7 +60,7 @@ fn prefix(value: &Value, key: &SortKey) -> Option<u64> {
 }
 
 /// Sorts in memory. Prefixes of the first key decide most comparisons without a visit to the rows.
-pub(in crate::exec) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
+pub(crate) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
     let (Some(first), count) = (keys.first(), rows.len()) else { return };
     let mut sort = || {
         let prefixes = rows.iter().map(|row| prefix(&row[first.ordinal], first));
@@ -75,7 +75,7 @@ pub(in crate::exec) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
     if count < LONG_SORT_ROWS { sort() } else { quorate_budget::run_blocking(sort) }
 }
 
-pub(in crate::exec) struct Sorter {
+pub(crate) struct Sorter {
     keys: Vec<SortKey>,
     /// Only this many of the first rows will be read.
     wanted: usize,
@@ -88,32 +88,32 @@ pub(in crate::exec) struct Sorter {
 }
 
 impl Sorter {
-    pub(in crate::exec) fn new(keys: Vec<SortKey>) -> Sorter {
+    pub(crate) fn new(keys: Vec<SortKey>) -> Sorter {
         let (rows, runs, reservation) = (Vec::new(), Vec::new(), Reservation::for_sort(1));
         Sorter { keys, wanted: usize::MAX, rows, held: 0, widest_row: 0, reservation, runs }
     }
 
     /// Lets it drop all but the first `wanted` rows.
-    pub(in crate::exec) fn limited_to(self, wanted: usize) -> Sorter {
+    pub(crate) fn limited_to(self, wanted: usize) -> Sorter {
         Sorter { wanted, ..self }
     }
 
     /// Makes it one of `parts` sorts that divide one work memory.
-    pub(in crate::exec) fn sharing(self, parts: usize) -> Sorter {
+    pub(crate) fn sharing(self, parts: usize) -> Sorter {
         Sorter { reservation: Reservation::for_sort(parts), ..self }
     }
 
-    pub(in crate::exec) fn push(&mut self, row: Row, frame: &Frame<'_>) -> Result<(), Error> {
+    pub(crate) fn push(&mut self, row: Row, context: &impl SpillContext) -> Result<(), Error> {
         let bytes = row_memory(&row);
         (self.held, self.widest_row) = (self.held + bytes, self.widest_row.max(bytes));
         self.rows.push(row);
-        let fits = self.reservation.fits(self.held, frame);
+        let fits = self.reservation.fits(self.held, context);
         if fits && self.rows.len() < self.wanted.saturating_mul(2).max(SURPLUS_MIN) {
             return Ok(());
         }
         let before = self.held;
         self.sort()?;
-        if !fits && self.held > before / 2 { self.spill(before, frame) } else { Ok(()) }
+        if !fits && self.held > before / 2 { self.spill(before, context) } else { Ok(()) }
     }
 
     fn sort(&mut self) -> Result<(), Error> {
@@ -126,8 +126,8 @@ impl Sorter {
     }
 
     /// Writes the sorted rows as a run. `run_bytes` is the memory that it has turned out to have.
-    fn spill(&mut self, run_bytes: usize, frame: &Frame<'_>) -> Result<(), Error> {
-        let mut run = Spool::on_disk(frame.spool_space());
+    fn spill(&mut self, run_bytes: usize, context: &impl SpillContext) -> Result<(), Error> {
+        let mut run = Spool::on_disk(context.spool_space());
         std::mem::take(&mut self.rows).into_iter().try_for_each(|row| run.push(row))?;
         self.held = 0;
         self.runs.push((run.seal()?, 0));
@@ -138,7 +138,7 @@ impl Sorter {
             && self.runs[first..].iter().all(|run| run.1 == level)
         {
             let mut merge = SortedRows::merging(self.runs.split_off(first), Vec::new(), self.keys.clone())?;
-            let mut run = Spool::on_disk(frame.spool_space());
+            let mut run = Spool::on_disk(context.spool_space());
             while run.len() < self.wanted
                 && let Some(row) = merge.next_row()?
             {
@@ -149,7 +149,7 @@ impl Sorter {
         Ok(())
     }
 
-    pub(in crate::exec) fn finish(mut self) -> Result<SortedRows, Error> {
+    pub(crate) fn finish(mut self) -> Result<SortedRows, Error> {
         self.sort()?;
         if self.runs.is_empty() {
             return Ok(SortedRows::of(self.rows));
@@ -159,7 +159,7 @@ impl Sorter {
 }
 
 /// The result of a sort.
-pub(in crate::exec) struct SortedRows(Source);
+pub(crate) struct SortedRows(Source);
 
 enum Source {
     Memory(std::vec::IntoIter<Row>),
@@ -197,7 +197,7 @@ impl Merge {
 
 impl SortedRows {
     /// Rows that are in order already.
-    pub(in crate::exec) fn of(rows: Vec<Row>) -> SortedRows {
+    pub(crate) fn of(rows: Vec<Row>) -> SortedRows {
         SortedRows(Source::Memory(rows.into_iter()))
     }
 
@@ -210,14 +210,14 @@ impl SortedRows {
         Ok(SortedRows(Source::Merge(merge)))
     }
 
-    pub(in crate::exec) fn peek(&self) -> Option<&Row> {
+    pub(crate) fn peek(&self) -> Option<&Row> {
         match &self.0 {
             Source::Memory(rows) => rows.as_slice().first(),
             Source::Merge(merge) => merge.inputs.last()?.rows.as_slice().first(),
         }
     }
 
-    pub(in crate::exec) fn next_row(&mut self) -> Result<Option<Row>, Error> {
+    pub(crate) fn next_row(&mut self) -> Result<Option<Row>, Error> {
         match &mut self.0 {
             Source::Memory(rows) => Ok(rows.next()),
             Source::Merge(merge) => {
@@ -229,7 +229,7 @@ impl SortedRows {
     }
 
     /// Never an empty batch.
-    pub(in crate::exec) fn next_batch(&mut self) -> Result<Option<Vec<Row>>, Error> {
+    pub(crate) fn next_batch(&mut self) -> Result<Option<Vec<Row>>, Error> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         if let Source::Memory(rows) = &mut self.0 {
             batch.extend(rows.take(BATCH_ROWS));

@@ -8,13 +8,14 @@
 //! open files. A file is deleted with the last spool that has blocks in it.
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::codec::RowCodec;
 use crate::cancel::check_interrupt;
 use crate::error::Error;
-use crate::exec::BATCH_ROWS;
+use crate::exec::rows::BATCH_ROWS;
 use crate::scratch::{Scratch, SpillFile, SpillPurpose};
 use crate::session_registry::locked;
 use crate::value::{Row, row_memory};

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::Editor;
-use crate::catalog::Column;
-use crate::catalog::{Check, Table};
+use crate::catalog::{Check, Column, Table};
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::Editor;
 use crate::exec::ddl::partitions::require_parent_columns;
 use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Rule, ValueSource};
 

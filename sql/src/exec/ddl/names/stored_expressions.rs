@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::catalog::{Catalog, ExpressionKind, Object, ObjectDescriptor, Routine, Table};
 use crate::error::Error;
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
 use crate::exec::ddl::Editor;
 use crate::exec::ddl::user_types::with_indirect_users;
 use crate::types::Type;

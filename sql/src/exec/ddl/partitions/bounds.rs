@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Editor, invalid_definition, invalid_table, partitioning_of};
+use super::{invalid_definition, invalid_table, partitioning_of};
 use crate::bind::name_scope::Clause;
 use crate::catalog::{BoundValue, PartitionKey, Partitioning, Table, check_key_types, range_end};
 use crate::error::{Error, SqlState};
-use crate::exec::evaluate::without_transaction;
+use crate::exec::ddl::Editor;
+use crate::exec::query::evaluate::without_transaction;
 use crate::format::{FormatSettings, to_text};
 use crate::parse::ddl::{IndexElement, Indexed, PartitionBound, PartitionBy, PartitionStrategy, RangeLimit};
 use crate::virtual_tables::operator_class_name;

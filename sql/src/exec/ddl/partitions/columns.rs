@@ -1,8 +1,9 @@
 //! Keeps the columns of a partition tree the same: a partition takes them from its parent, and follows its changes.
 
-use super::{Editor, invalid_table, wrong_type};
+use super::{invalid_table, wrong_type};
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::Editor;
 use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Indexed, ValueSource};
 use crate::parse::type_references;
 

@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use quorate_levels::{Feature, FeatureLevel};
 
 use super::columns::require_same_columns;
-use super::{Editor, invalid_table, wrong_type};
+use super::{invalid_table, wrong_type};
 use crate::catalog::{
     Address, Catalog, Check, ForeignKey, Index, IndexKey, Part, Reference, Role, Table, Trigger, oids,
 };
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::Editor;
 use crate::parse::Ddl;
 use crate::parse::ddl::{
     Action, AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, TriggerEvent,
@@ -529,7 +530,7 @@ impl Editor<'_> {
                     )));
                 }
             };
-            return Err(super::super::drop::required(&dropped, &owner));
+            return Err(crate::exec::ddl::drop::required(&dropped, &owner));
         }
         require_same_columns(parent, child)
     }

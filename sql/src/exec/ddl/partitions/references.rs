@@ -1,9 +1,8 @@
 //! Keeps the partitions of a referenced table ready for its foreign keys: each lists them, and has the index.
 
-use super::Editor;
-use crate::catalog::ForeignKey;
-use crate::catalog::{Address, Constraint, Part, Reference, Table};
+use crate::catalog::{Address, Constraint, ForeignKey, Part, Reference, Table};
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::Editor;
 use crate::parse::Ddl;
 use crate::parse::ddl::Change;
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use quorate_levels::Feature;
 
-use super::Editor;
 use crate::catalog::{Address, Catalog, Object, ObjectDescriptor, Routine};
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
+use crate::exec::ddl::Editor;
 use crate::exec::ddl::user_types::{with_dependents, with_indirect_users};
 use crate::parse::ddl::RoutineBody;
 use crate::planner::sql_routine::definition::Definition;

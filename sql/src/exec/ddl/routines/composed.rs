@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use quorate_levels::Feature;
 
-use super::{Editor, invalid_definition};
+use super::invalid_definition;
 use crate::catalog::{
     Address, AggregateDefinition, Composition, Estimate, Routine, RoutineParameter, SignatureType, SupportingFunction,
 };
 use crate::error::Error;
+use crate::exec::ddl::Editor;
 use crate::parse::TableName;
 use crate::parse::ddl::{
     CreateAggregate, CreateOperator, Language, Parallel, ParameterMode, RoutineBody, RoutineKind, RoutineVolatility,

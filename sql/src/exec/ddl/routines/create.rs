@@ -1,8 +1,9 @@
 //! Creating functions and procedures: the rules for signatures, and for replacing a routine.
 
-use super::{DUPLICATE_FUNCTION, Editor, invalid_definition};
+use super::{DUPLICATE_FUNCTION, invalid_definition};
 use crate::catalog::{Estimate, ObjectDescriptor, Routine, RoutineParameter, SignatureType};
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::Editor;
 use crate::functions::routine_signature;
 use crate::parse::ddl::{
     CreateRoutine, Language, Parallel, ParameterMode, PseudoType, RoutineBody, RoutineKind, RoutineVolatility,
@@ -188,7 +189,7 @@ impl Editor<'_> {
         context.settings = context.settings.with_clauses(&routine.settings)?;
         match routine.language {
             Language::Sql => sql_routine::validate(routine, &catalog, &context),
-            Language::Plpgsql => crate::exec::routines::plpgsql::validate(routine, &context),
+            Language::Plpgsql => context.session_state.runner.validate_plpgsql(routine, &context),
         }
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Editor;
 use crate::catalog::{Column, Constraint, Index, IndexKey, Part, Role, Table};
 use crate::error::Error;
+use crate::exec::ddl::Editor;
 use crate::parse::ddl::{
     ColumnDefinition, ConstraintDefinition, CreateTable, IndexDefinition, IndexElement, Indexed, Like, LikeOption,
     Rule, SequenceOptions, ValueSource,

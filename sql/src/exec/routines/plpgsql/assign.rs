@@ -10,7 +10,7 @@ use super::convert::non_composite;
 use super::variables::field_of;
 use crate::cast::{CastContext, can_cast};
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
 use crate::format::decode_text;
 use crate::functions::resolve_function;
 use crate::parse::plpgsql::{Accessor, Slot, SqlId, Target};

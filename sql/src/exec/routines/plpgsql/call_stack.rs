@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 
-use super::super::on_growing_stack;
 use super::compile::Compiled;
 use crate::error::Error;
+use crate::exec::stack::on_growing_stack;
 use crate::session_registry::locked;
 
 thread_local! {

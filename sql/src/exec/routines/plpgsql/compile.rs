@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::super::NestedStatement;
 use crate::catalog::{Routine, SignatureType, undefined_schema};
 use crate::collation::require_icu_collation;
 use crate::context::{RoutineCall, SessionInfo as _};
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
+use crate::exec::routines::NestedStatement;
 use crate::functions::routine_signature;
 use crate::parse::ddl::{self, PseudoType, RoutineBody};
 use crate::parse::plpgsql::{

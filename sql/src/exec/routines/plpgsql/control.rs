@@ -2,10 +2,10 @@
 
 use futures::future::BoxFuture;
 
-use super::super::on_growing_stack;
 use super::Interpreter;
 use crate::cancel::yield_now;
 use crate::error::{Error, SqlState};
+use crate::exec::stack::on_growing_stack;
 use crate::parse::plpgsql::{Block, Branch, LoopKind, Query, Slot, SqlId, Statement, StatementKind, Target};
 use crate::types::Type;
 use crate::value::{Array, Dimension, Value};

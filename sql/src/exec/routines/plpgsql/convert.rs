@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::super::NestedStatement;
 use super::Interpreter;
 use super::compile::Declared;
 use super::variables::Numbered;
@@ -12,7 +11,8 @@ use crate::bind::routine_result::ResultType;
 use crate::bind::variables::RoutineScope;
 use crate::cast::{CastContext, can_cast, cast};
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
+use crate::exec::routines::NestedStatement;
 use crate::format::to_text;
 use crate::parse::parse_in;
 use crate::session_registry::locked;

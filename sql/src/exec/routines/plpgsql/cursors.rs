@@ -1,11 +1,11 @@
 //! Cursor variables. Each holds the name of a cursor of the session.
 
-use super::super::CursorMove;
 use super::Interpreter;
 use super::control::{Flow, LoopBody};
 use super::queries::in_statement;
 use super::variables::{Numbered, scope_of};
 use crate::error::{Error, SqlState};
+use crate::exec::context::cursors::CursorMove;
 use crate::format::to_text;
 use crate::parse::plpgsql::{Direction, Query, Slot, SqlId, Target};
 use crate::types::Type;

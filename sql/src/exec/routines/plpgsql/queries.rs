@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::super::{Executed, NestedRows, NestedStatement};
 use super::Interpreter;
 use super::call_stack::statement_line;
 use super::compile::{Declared, is_transaction_command, refuse_statement};
@@ -16,6 +15,7 @@ use crate::bind::variables::Variables;
 use crate::catalog::Routine;
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
+use crate::exec::routines::{Executed, NestedRows, NestedStatement};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
 use crate::parse::{Statement, fold, parse_in};
 use crate::plan::Plan;

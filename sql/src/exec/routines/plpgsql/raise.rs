@@ -4,7 +4,7 @@ use super::Interpreter;
 use super::call_stack::{Place, call_stack};
 use super::control::Flow;
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
+use crate::exec::context::StatementContext;
 use crate::parse::plpgsql::{
     Block, Diagnostic, Exceptions, Handler, Raise, RaiseLevel, RaiseOption, SqlId, Target, condition_codes,
 };

@@ -3,11 +3,11 @@
 //! A scalar is converted to the result type. A row must already have the types of the result's fields. The caller
 //! checks the result's domains.
 
-use super::super::Executed;
 use super::Interpreter;
 use super::compile::Declared;
 use crate::cast::{CastContext, cast};
 use crate::error::{Error, SqlState};
+use crate::exec::routines::Executed;
 use crate::parse::plpgsql::{Query, SqlId};
 use crate::types::{Extended, Type};
 use crate::value::{Row, Value};

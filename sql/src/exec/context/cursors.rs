@@ -1,0 +1,411 @@
+//! The named cursors that routines open. The session can fetch from them too, until their transaction ends.
+//!
+//! Their rows are read when they are opened, so they keep no snapshot, can scroll, and are cheap to rewind for a retry.
+//! Only a query that calls a VOLATILE routine is suspended instead, and computes each row when it is first reached.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, Weak};
+
+use super::RoutineState;
+use crate::catalog::{Catalog, Table};
+use crate::error::{Error, SqlState};
+use crate::key;
+use crate::response::Column;
+use crate::session_registry::locked;
+use crate::value::{Row, Value};
+
+/// The number of cursors that the routines of one transaction may have open.
+const CURSORS_MAX: usize = 10_000;
+
+/// The direction of FETCH or MOVE. ALL is a count of `u64::MAX`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CursorMove {
+    Forward(u64),
+    Backward(u64),
+    Absolute(i64),
+    Relative(i64),
+}
+
+/// A cursor's columns, the last row that a movement reached, and the number of rows that it passed.
+pub(crate) type Moved = (Arc<[Column]>, Option<Row>, u64);
+
+/// The position of a cursor, for WHERE CURRENT OF.
+#[derive(Clone, Default)]
+pub(crate) enum Position {
+    /// Before the first row or after the last.
+    #[default]
+    NoRow,
+    /// The keys of the stored rows that the current row was made of.
+    Row(Vec<Value>),
+    /// Another row has got the key of the current one.
+    Replaced,
+    /// The cursor has outlived its transaction.
+    Held,
+}
+
+/// The part of a cursor from DECLARE that statements can see.
+pub(crate) struct DeclaredCursor {
+    name: String,
+    position: Mutex<Position>,
+}
+
+impl DeclaredCursor {
+    pub(crate) fn move_to(&self, position: Position) {
+        *locked(&self.position) = position;
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Cursors {
+    open: HashMap<String, Cursor>,
+    /// The session's own cursors, which share the namespace.
+    declared: Vec<Weak<DeclaredCursor>>,
+    names_generated: u64,
+}
+
+#[derive(Clone)]
+struct Cursor {
+    columns: Arc<[Column]>,
+    /// The keys of their stored rows follow the columns.
+    rows: Arc<Vec<Row>>,
+    /// Set if its rows are computed on demand. Checkpoints share it, since a query cannot be rewound.
+    lazy: Option<Arc<Mutex<LazyRows>>>,
+    /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
+    position: usize,
+    /// The position at which another row got the key of the current one.
+    replaced_at: Option<usize>,
+    may_scroll: bool,
+    /// The number of savepoints made before it was opened.
+    savepoints: u64,
+}
+
+/// The query of a cursor that computes its rows on demand.
+#[derive(Default)]
+struct LazyRows {
+    /// `None` at the end, while it runs, and after an error. Its type is erased because it belongs to a higher layer.
+    query: Option<Box<dyn Any + Send>>,
+    is_complete: bool,
+    /// All rows so far, including those of attempts that were retried.
+    rows: Vec<Row>,
+    /// The value of `State::writes` when the query last resumed.
+    writes_before: u64,
+    /// The number of rows after the last batch whose functions wrote. A retry undoes such writes.
+    written_until: usize,
+}
+
+impl Cursor {
+    /// The number of rows that have yet to be computed before it can move.
+    fn rows_missing(&self, movement: CursorMove) -> usize {
+        let from = self.position as i128;
+        let target = match movement {
+            CursorMove::Forward(count) => from + i128::from(count),
+            CursorMove::Backward(_) => 0,
+            CursorMove::Absolute(..0) => return usize::MAX,
+            CursorMove::Absolute(row) => i128::from(row),
+            CursorMove::Relative(offset) => from + i128::from(offset),
+        };
+        usize::try_from((target - self.rows.len() as i128).max(0)).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the indexes of the rows that it passes. A jump passes only the row that it lands on.
+    fn advance(&mut self, movement: CursorMove) -> Result<Range<usize>, Error> {
+        let (from, after_last) = (self.position as i128, self.rows.len() as i128 + 1);
+        let target = match movement {
+            CursorMove::Forward(count) => from + i128::from(count),
+            CursorMove::Backward(count) => from - i128::from(count),
+            CursorMove::Absolute(row) if row < 0 => after_last + i128::from(row),
+            CursorMove::Absolute(row) => i128::from(row),
+            CursorMove::Relative(offset) => from + i128::from(offset),
+        };
+        if !self.may_scroll && target <= from && (from > 0 || target < 0) {
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+                .with_hint("Declare it with SCROLL option to enable backward scan."));
+        }
+        let (first, last) = match movement {
+            CursorMove::Forward(1..) => (from + 1, target),
+            CursorMove::Backward(1..) => (target, from - 1),
+            _ => (target, target),
+        };
+        self.position = target.clamp(0, after_last) as usize;
+        let start = (first - 1).clamp(0, after_last - 1);
+        Ok(start as usize..last.clamp(start, after_last - 1) as usize)
+    }
+}
+
+impl Cursors {
+    /// Closes those that were opened after a savepoint.
+    pub(super) fn close_since(&mut self, savepoint: u64) {
+        self.open.retain(|_, cursor| cursor.savepoints < savepoint);
+    }
+
+    pub(super) fn has_declared(&self) -> bool {
+        self.declared.iter().any(|name| name.strong_count() > 0)
+    }
+
+    fn declared(&self, name: &str) -> Option<Arc<DeclaredCursor>> {
+        self.declared.iter().filter_map(Weak::upgrade).find(|declared| declared.name == name)
+    }
+
+    fn is_declared(&self, name: &str) -> bool {
+        self.declared(name).is_some()
+    }
+
+    fn position(&mut self, name: &str) -> Result<Position, Error> {
+        if let Some(declared) = self.declared(name) {
+            return Ok(locked(&declared.position).clone());
+        }
+        let Cursor { columns, rows, position, replaced_at, .. } = self.find(name)?;
+        if *replaced_at == Some(*position) {
+            return Ok(Position::Replaced);
+        }
+        let current = position.checked_sub(1).and_then(|at| rows.get(at));
+        Ok(current.map_or(Position::NoRow, |row| Position::Row(row[columns.len()..].to_vec())))
+    }
+
+    fn refuse_duplicate(&self, name: &str) -> Result<(), Error> {
+        if self.open.contains_key(name) || self.is_declared(name) {
+            return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")));
+        }
+        Ok(())
+    }
+
+    fn find(&mut self, name: &str) -> Result<&mut Cursor, Error> {
+        if self.is_declared(name) {
+            let feature = format!("using cursor \"{name}\", which DECLARE created, inside a routine");
+            return Err(Error::unsupported(feature, "Open the cursor in a function."));
+        }
+        let missing = || Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"));
+        self.open.get_mut(name).ok_or_else(missing)
+    }
+}
+
+impl RoutineState {
+    /// Reserves the name of a cursor of the session, as long as the result is kept.
+    pub(crate) fn reserve_cursor_name(&self, name: &str) -> Arc<DeclaredCursor> {
+        let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), position: Mutex::default() });
+        let declared = &mut self.state().cursors.declared;
+        declared.retain(|cursor| cursor.strong_count() > 0);
+        declared.push(Arc::downgrade(&cursor));
+        cursor
+    }
+
+    /// The key of the row of `table`, or of a table below it, that a cursor is on. Errors: 34000, 24000.
+    pub(crate) fn cursor_key(&self, name: &str, table: &Table, catalog: &Catalog) -> Result<Arc<[u8]>, Error> {
+        let invalid = |state: &str| Error::new(SqlState::new("24000"), format!("cursor \"{name}\" {state}"));
+        let position = self.state().cursors.position(name)?;
+        let keys = match position {
+            Position::Row(keys) => keys,
+            Position::NoRow => return Err(invalid("is not positioned on a row")),
+            Position::Replaced => return Err(invalid("is on a row whose primary key now belongs to another")),
+            Position::Held => return Err(invalid("is held from a previous transaction")),
+        };
+        let below = catalog.tables_below(table);
+        let is_of_table = |id| table.storage_id == id || below.iter().any(|below| below.storage_id == id);
+        let mut keys = keys.into_iter().filter_map(|key| match key {
+            Value::Bytes(key) if key::storage_id(&key).is_some_and(is_of_table) => Some(key),
+            _ => None,
+        });
+        match (keys.next(), keys.next()) {
+            (Some(key), None) => Ok(key),
+            (Some(_), Some(_)) => {
+                Err(invalid(&format!("has multiple FOR UPDATE/SHARE references to table \"{}\"", table.name)))
+            }
+            (None, _) => Err(invalid(&format!("is not a simply updatable scan of table \"{}\"", table.name))
+                .with_hint("Declare the cursor with FOR UPDATE.")),
+        }
+    }
+
+    /// The transaction gives a row this key. A cursor that is on the key must not take that row for its own.
+    pub(crate) fn note_new_key(&self, key: &[u8]) {
+        let Some(mut state) = self.state_if_used() else { return };
+        let has_key = |keys: &[Value]| keys.iter().any(|known| matches!(known, Value::Bytes(known) if **known == *key));
+        for cursor in state.cursors.declared.iter().filter_map(Weak::upgrade) {
+            let mut position = locked(&cursor.position);
+            if matches!(&*position, Position::Row(keys) if has_key(keys)) {
+                *position = Position::Replaced;
+            }
+        }
+        for cursor in state.cursors.open.values_mut() {
+            let current = cursor.position.checked_sub(1).and_then(|at| cursor.rows.get(at));
+            if current.is_some_and(|row| has_key(&row[cursor.columns.len()..])) {
+                cursor.replaced_at = Some(cursor.position);
+            }
+        }
+    }
+
+    /// The columns of a cursor that a routine has opened.
+    pub(crate) fn cursor_columns(&self, name: &str) -> Option<Arc<[Column]>> {
+        self.state_if_used()?.cursors.open.get(name).map(|cursor| cursor.columns.clone())
+    }
+
+    /// The names of the cursors whose queries can still run.
+    pub(crate) fn suspended_cursors(&self) -> Vec<String> {
+        let Some(state) = self.state_if_used() else { return Vec::new() };
+        let can_run = |cursor: &Cursor| cursor.lazy.as_ref().is_some_and(|lazy| locked(lazy).query.is_some());
+        state.cursors.open.iter().filter(|(_, cursor)| can_run(cursor)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Takes a cursor's query if the movement needs more of its rows, with their number. The caller runs it, and passes
+    /// the result to [`Self::add_cursor_rows`]. Errors: 34000, 55000.
+    pub(crate) fn take_cursor_query<Q: Any>(
+        &self,
+        name: &str,
+        movement: CursorMove,
+    ) -> Result<Option<(Box<Q>, usize)>, Error> {
+        let state = &mut *self.state();
+        let cursor = state.cursors.find(name)?;
+        let Some(lazy) = cursor.lazy.clone() else { return Ok(None) };
+        let mut lazy = locked(&lazy);
+        let cannot_run = |why: &str| {
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
+                .with_hint(format!("{why} Close the cursor and open it again."))
+        };
+        if lazy.written_until > cursor.rows.len() {
+            return Err(cannot_run("The statement was retried, which undid the writes of the cursor's functions."));
+        }
+        if let Some(computed @ [_, ..]) = lazy.rows.get(cursor.rows.len()..) {
+            Arc::make_mut(&mut cursor.rows).extend_from_slice(computed);
+        }
+        let (false, missing @ 1..) = (lazy.is_complete, cursor.rows_missing(movement)) else { return Ok(None) };
+        lazy.writes_before = state.writes;
+        let query = lazy.query.take().ok_or_else(|| cannot_run("The cursor's query failed earlier, or is running."))?;
+        let query = query.downcast().map_err(|_| Error::internal("the query of a cursor has another type"))?;
+        Ok(Some((query, missing)))
+    }
+
+    /// Returns a query to its cursor, with its next rows; `None` if it has ended. Errors: 34000, 53200.
+    pub(crate) fn add_cursor_rows(
+        &self,
+        name: &str,
+        query: Box<dyn Any + Send>,
+        rows: Option<Vec<Row>>,
+    ) -> Result<(), Error> {
+        let state = &mut *self.state();
+        let cursor = state.cursors.find(name)?;
+        let lazy = cursor.lazy.clone().ok_or_else(|| Error::internal("a cursor was replaced while its query ran"))?;
+        let mut lazy = locked(&lazy);
+        (lazy.is_complete, lazy.query) = (rows.is_none(), rows.is_some().then_some(query));
+        lazy.rows.extend(rows.iter().flatten().cloned());
+        Arc::make_mut(&mut cursor.rows).extend(rows.into_iter().flatten());
+        if state.writes != lazy.writes_before {
+            lazy.written_until = lazy.rows.len();
+        }
+        Ok(quorate_budget::check()?)
+    }
+
+    /// Errors: 42P03.
+    pub(crate) fn require_unused_cursor_name(&self, name: &str) -> Result<(), Error> {
+        self.state().cursors.refuse_duplicate(name)
+    }
+
+    /// Registers a cursor with its first `rows` and the query for the `rest`. Returns its name, which is generated if
+    /// none is given.
+    pub(crate) fn add_cursor(
+        &self,
+        name: Option<&str>,
+        may_scroll: bool,
+        columns: Arc<[Column]>,
+        rows: Vec<Row>,
+        rest: Option<Box<dyn Any + Send>>,
+    ) -> Result<String, Error> {
+        let lazy = rest.map(|query| Arc::new(Mutex::new(LazyRows { query: Some(query), ..LazyRows::default() })));
+        let rows = Arc::new(rows);
+        let (savepoints, cursors) = (self.savepoint_count(), &mut self.state().cursors);
+        if cursors.open.len() >= CURSORS_MAX {
+            let message = format!("routines may have at most {CURSORS_MAX} open cursors");
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint("Close unused cursors."));
+        }
+        let name = name.map_or_else(
+            || {
+                cursors.names_generated += 1;
+                format!("<unnamed portal {}>", cursors.names_generated)
+            },
+            str::to_owned,
+        );
+        cursors.refuse_duplicate(&name)?;
+        let cursor = Cursor { columns, rows, lazy, position: 0, replaced_at: None, may_scroll, savepoints };
+        cursors.open.insert(name.clone(), cursor);
+        Ok(name)
+    }
+
+    /// Moves a cursor whose rows have been computed.
+    pub(crate) fn move_cursor(&self, name: &str, movement: CursorMove) -> Result<Moved, Error> {
+        let cursors = &mut self.state().cursors;
+        let cursor = cursors.find(name)?;
+        let passed = cursor.advance(movement)?;
+        let rows = &cursor.rows[passed];
+        let reached = if matches!(movement, CursorMove::Backward(_)) { rows.first() } else { rows.last() };
+        Ok((cursor.columns.clone(), reached.map(|row| row[..cursor.columns.len()].to_vec()), rows.len() as u64))
+    }
+
+    /// The session's FETCH FORWARD, after the rows have been computed. Errors: 34000.
+    pub(crate) fn fetch(&self, name: &str, count: u64) -> Result<Vec<Row>, Error> {
+        let cursors = &mut self.state().cursors;
+        let cursor = cursors.find(name)?;
+        let passed = cursor.advance(CursorMove::Forward(count))?;
+        Ok(cursor.rows[passed].iter().map(|row| row[..cursor.columns.len()].to_vec()).collect())
+    }
+
+    /// Errors: 34000.
+    pub(crate) fn close_cursor(&self, name: &str) -> Result<(), Error> {
+        let cursors = &mut self.state().cursors;
+        cursors.find(name)?;
+        cursors.open.remove(name);
+        Ok(())
+    }
+
+    /// CLOSE ALL.
+    pub(crate) fn close_cursors(&self) {
+        self.state().cursors.close_since(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CursorMove::{Absolute, Backward, Forward, Relative};
+    use super::*;
+
+    fn cursor(may_scroll: bool) -> Cursor {
+        Cursor {
+            columns: Arc::from([]),
+            rows: Arc::new(vec![Row::new(); 3]),
+            lazy: None,
+            position: 0,
+            replaced_at: None,
+            may_scroll,
+            savepoints: 0,
+        }
+    }
+
+    #[test]
+    fn moves_stop_one_beyond_either_end() {
+        let mut cursor = cursor(true);
+        let steps = [
+            (Relative(0), vec![]),
+            (Forward(2), vec![0, 1]),
+            (Forward(0), vec![1]),
+            (Forward(u64::MAX), vec![2]),
+            (Forward(1), vec![]),
+            (Backward(1), vec![2]),
+            (Backward(u64::MAX), vec![0, 1]),
+            (Absolute(-1), vec![2]),
+            (Relative(-2), vec![0]),
+            (Absolute(9), vec![]),
+            (Relative(-1), vec![2]),
+            (Absolute(-9), vec![]),
+            (Forward(1), vec![0]),
+        ];
+        for (movement, rows) in steps {
+            assert_eq!(Vec::from_iter(cursor.advance(movement).unwrap()), rows, "{movement:?}");
+        }
+    }
+
+    #[test]
+    fn no_scroll_refuses_to_go_back() {
+        let mut cursor = cursor(false);
+        assert_eq!(cursor.advance(Absolute(2)).unwrap(), 1..2);
+        assert_eq!(cursor.advance(Backward(1)).unwrap_err().code, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    }
+}

@@ -1,0 +1,199 @@
+//! The constraint checks and trigger events that a transaction has deferred, and the modes of SET CONSTRAINTS.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::catalog::{Catalog, Constraint, Table, Trigger};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{Timing, TriggerEvent};
+use crate::value::Row;
+
+/// Once a transaction keeps so many values, each statement checks its own and keeps only those without a parent.
+const UNCHECKED_MAX: usize = 65_536;
+
+/// What SET CONSTRAINTS has said; `true` is DEFERRED.
+#[derive(Clone, Debug, Default)]
+struct Modes {
+    all: Option<bool>,
+    by_id: BTreeMap<u32, bool>,
+}
+
+impl Modes {
+    fn defers(&self, constraint: u32, timing: Timing) -> bool {
+        let said = self.by_id.get(&constraint).copied().or(self.all);
+        timing != Timing::NotDeferrable && said.unwrap_or(timing == Timing::InitiallyDeferred)
+    }
+}
+
+#[derive(Debug)]
+enum Pending {
+    Check(ConstraintCheck),
+    Event(DeferredEvent),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Deferred {
+    modes: Modes,
+    /// Cleared ones stay, since going back to a savepoint may take back what cleared them.
+    pending: Vec<Pending>,
+    /// The number of its events and of the values in its doubts.
+    size: usize,
+    /// Places in `pending`: each is either open, or among those that were cleared, in that order.
+    open: BTreeSet<usize>,
+    cleared: Vec<usize>,
+}
+
+/// What a savepoint brings back.
+pub(crate) struct DeferredMark {
+    modes: Modes,
+    pending: usize,
+    size: usize,
+    cleared: usize,
+}
+
+impl Deferred {
+    /// SET CONSTRAINTS ALL.
+    pub(crate) fn set_all(&mut self, deferred: bool) {
+        self.modes = Modes { all: Some(deferred), by_id: BTreeMap::new() };
+    }
+
+    /// SET CONSTRAINTS for the constraints with these ids.
+    pub(crate) fn set_each(&mut self, ids: impl Iterator<Item = u32>, deferred: bool) {
+        self.modes.by_id.extend(ids.map(|id| (id, deferred)));
+    }
+
+    pub(crate) fn defers(&self, constraint_check: &ConstraintCheck, catalog: &Catalog) -> bool {
+        let timing =
+            constraint_check.constraint(catalog).map(|(_, constraint)| constraint.timing()).unwrap_or_default();
+        self.modes.defers(constraint_check.constraint, timing)
+    }
+
+    /// Whether a doubt may wait, and can be kept whole.
+    pub(crate) fn can_queue_unchecked(&self, constraint_check: &ConstraintCheck, catalog: &Catalog) -> bool {
+        self.defers(constraint_check, catalog) && self.size + constraint_check.values.len() <= UNCHECKED_MAX
+    }
+
+    pub(crate) fn defers_trigger(&self, trigger: &Trigger) -> bool {
+        trigger.constraint.is_some_and(|timing| self.modes.defers(trigger.id, timing))
+    }
+
+    pub(crate) fn queue_check(&mut self, constraint_check: ConstraintCheck) -> Result<(), Error> {
+        self.size += constraint_check.values.len();
+        self.push(Pending::Check(constraint_check));
+        check_pending_limit(self.size)
+    }
+
+    pub(crate) fn queue_event(&mut self, event: DeferredEvent) -> Result<(), Error> {
+        self.size += 1;
+        self.push(Pending::Event(event));
+        check_pending_limit(self.size)
+    }
+
+    fn push(&mut self, pending: Pending) {
+        self.open.insert(self.pending.len());
+        self.pending.push(pending);
+    }
+
+    pub(crate) fn open_checks(&self) -> impl Iterator<Item = (usize, &ConstraintCheck)> {
+        self.open
+            .iter()
+            .filter_map(|at| if let Pending::Check(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+    }
+
+    /// The open events from a place on.
+    fn open_events(&self, from: usize) -> impl Iterator<Item = (usize, &DeferredEvent)> {
+        let places = self.open.range(from..);
+        places.filter_map(|at| if let Pending::Event(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+    }
+
+    /// The ids of the tables with pending trigger events.
+    pub(crate) fn tables_with_events(&self) -> BTreeSet<u32> {
+        self.open_events(0).map(|(_, event)| event.table).collect()
+    }
+
+    /// Clears and returns the first event from a place on, among `all` or those that may not wait. It is cleared before
+    /// it fires, because its trigger may run SET CONSTRAINTS.
+    pub(crate) fn take_event(&mut self, from: usize, all: bool) -> Option<(usize, DeferredEvent)> {
+        let due = self.open_events(from).find(|(_, event)| all || !self.modes.defers(event.trigger, event.timing));
+        let (at, event) = due.map(|(at, event)| (at, event.clone()))?;
+        self.clear(vec![at]);
+        Some((at, event))
+    }
+
+    /// Returns to the state at the start of a transaction. Most transactions never leave it.
+    pub(crate) fn reset(&mut self) {
+        let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, cleared: _ } = self;
+        // The other fields describe `pending`, whose memory a rollback to a savepoint keeps.
+        if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
+            *self = Deferred::default();
+        }
+    }
+
+    pub(crate) fn has_pending_checks(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Whether a constraint is still to be checked.
+    pub(crate) fn is_pending(&self, constraint: u32) -> bool {
+        self.open_checks().any(|(_, constraint_check)| constraint_check.constraint == constraint)
+    }
+
+    pub(crate) fn clear(&mut self, places: Vec<usize>) {
+        self.cleared.extend(places.into_iter().filter(|at| self.open.remove(at)));
+    }
+
+    pub(crate) fn mark(&self) -> DeferredMark {
+        DeferredMark {
+            modes: self.modes.clone(),
+            pending: self.pending.len(),
+            size: self.size,
+            cleared: self.cleared.len(),
+        }
+    }
+
+    pub(crate) fn restore(&mut self, mark: &DeferredMark) {
+        self.pending.truncate(mark.pending);
+        self.open.extend(self.cleared.drain(mark.cleared.min(self.cleared.len())..));
+        drop(self.open.split_off(&mark.pending));
+        (self.modes, self.size) = (mark.modes.clone(), mark.size);
+    }
+}
+
+/// Most keys that a statement or a transaction keeps to look at later; about 100 bytes each.
+const PENDING_KEYS_MAX: usize = 5_000_000;
+
+pub(crate) fn check_pending_limit(keys: usize) -> Result<(), Error> {
+    if keys <= PENDING_KEYS_MAX {
+        return Ok(());
+    }
+    let message = format!("more than {PENDING_KEYS_MAX} keys have pending constraint checks");
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Change the rows in several transactions."))
+}
+
+/// Values for which a constraint may not hold.
+#[derive(Clone, Debug)]
+pub(crate) struct ConstraintCheck {
+    pub table: u32,
+    pub constraint: u32,
+    pub values: Vec<Row>,
+    /// A parent with these values has gone; else a row has got them.
+    pub of_parent: bool,
+}
+
+impl ConstraintCheck {
+    /// `None` if it has been dropped.
+    pub(crate) fn constraint<'c>(&self, catalog: &'c Catalog) -> Option<(&'c Table, Constraint<'c>)> {
+        let table = catalog.table_by_id(self.table)?;
+        Some((table, table.constraints().find(|constraint| constraint.id() == self.constraint)?))
+    }
+}
+
+/// One postponed firing. DDL cannot change the columns of its table while it is pending, so its rows stay valid.
+#[derive(Clone, Debug)]
+pub(crate) struct DeferredEvent {
+    pub table: u32,
+    pub trigger: u32,
+    pub timing: Timing,
+    pub event: TriggerEvent,
+    pub rows: Arc<[Option<Row>; 2]>,
+}

@@ -1,0 +1,200 @@
+//! Hides the writes of routines from the statements that are in progress around them.
+//!
+//! Each statement that calls routines, and each suspended query, has a read point. A mark keeps writes from being
+//! staged, so a point takes one only when a routine is about to write a table that its statement reads. A statement
+//! whose routines may read its own writes takes the mark at once instead.
+
+use std::sync::{Arc, Mutex};
+
+use super::RoutineState;
+use crate::catalog::{Catalog, Table};
+use crate::logical::routine_call::Calls as _;
+use crate::physical::statement::{Body, PlannedInitPlan};
+use crate::plan::Plan;
+use crate::session_registry::locked;
+use crate::storage::{Transaction, WriteMark};
+
+/// The point of its transaction as of which a statement reads.
+pub(crate) struct ReadPoint {
+    plan: Arc<Plan>,
+    watch: Mutex<Watch>,
+}
+
+#[derive(Clone, Copy)]
+enum Watch {
+    /// No routine has written its tables yet.
+    Unmarked,
+    /// With the number of savepoints made before the mark.
+    Marked(WriteMark, u64),
+    /// It needs no mark of this kind, and only keeps its tables in use.
+    Off,
+}
+
+/// The read points of a transaction. One that has no other owner belongs to a finished statement.
+#[derive(Default)]
+pub(crate) struct ReadPoints(Vec<Arc<ReadPoint>>);
+
+fn storage_ids<'t>(tables: impl IntoIterator<Item = &'t Arc<Table>>) -> Vec<u32> {
+    let ids = |table: &'t Arc<Table>| table.indexes.iter().map(|index| index.storage_id).chain([table.storage_id]);
+    tables.into_iter().flat_map(ids).collect()
+}
+
+fn bodies(plan: &Plan) -> impl Iterator<Item = &Body> {
+    let parts = plan.init_plans.iter().filter_map(|it| match it {
+        PlannedInitPlan::Part(part) => Some(&part.body),
+        _ => None,
+    });
+    parts.chain([&plan.body])
+}
+
+/// The ids of the tables that a plan changes, directly or by referential actions.
+fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
+    let mut ids = Vec::from_iter(bodies(plan).filter_map(Body::target).map(|table| table.id));
+    ids.extend(
+        bodies(plan).filter_map(Body::target).flat_map(|table| catalog.descendants_of(table)).map(|table| table.id),
+    );
+    let mut next = 0;
+    while let Some(id) = ids.get(next).copied() {
+        next += 1;
+        for reference in catalog.table_by_id(id).into_iter().flat_map(|table| &table.references) {
+            if !ids.contains(&reference.child) {
+                ids.push(reference.child);
+            }
+        }
+    }
+    ids
+}
+
+impl ReadPoint {
+    /// The mark that its statement has to read with.
+    pub(crate) fn mark(&self) -> Option<WriteMark> {
+        if let Watch::Marked(mark, _) = *locked(&self.watch) { Some(mark) } else { None }
+    }
+
+    /// The storage ids that its statement may read.
+    fn read_storage(&self) -> Vec<u32> {
+        if self.plan.effects.calls_stable { vec![WriteMark::ALL_STORAGE] } else { storage_ids(&self.plan.tables) }
+    }
+
+    /// The storage ids that a writing statement must mark before it starts. Empty if the mark can wait.
+    pub(crate) fn storage_to_mark_at_once(&self) -> Vec<u32> {
+        let (plan, effects) = (&self.plan, self.plan.effects);
+        if !effects.calls_volatile {
+            let mut ids = storage_ids(bodies(plan).filter_map(Body::target).filter(|_| effects.calls_stable));
+            ids.extend(plan.shared_storage.iter().flatten());
+            return ids;
+        }
+        // These interleave their reads, calls and writes only under a mark.
+        let is_row_by_row = match &plan.body {
+            Body::Insert(insert) => insert.reads_target && insert.has_calls(),
+            Body::Change(change) => change.any_call_outside_assignments(|_| true),
+            Body::Merge(merge) => merge.has_calls(),
+            _ => false,
+        };
+        if is_row_by_row || effects.calls_stable || plan.shared_storage.is_some() {
+            self.read_storage()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Drops its mark, and takes none from now on.
+    pub(crate) fn switch_off(&self, transaction: &mut dyn Transaction) {
+        if let Watch::Marked(mark, _) = std::mem::replace(&mut *locked(&self.watch), Watch::Off) {
+            transaction.marks().drop_mark(mark);
+        }
+    }
+}
+
+impl ReadPoints {
+    /// Removes the points of finished statements.
+    fn sweep(&mut self, transaction: &mut dyn Transaction) {
+        self.0.retain(|point| {
+            let is_live = Arc::strong_count(point) > 1;
+            if !is_live {
+                point.switch_off(transaction);
+            }
+            is_live
+        });
+    }
+
+    /// Drops the marks that were taken after the savepoint: the writes that they hid are gone.
+    pub(crate) fn roll_back_to(&mut self, savepoint: u64, transaction: &mut dyn Transaction) {
+        for point in &self.0 {
+            let mut watch = locked(&point.watch);
+            if let Watch::Marked(mark, made) = *watch
+                && made >= savepoint
+            {
+                transaction.marks().drop_mark(mark);
+                *watch = Watch::Unmarked;
+            }
+        }
+    }
+}
+
+impl RoutineState {
+    /// Registers a statement that has seen no write of a routine so far.
+    pub(crate) fn read_point(&self, plan: &Arc<Plan>, transaction: &mut dyn Transaction) -> Arc<ReadPoint> {
+        let reads = !matches!(plan.body, Body::CopyIn(_) | Body::Utility(_)) || plan.table_query.is_some();
+        let watch = Mutex::new(if reads { Watch::Unmarked } else { Watch::Off });
+        let (point, points) = (Arc::new(ReadPoint { plan: plan.clone(), watch }), &mut self.state().points);
+        points.sweep(transaction);
+        points.0.push(point.clone());
+        point
+    }
+
+    /// Whether a query is suspended in a loop, or is calling a routine.
+    pub(crate) fn has_query_in_progress(&self) -> bool {
+        let is_query = |point: &Arc<ReadPoint>| !matches!(point.plan.body, Body::Utility(_));
+        self.state().points.0.iter().any(|point| Arc::strong_count(point) > 1 && is_query(point))
+    }
+
+    /// Drops the marks of finished statements.
+    pub(crate) fn drop_unused_marks(&self, transaction: &mut dyn Transaction) {
+        if let Some(mut state) = self.state_if_used() {
+            state.points.sweep(transaction);
+        }
+    }
+
+    /// Before a statement inside a routine writes: marks the points of those that could see it.
+    pub(crate) fn before_write(&self, plan: &Plan, catalog: &Catalog, transaction: &mut dyn Transaction) {
+        let (written, state) = (written_tables(plan, catalog), &mut *self.state());
+        state.writes += 1;
+        let points = &mut state.points;
+        points.sweep(transaction);
+        for point in &points.0 {
+            let mut watch = locked(&point.watch);
+            let reads_it =
+                point.plan.effects.calls_stable || point.plan.tables.iter().any(|it| written.contains(&it.id));
+            if reads_it && matches!(*watch, Watch::Unmarked) {
+                *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
+            }
+        }
+    }
+
+    /// Before a statement of the client writes: marks the points of the queries that stay suspended meanwhile.
+    pub(crate) fn mark_suspended(&self, transaction: &mut dyn Transaction) {
+        let Some(mut state) = self.state_if_used() else { return };
+        state.points.sweep(transaction);
+        for point in &state.points.0 {
+            let mut watch = locked(&point.watch);
+            if matches!(*watch, Watch::Unmarked) {
+                *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
+            }
+        }
+    }
+
+    /// The name of a table that a statement in progress uses, and that differs between two catalogs.
+    pub(crate) fn changed_table_in_use(&self, old: &Catalog, new: &Catalog, except: Option<u32>) -> Option<String> {
+        let state = self.state();
+        let live = state.points.0.iter().filter(|point| Arc::strong_count(point) > 1);
+        let used = |plan: &Plan| {
+            // Foreign keys are checked against the parents in the statement's own catalog.
+            let written = written_tables(plan, old).into_iter().filter_map(|id| old.table_by_id(id));
+            Vec::from_iter(written.flat_map(|table| table.with_related()).chain(plan.tables.iter().map(|it| it.id)))
+        };
+        let ids = live.flat_map(|point| used(&point.plan)).filter(|id| Some(*id) != except);
+        let mut tables = ids.filter_map(|id| old.table_by_id(id));
+        tables.find(|table| new.table_by_id(table.id) != Some(*table)).map(|table| table.name.clone())
+    }
+}

@@ -1,0 +1,71 @@
+//! The one interface through which the executor calls routines.
+//!
+//! A routine runs statements, and a statement calls routines from expressions, triggers, CALL and DO. The interpreters
+//! are the top layer and use the executor directly. All calls in the other direction go through [`RoutineRunner`].
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::StatementContext;
+use crate::catalog::{Routine, Table, Trigger};
+use crate::context::RoutineCall;
+use crate::error::{Error, SqlState};
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// One firing of a trigger. Rows are whole, in the order of the table's columns.
+pub(crate) struct TriggerCall<'a> {
+    pub table: &'a Arc<Table>,
+    pub trigger: &'a Trigger,
+    /// `INSERT`, `UPDATE`, `DELETE` or `TRUNCATE`.
+    pub operation: &'static str,
+    pub old: Option<&'a [Value]>,
+    pub new: Option<&'a [Value]>,
+    pub old_table: Option<Arc<Vec<Row>>>,
+    pub new_table: Option<Arc<Vec<Row>>>,
+}
+
+/// Runs routines on behalf of the layers that routines themselves use.
+///
+/// Each method that takes a transaction runs the routine's statements in it, nested in the `caller`'s statement.
+pub(crate) trait RoutineRunner: Sync {
+    /// Runs a function or a procedure. Returns its value, or the rows of a set.
+    fn call<'a>(
+        &self,
+        call: &'a RoutineCall,
+        arguments: Row,
+        caller: &'a StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> BoxFuture<'a, Result<Vec<Value>, Error>>;
+
+    /// As [`Self::call`], for callers that cannot await. A statement that uses a table fails with 0A000.
+    fn call_without_tables(
+        &self,
+        call: &RoutineCall,
+        arguments: Row,
+        caller: &StatementContext,
+    ) -> Result<Vec<Value>, Error>;
+
+    /// Runs a trigger's function, without a check of EXECUTE. Returns its row, or `None` for NULL.
+    fn call_trigger<'a>(
+        &self,
+        call: TriggerCall<'a>,
+        caller: &'a StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> BoxFuture<'a, Result<Option<Row>, Error>>;
+
+    /// Runs the code of a DO statement.
+    fn run_block<'a>(
+        &self,
+        body: &'a str,
+        caller: &'a StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Checks the body of a PL/pgSQL routine that is being created.
+    fn validate_plpgsql(&self, routine: &Routine, context: &StatementContext) -> Result<(), Error>;
+}
+
+/// The error of a call beyond its [`Nesting::call_time_limit`]. Neither a retry nor another row would cure it.
+pub(crate) const CALL_TIMED_OUT: SqlState = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;

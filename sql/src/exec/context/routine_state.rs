@@ -1,0 +1,230 @@
+//! The state that routines keep for a statement, for a top-level statement and for a session.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use quorate_budget::RetainedMemory;
+
+use super::TransactionChain;
+use super::cursors::Cursors;
+use super::read_points::{ReadPoint, ReadPoints};
+use crate::catalog::{Catalog, Rights, Routine};
+use crate::error::Error;
+use crate::response::NoticeMessage;
+use crate::session_registry::locked;
+use crate::settings::{Mark, SharedSettings};
+use crate::storage::Transaction;
+use crate::types::Type;
+use crate::value::Row;
+
+/// The number of compiled routines that a session keeps.
+const COMPILED_MAX: usize = 256;
+
+/// A statement's position among nested routines.
+#[derive(Clone, Default)]
+pub(crate) struct Nesting {
+    /// The number of routines around it.
+    pub depth: u32,
+    /// The number of trigger functions among those.
+    pub trigger_depth: u32,
+    /// The time that one call without tables may take, where no client could cancel it.
+    pub call_time_limit: Option<std::time::Duration>,
+    /// The rights of the innermost SECURITY DEFINER routine.
+    pub definer: Option<Arc<Rights>>,
+    /// Set while a materialized view is filled.
+    pub restricted: Option<Arc<Restricted>>,
+    /// Set if routines may write while it reads.
+    pub read_point: Option<Arc<ReadPoint>>,
+    /// The rows of its named relations, by slot.
+    pub relations: Vec<(usize, Arc<Vec<Row>>)>,
+    /// It belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
+    pub shares_snapshot: bool,
+    /// A STABLE or IMMUTABLE routine is in progress around it, whose caller was planned not to expect writes.
+    pub below_non_volatile: bool,
+    /// The transaction reads the past.
+    pub is_historical: bool,
+    /// A DDL statement around it is incomplete.
+    pub within_ddl: bool,
+    /// Its errors may be caught, so it cannot leave duplicate keys for the commit to find.
+    pub in_subtransaction: bool,
+    /// The client has a savepoint to recover from its errors.
+    pub below_savepoint: bool,
+    /// Set if it may end the transaction.
+    pub chain: Option<Arc<TransactionChain>>,
+    /// It runs synchronously, without a transaction.
+    pub has_no_tables: bool,
+}
+
+/// The state that one attempt of a top-level statement shares with all statements inside it.
+pub(crate) struct TopLevel {
+    pub settings: SharedSettings,
+    has_other_catalog: AtomicBool,
+    catalog: Mutex<Option<Arc<Catalog>>>,
+}
+
+impl TopLevel {
+    pub(crate) fn new(settings: Mark) -> TopLevel {
+        let (has_other_catalog, catalog) = Default::default();
+        TopLevel { settings: SharedSettings::new(settings), has_other_catalog, catalog }
+    }
+
+    /// The transaction's catalog, if it has changed since the statement was planned.
+    pub(crate) fn changed_catalog(&self) -> Option<Arc<Catalog>> {
+        if self.has_other_catalog.load(Ordering::Relaxed) { locked(&self.catalog).clone() } else { None }
+    }
+
+    pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
+        *locked(&self.catalog) = Some(catalog);
+        self.has_other_catalog.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The state of one session's routines.
+#[derive(Default)]
+pub(crate) struct RoutineState {
+    /// False while `state` is empty, so that other statements need not lock it.
+    is_used: AtomicBool,
+    state: Mutex<State>,
+    compiled: Mutex<CompiledRoutines>,
+    /// The savepoints that the session has made. Each statement counts as one, since it may need one.
+    savepoints: AtomicU64,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub points: ReadPoints,
+    pub cursors: Cursors,
+    /// The number of writing statements that routines have begun.
+    pub writes: u64,
+    /// Not yet sent to the client.
+    pub notices: Vec<NoticeMessage>,
+}
+
+/// The state to which a retry returns.
+#[derive(Default)]
+pub(crate) struct Checkpoint(Option<Box<(Cursors, usize)>>);
+
+#[derive(Default)]
+struct CompiledRoutines {
+    /// Of the catalog that they were compiled with.
+    stamp: u64,
+    count: usize,
+    /// By the type of the compiled form, the routine's id and the variant.
+    entries: HashMap<(TypeId, u32, u32), Vec<CompiledRoutine>>,
+}
+
+struct CompiledRoutine {
+    routine: Arc<Routine>,
+    types: Vec<Type>,
+    form: Arc<dyn Any + Send + Sync>,
+    _memory: RetainedMemory,
+}
+
+impl RoutineState {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.is_used.store(true, Ordering::Relaxed);
+        locked(&self.state)
+    }
+
+    pub(super) fn state_if_used(&self) -> Option<MutexGuard<'_, State>> {
+        self.is_used.load(Ordering::Relaxed).then(|| locked(&self.state))
+    }
+
+    pub(crate) fn savepoint_count(&self) -> u64 {
+        self.savepoints.load(Ordering::Relaxed)
+    }
+
+    /// The number for a new savepoint. A session runs on one thread at a time.
+    pub(crate) fn next_savepoint(&self) -> u64 {
+        let number = self.savepoint_count() + 1;
+        self.savepoints.store(number, Ordering::Relaxed);
+        number
+    }
+
+    /// Queues a notice for the client.
+    pub(crate) fn add_notice(&self, notice: NoticeMessage) {
+        self.state().notices.push(notice);
+    }
+
+    /// The notices since the last call.
+    pub(crate) fn take_notices(&self) -> Vec<NoticeMessage> {
+        self.state_if_used().map(|mut state| std::mem::take(&mut state.notices)).unwrap_or_default()
+    }
+
+    /// Before the first attempt of a statement.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        Checkpoint(self.state_if_used().map(|state| Box::new((state.cursors.clone(), state.notices.len()))))
+    }
+
+    /// Before a retry: discards the notices of the failed attempt, and undoes its use of cursors.
+    pub(crate) fn rewind(&self, checkpoint: &Checkpoint) {
+        if let Some(mut state) = checkpoint.0.as_ref().map(|_| self.state()).or_else(|| self.state_if_used()) {
+            let (cursors, notices) = checkpoint.0.as_deref().cloned().unwrap_or_default();
+            state.cursors = cursors;
+            state.notices.truncate(notices);
+        }
+    }
+
+    /// After a rollback to a savepoint.
+    pub(crate) fn roll_back_to(&self, savepoint: u64, transaction: &mut dyn Transaction) {
+        if let Some(mut state) = self.state_if_used() {
+            state.points.roll_back_to(savepoint, transaction);
+            state.cursors.close_since(savepoint);
+        }
+    }
+
+    /// At the start and the end of a transaction.
+    pub(crate) fn reset_transaction_state(&self) {
+        if let Some(mut state) = self.state_if_used() {
+            state.points = ReadPoints::default();
+            state.cursors.close_since(0);
+            self.is_used.store(!state.notices.is_empty() || state.cursors.has_declared(), Ordering::Relaxed);
+        }
+    }
+
+    /// Frees the compiled routines and their plans.
+    pub(crate) fn discard_plans(&self) {
+        *locked(&self.compiled) = CompiledRoutines::default();
+    }
+
+    /// The compiled form of a routine. `compile` runs unless one is cached for the catalog with this `stamp`.
+    pub(crate) fn compiled<T: Any + Send + Sync>(
+        &self,
+        stamp: u64,
+        (routine, variant, types): (&Arc<Routine>, u32, &[Type]),
+        compile: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<Arc<T>, Error> {
+        let key = (TypeId::of::<T>(), routine.id, variant);
+        {
+            let cache = locked(&self.compiled);
+            let mut entries = cache.entries.get(&key).filter(|_| cache.stamp == stamp).into_iter().flatten();
+            let found = entries.find(|entry| entry.routine == *routine && entry.types == types);
+            if let Some(form) = found.and_then(|entry| entry.form.clone().downcast().ok()) {
+                return Ok(form);
+            }
+        }
+        let (form, memory) = RetainedMemory::of(compile);
+        let (form, mut cache) = (Arc::new(form?), locked(&self.compiled));
+        if cache.stamp != stamp || cache.count >= COMPILED_MAX {
+            *cache = CompiledRoutines { stamp, ..CompiledRoutines::default() };
+        }
+        cache.count += 1;
+        let entry =
+            CompiledRoutine { routine: routine.clone(), types: types.to_vec(), form: form.clone(), _memory: memory };
+        cache.entries.entry(key).or_default().push(entry);
+        Ok(form)
+    }
+}
+
+/// The state of the session before a materialized view is filled.
+///
+/// The query is code of the view's owner, which another user may run. So it runs as the owner, and must leave nothing
+/// in the session that could take effect later: no setting, temporary object or deferred trigger.
+pub(crate) struct Restricted {
+    pub caller: Arc<Rights>,
+    pub settings: Mark,
+    /// The id of the view that is refreshed. The statement itself replaces its storage.
+    pub refreshed: Option<u32>,
+}

@@ -1,0 +1,47 @@
+//! The sequence of transactions of a CALL or DO statement that runs COMMIT or ROLLBACK.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use crate::session_registry::locked;
+use crate::settings::Mark;
+
+/// The transactions of one top-level CALL or DO that may end them.
+pub(crate) struct TransactionChain {
+    /// Where the session shows the id of its transaction.
+    pub id: Arc<AtomicU64>,
+    /// The savepoint that the session may hold around the statement.
+    pub savepoint: u64,
+    pub has_committed: AtomicBool,
+    pub state: Mutex<ChainState>,
+}
+
+pub(crate) struct ChainState {
+    /// The number of transactions that have been replaced.
+    pub ended: u64,
+    /// `now()` of the present one, unless that is the first.
+    pub began: Option<i64>,
+    /// The settings at the start of the present one.
+    pub settings: Mark,
+}
+
+impl TransactionChain {
+    pub(crate) fn new(id: Arc<AtomicU64>, savepoint: u64, settings: Mark) -> TransactionChain {
+        let state = Mutex::new(ChainState { ended: 0, began: None, settings });
+        TransactionChain { id, savepoint, has_committed: AtomicBool::new(false), state }
+    }
+
+    /// Whether a part of the statement may be permanent, so that a retry would repeat it.
+    pub(crate) fn has_committed(&self) -> bool {
+        self.has_committed.load(Ordering::Relaxed)
+    }
+
+    /// The number of transactions that have ended.
+    pub(crate) fn ended(&self) -> u64 {
+        locked(&self.state).ended
+    }
+
+    pub(crate) fn began(&self) -> Option<i64> {
+        locked(&self.state).began
+    }
+}

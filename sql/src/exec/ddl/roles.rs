@@ -1,0 +1,267 @@
+//! The statements that change the grid's roles. They edit a copy, and the differences are stored later.
+
+use quorate_levels::Feature;
+
+use crate::catalog::{
+    Catalog, GridRole, Rights, Roles, RolesChange, StagedRoles, permission_denied, predefined_roles, undefined_role,
+};
+use crate::context::SessionInfo as _;
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::format::{FormatSettings, parse_timestamptz};
+use crate::parse::RoleStatement;
+use crate::parse::roles::{RoleChange, RoleOptions};
+use crate::response::Notice;
+use crate::storage::{Database, with_retries};
+
+fn has_dependents(role: &str) -> Error {
+    let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
+    Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .with_hint("Use REASSIGN OWNED and DROP OWNED first, in every database.")
+}
+
+fn refuse_predefined(name: &str) -> Result<(), Error> {
+    if !predefined_roles::contains(name) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::new("42939"), format!("role name \"{name}\" is reserved"))
+        .with_detail("A predefined role cannot be changed or dropped."))
+}
+
+/// 2BP01 if another database depends on a role that is to be dropped.
+async fn refuse_dependents_elsewhere(change: &RoleChange, context: &StatementContext) -> Result<(), Error> {
+    if let (RoleChange::Drop { names, .. }, Some(databases)) = (change, context.database.databases()) {
+        let (owners, rights) = (databases.owners().await, context.rights()?);
+        for database in databases.list() {
+            if let Some(name) = owners.get(&database.oid).filter(|name| names.contains(name) && rights.manages(name)) {
+                return Err(has_dependents(name).with_detail(format!("owner of database {}", database.name)));
+            }
+            if database.is_builtin || database.name == context.identity.database {
+                continue;
+            }
+            // A database that is closed or unavailable cannot be asked.
+            let Ok(mut other) = databases.open(&database.name).and_then(|other| other.begin(&Default::default()))
+            else {
+                continue;
+            };
+            let catalog = crate::storage::current_catalog(&mut *other).await;
+            other.rollback().await;
+            let is_named = |name: &&String| catalog.as_ref().is_ok_and(|it| it.names_role(name));
+            if let Some(name) = names.iter().filter(|name| rights.manages(name)).find(is_named) {
+                return Err(has_dependents(name).with_detail(format!("objects in database {}", database.name)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The transaction's changes of roles after one more statement, and that statement's notices.
+pub(crate) async fn stage(
+    RoleStatement { tag, change }: &RoleStatement,
+    context: &StatementContext,
+) -> Result<(StagedRoles, Vec<Notice>), Error> {
+    if context.read_only {
+        return Err(Error::read_only(tag));
+    }
+    let level = context.database.feature_level();
+    // Roles belong to the grid, so they can be changed from a built-in database, whose `require_feature` always fails.
+    if level < Feature::Roles.level() {
+        context.database.require_feature("a role")?;
+    }
+    refuse_dependents_elsewhere(change, context).await?;
+    let rights = context.rights()?;
+
+    let mut staged = context.settings.staged_roles().map(|staged| (**staged).clone()).unwrap_or_default();
+    let before = staged.applied_to(&context.database.roles());
+    // The rights of a SECURITY DEFINER routine know the roles only as they were when it began.
+    let rights = rights.with_roles(before.clone().into());
+    let mut editor = RoleEditor { rights: &rights, roles: before.clone(), level, notices: Vec::new() };
+    editor.apply(change, &context.catalog, context.settings.format())?;
+    staged.add(&before, &editor.roles);
+    let notice = |text: String| Notice { severity: "NOTICE", code: "00000", message: text.into(), hint: None };
+    Ok((staged, editor.notices.into_iter().map(notice).collect()))
+}
+
+/// Stores changes of roles in the grid. Errors: 40001 if another session has changed one of those roles.
+pub(crate) async fn store(staged: &StagedRoles, database: &dyn Database, user: &str) -> Result<(), Error> {
+    // Only a change of other roles in between is retried.
+    let attempt = || async {
+        let current = database.roles();
+        match staged.to_store(&current) {
+            Ok(roles) if !roles.is_empty() => database
+                .change_roles(RolesChange { version: current.version, roles, by: user.to_owned() })
+                .await
+                .map(|()| Ok(())),
+            other => Ok(other.map(drop)),
+        }
+    };
+    with_retries(attempt).await?
+}
+
+/// Edits a copy of the roles with the rights that the user had before.
+struct RoleEditor<'a> {
+    rights: &'a Rights,
+    roles: Roles,
+    /// The grid's feature level.
+    level: u32,
+    notices: Vec<String>,
+}
+
+impl RoleEditor<'_> {
+    fn apply(&mut self, change: &RoleChange, catalog: &Catalog, format: &FormatSettings) -> Result<(), Error> {
+        let rights = self.rights;
+        match change {
+            RoleChange::Create(name, options) => {
+                if !rights.creates_roles() {
+                    return Err(permission_denied("permission denied to create role"));
+                }
+                if self.roles.all.contains_key(name) {
+                    return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
+                }
+                self.put(name, GridRole { inherits: true, ..GridRole::default() }, options, format)?;
+                options.in_roles.iter().try_for_each(|role| self.set_member(role, name, Some(false)))?;
+                options
+                    .members
+                    .iter()
+                    .try_for_each(|(member, admin)| self.set_member(name, rights.name(member), Some(*admin)))
+            }
+            RoleChange::Alter(role, options) => {
+                let name = rights.existing_role(role)?;
+                refuse_predefined(&name)?;
+                let flags = [
+                    options.superuser,
+                    options.creates_roles,
+                    options.creates_databases,
+                    options.login,
+                    options.inherits,
+                ];
+                let only_password = options.verifier.is_some()
+                    && options.valid_until.is_none()
+                    && !options.has_connection_limit
+                    && flags == [None; 5];
+                if !(rights.manages(&name) || (only_password && name == rights.user)) {
+                    return Err(permission_denied(format!("permission denied to alter role \"{name}\"")));
+                }
+                if (options.superuser == Some(false)
+                    || options.bypasses_row_security.is_some()
+                    || options.replicates.is_some())
+                    && !rights.is_superuser
+                {
+                    return Err(permission_denied(
+                        "must be superuser to change the SUPERUSER, REPLICATION or BYPASSRLS attribute",
+                    ));
+                }
+                self.put(&name, self.roles.all[&name].clone(), options, format)
+            }
+            RoleChange::Drop { names, if_exists } => {
+                names.iter().try_for_each(|name| self.drop(name, *if_exists, catalog))
+            }
+            RoleChange::Membership { is_grant: gives, roles, members, admin } => {
+                for (role, member) in
+                    roles.iter().flat_map(|role| members.iter().map(move |member| (role, rights.name(member))))
+                {
+                    let had = self.roles.find(member)?.member_of.get(role).copied();
+                    let new =
+                        if *gives { Some(*admin || had == Some(true)) } else { had.filter(|_| *admin).map(|_| false) };
+                    self.set_member(role, member, new)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn put(
+        &mut self,
+        name: &str,
+        mut role: GridRole,
+        options: &RoleOptions,
+        format: &FormatSettings,
+    ) -> Result<(), Error> {
+        if options.superuser == Some(true) && !self.rights.is_superuser {
+            return Err(permission_denied("must be superuser to make superusers"));
+        }
+        role.superuser = options.superuser.unwrap_or(role.superuser);
+        role.creates_roles = options.creates_roles.unwrap_or(role.creates_roles);
+        if self.level >= Feature::SqlDatabases.level() {
+            role.creates_databases = options.creates_databases.unwrap_or(role.creates_databases);
+        } else if options.creates_databases == Some(true) {
+            self.notices.push("CREATEDB is not stored until the grid's upgrade is finalized".to_owned());
+        }
+        if options.bypasses_row_security == Some(true) {
+            if !self.rights.is_superuser {
+                return Err(permission_denied("must be superuser to create bypassrls users"));
+            }
+            if self.level < Feature::Descriptors.level() {
+                return Err(Error::unsupported(
+                    "BYPASSRLS before the grid's upgrade is finalized",
+                    "quorate-admin gridUpgrade",
+                ));
+            }
+        }
+        role.bypasses_row_security = options.bypasses_row_security.unwrap_or(role.bypasses_row_security);
+        if options.replicates == Some(true) && !self.rights.is_superuser {
+            return Err(permission_denied("must be superuser to create replication users"));
+        }
+        if self.level >= Feature::LogicalReplication.level() {
+            role.replicates = options.replicates.unwrap_or(role.replicates);
+        } else if options.replicates == Some(true) && !role.superuser {
+            let feature = "REPLICATION before the grid's upgrade is finalized";
+            return Err(Error::unsupported(feature, "quorate-admin gridUpgrade"));
+        }
+        role.login = options.login.unwrap_or(role.login);
+        role.inherits = options.inherits.unwrap_or(role.inherits);
+        role.verifier = options.verifier.clone().unwrap_or(role.verifier);
+        if let Some(text) = &options.valid_until {
+            role.valid_until = Some(parse_timestamptz(text, format)?);
+        }
+        self.roles.all.insert(name.to_owned(), role);
+        Ok(())
+    }
+
+    /// `admin`: `None` for no member.
+    fn set_member(&mut self, role: &str, member: &str, admin: Option<bool>) -> Result<(), Error> {
+        let is_superuser = self.roles.find(role)?.superuser;
+        refuse_predefined(member)?;
+        if admin.is_some() && predefined_roles::contains(role) && self.level < Feature::PredefinedRoles.level() {
+            let feature = "a predefined role before the grid's upgrade is finalized";
+            return Err(Error::unsupported(feature, "quorate-admin gridUpgrade"));
+        }
+        let has_option = || self.rights.roles.administers(&self.rights.user, role);
+        if !(self.rights.is_superuser || (!is_superuser && (self.rights.manages(role) || has_option()))) {
+            return Err(permission_denied(format!("must have admin option on role \"{role}\"")));
+        }
+        if admin.is_some() && self.roles.memberships_of(role, false).contains(member) {
+            let message = format!("role \"{role}\" is a member of role \"{member}\"");
+            return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
+        }
+        let member_of = &mut self.roles.all.get_mut(member).ok_or_else(|| undefined_role(member))?.member_of;
+        match admin {
+            Some(admin) => member_of.insert(role.to_owned(), admin),
+            None => member_of.remove(role),
+        };
+        Ok(())
+    }
+
+    fn drop(&mut self, name: &str, if_exists: bool, catalog: &Catalog) -> Result<(), Error> {
+        refuse_predefined(name)?;
+        if !self.rights.manages(name) {
+            return Err(permission_denied("permission denied to drop role"));
+        }
+        if if_exists && !self.roles.all.contains_key(name) {
+            self.notices.push(format!("role \"{name}\" does not exist, skipping"));
+            return Ok(());
+        }
+        self.roles.find(name)?;
+        if [&self.rights.user, &self.rights.session_user].iter().any(|own| *own == name) {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
+        }
+        if catalog.names_role(name) {
+            return Err(has_dependents(name));
+        }
+        self.roles.all.remove(name);
+        for role in self.roles.all.values_mut() {
+            role.member_of.remove(name);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,27 @@
+//! Changes rows: INSERT, UPDATE, DELETE, MERGE and COPY, with their constraints and triggers.
+//!
+//! ```text
+//! write, merge, copy → BEFORE triggers → row_writer → statement_end → deferred (at the commit)
+//! ```
+//!
+//! [`row_writer`] stores a row with its index entries and notes the checks that the change requires.
+//! [`statement_end`] runs referential actions, those checks and the AFTER triggers.
+
+mod change_capture;
+mod children;
+pub(crate) mod copy;
+pub(crate) mod deferred;
+pub(crate) mod exclusion;
+pub(crate) mod input_spool;
+pub(crate) mod integrity;
+pub(crate) mod merge;
+mod partition_writer;
+pub(crate) mod parts;
+mod referenced_partitions;
+mod referential_actions;
+pub(crate) mod row_limits;
+pub(crate) mod row_writer;
+mod statement_end;
+pub(crate) mod triggers;
+mod upsert;
+pub(crate) mod write;

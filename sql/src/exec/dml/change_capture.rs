@@ -1,0 +1,168 @@
+//! Logs a statement's changes of one table in its transaction's change record.
+//!
+//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. From the
+//! first change that takes a key on, changes are therefore held, and then logged in an [`order`] that is valid there.
+
+mod order;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::order::{KeyMoves, Step};
+use crate::catalog::{Catalog, Table};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::rows::is_identical;
+use crate::exec::spill::Spool;
+use crate::logical::target::Target;
+use crate::parse::ddl::ReplicaIdentity;
+use crate::storage::Transaction;
+use crate::storage::changes::{Entry, append};
+use crate::value::{Row, Value};
+
+pub(crate) struct ChangeCapture {
+    /// The positions of the replica identity's columns.
+    identity: Option<Vec<usize>>,
+    pub keys: KeyMoves,
+    held: Option<Spool>,
+}
+
+/// A row change with its stored rows.
+struct Change {
+    /// The replica identity of the old row, if the table has one and the change needs it.
+    old: Option<Bytes>,
+    new: Option<Bytes>,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Insert,
+    Delete,
+    /// An update whose entry needs its old row.
+    UpdateOfIdentity,
+    Update,
+}
+
+impl Change {
+    const KINDS: [Kind; 4] = [Kind::Insert, Kind::Delete, Kind::UpdateOfIdentity, Kind::Update];
+
+    fn entry(self, table: u32) -> Entry {
+        match (self.kind, self.new) {
+            (Kind::Insert, Some(new)) => Entry::Insert { table, new },
+            (Kind::Delete, _) | (_, None) => Entry::Delete { table, old: self.old },
+            (kind, Some(new)) => Entry::Update { table, old: self.old.filter(|_| kind == Kind::UpdateOfIdentity), new },
+        }
+    }
+
+    fn to_row(&self) -> Row {
+        let value = |bytes: &Option<Bytes>| bytes.as_deref().map_or(Value::Null, |it| Value::Bytes(it.to_vec().into()));
+        vec![value(&self.old), value(&self.new), Value::Int32(self.kind as i32)]
+    }
+
+    fn from_row(row: &[Value]) -> Change {
+        let bytes = |value: &Value| if let Value::Bytes(it) = value { Some(Bytes::copy_from_slice(it)) } else { None };
+        Change { old: bytes(&row[0]), new: bytes(&row[1]), kind: Change::KINDS[row[2].as_i64().unwrap_or(0) as usize] }
+    }
+}
+
+impl ChangeCapture {
+    pub(crate) fn new(table: &Table) -> ChangeCapture {
+        ChangeCapture { identity: table.identity_columns(), keys: KeyMoves::default(), held: None }
+    }
+
+    /// Logs a change whose keys have been noted. The new row comes whole and in its stored form.
+    pub(super) async fn log(
+        &mut self,
+        target: &Target,
+        old: Option<&[Value]>,
+        new: Option<(&[Value], Bytes)>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (table, may_split) = (&target.table, self.keys.end_change());
+        let kind = match (old, &new) {
+            (None, _) => Kind::Insert,
+            (_, None) => Kind::Delete,
+            _ if table.replica_identity == ReplicaIdentity::Full => Kind::UpdateOfIdentity,
+            (Some(old), Some((new, _))) => {
+                let is_kept = self.identity.iter().flatten().all(|at| is_identical(&old[*at], &new[*at]));
+                if is_kept { Kind::Update } else { Kind::UpdateOfIdentity }
+            }
+        };
+        let old =
+            old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || may_split).map(|(old, identity)| {
+                let mut stored = vec![Value::Null; table.layout.len()];
+                identity.iter().for_each(|at| stored[table.columns[*at].id] = old[*at].clone());
+                target.codec.encode(&stored)
+            });
+        let change = Change { old: old.transpose()?, new: new.map(|(_, stored)| stored), kind };
+        if !self.keys.must_hold() {
+            return append(transaction, &change.entry(table.id)).await;
+        }
+        self.held.get_or_insert_with(|| context.session_state.cursor_spool()).push(change.to_row())
+    }
+
+    pub(super) fn holds_changes(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Logs the held changes.
+    pub(crate) async fn flush(&mut self, table: u32, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let Some(held) = self.held.take() else { return Ok(()) };
+        let mut block = (0, Vec::new());
+        for (position, step) in self.keys.take_order() {
+            if held.resident(position).is_none() && !(block.0..block.0 + block.1.len()).contains(&position) {
+                block = held.read_block(position)?;
+            }
+            let change =
+                Change::from_row(held.resident(position).map_or_else(|| &block.1[position - block.0], |it| &it[0]));
+            // A row without a replica identity cannot be deleted first.
+            let kind = match (step, change.old.is_some(), change.new.is_some()) {
+                (Step::Whole, ..) | (Step::Insert, false, _) => change.kind,
+                (Step::Delete, true, _) => Kind::Delete,
+                (Step::Insert, true, true) => Kind::Insert,
+                (Step::Delete, false, _) | (Step::Insert, true, false) => continue,
+            };
+            append(transaction, &Change { kind, ..change }.entry(table)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses an update or a delete that a subscriber of one of the table's publications could not apply.
+///
+/// # Errors
+/// 55000 without a replica identity, and 42P10 if a row filter or column list does not fit it.
+pub(super) fn check_publications(catalog: &Catalog, table: &Arc<Table>, deletes: bool) -> Result<(), Error> {
+    let (verb, noun, gerund) =
+        if deletes { ("delete from", "deletes", "deleting from") } else { ("update", "updates", "updating") };
+    let refusal = format!("cannot {verb} table \"{}\"", table.name);
+    let publications = catalog.publications().filter(|it| if deletes { it.actions.delete } else { it.actions.update });
+    for published in publications.filter_map(|publication| catalog.published_as(publication, table)) {
+        let identity = table.identity_columns();
+        let in_identity = |name: &String| identity.iter().flatten().any(|at| table.columns[*at].name == *name);
+        let names = |ids: &[usize]| Vec::from_iter(ids.iter().map(|id| published.table.column_by_id(*id).name.clone()));
+        if let Some(membership) = published.membership {
+            let (listed, is_full) = (names(&membership.columns), table.replica_identity == ReplicaIdentity::Full);
+            let is_listed = |at: &usize| listed.contains(&table.columns[*at].name);
+            let detail = if !names(&membership.filter_columns(published.table)).iter().all(in_identity) {
+                Some("Column used in the publication WHERE expression is not part of the replica identity.")
+            } else if !listed.is_empty() && (is_full || !identity.iter().flatten().all(is_listed)) {
+                Some("Column list used by the publication does not cover the replica identity.")
+            } else {
+                None
+            };
+            if let Some(detail) = detail {
+                return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, refusal).with_detail(detail));
+            }
+        }
+        if identity.is_none() {
+            let message = format!("{refusal} because it does not have a replica identity and publishes {noun}");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint(format!("To enable {gerund} the table, set REPLICA IDENTITY using ALTER TABLE.")));
+        }
+    }
+    Ok(())
+}

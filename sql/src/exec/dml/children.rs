@@ -1,0 +1,185 @@
+//! Finds the rows that refer to parents which have gone.
+//!
+//! No child may be missed, also none that commits later. Usually the range that was searched is validated with the
+//! transaction. Without an index on exactly the foreign key, that range holds the children of other parents too. At
+//! READ COMMITTED the parents' entries are then guarded instead (rule 31, guards), and the search runs in a view.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::integrity::{first_parts, parent_entries, whole_rows};
+use crate::catalog::{Index, Link, Role};
+use crate::error::Error;
+use crate::exec::context::StatementContext;
+use crate::exec::context::deferred::check_pending_limit;
+use crate::exec::query::Reader;
+use crate::exec::query::index_reader::{Entries, row_keys_of};
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::query::source::{FoundRow, fetch};
+use crate::key;
+use crate::physical::access::Access;
+use crate::physical::index_path::Span;
+use crate::storage::{Isolation, Placement, ReadMode, RowLock, Scan, Transaction};
+use crate::value::Row;
+
+/// The children of more parents are found by one validated scan, not by a range or a guard for each.
+const RANGES_MAX: usize = 20_000;
+
+/// Why children are looked for.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    /// All of them are about to be deleted or updated.
+    Change { deletes: bool },
+    /// So many are an error. `of_parent`: the transaction has removed the parents; otherwise there never were any.
+    Restrict { enough: usize, of_parent: bool },
+}
+
+/// A child's key, and the position of its parent.
+type Child = (Bytes, usize);
+
+/// The keys of the rows that refer to any of `parents`, each with the position of that one.
+pub(crate) async fn children(
+    link: Link<'_>,
+    parents: &[Row],
+    purpose: Purpose,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Child>, Error> {
+    let (table, columns) = (link.child, &link.key.columns);
+    transaction.catalog().uses_table(table);
+    let of_rows = table.row_index();
+    let complete =
+        table.indexes.iter().filter(|index| !index.building && index.predicate.is_none() && index.role != Role::Anchor);
+    let complete = complete.filter(|index| !index.is_inverted());
+    let parts = |index: &&Index| first_parts(index, columns, &parents[0]).len();
+    let are_few = parents.len() <= RANGES_MAX;
+    let index = complete.chain(&of_rows).max_by_key(parts).filter(|index| parts(index) > 0 && are_few);
+    let is_exact = index.is_some_and(|index| parts(&index) == columns.len());
+    let position = |(values, at): (&Row, usize)| Ok((key::encode_key(0, values)?, at));
+    let search = ChildSearch {
+        catalog: &context.catalog,
+        link,
+        parents,
+        purpose,
+        index,
+        access: whole_rows(table, context)?.with_columns(columns.iter().map(|id| table.position(*id)).collect()),
+        positions: parents.iter().zip(0..).map(position).collect::<Result<_, Error>>()?,
+    };
+    let isolation = context.settings.isolation();
+    let found = if !is_exact && are_few && isolation == Isolation::ReadCommitted && search.guard(transaction).await? {
+        Box::pin(search.search_in_read_view(transaction)).await?
+    } else {
+        let mode = match purpose {
+            // A child that is read and then waited for would end the transaction by having changed.
+            Purpose::Change { deletes } if is_exact || isolation != Isolation::Serializable => {
+                ReadMode::Lock(RowLock { only_existing_rows: false, ..RowLock::for_change(deletes) })
+            }
+            _ => ReadMode::Validated,
+        };
+        search.scan(mode, transaction).await?
+    };
+    // A child that another transaction is deleting is waited for.
+    if matches!(purpose, Purpose::Restrict { .. })
+        && !found.is_empty()
+        && let Some(newest) = transaction.row_locks().wait_for_deletes(&search.keys_of(&found[..1])?).await?
+        && newest.contains(&None)
+    {
+        return Err(concurrent_delete());
+    }
+    Ok(found)
+}
+
+/// The row may have got another key, under which the statement's retry will find it.
+fn concurrent_delete() -> Error {
+    Error::serialization_failure("could not serialize access due to concurrent delete")
+}
+
+struct ChildSearch<'a> {
+    catalog: &'a crate::catalog::Catalog,
+    link: Link<'a>,
+    parents: &'a [Row],
+    purpose: Purpose,
+    /// An index that begins with columns of the foreign key.
+    index: Option<&'a Index>,
+    /// Reads the columns of the foreign key.
+    access: Access,
+    /// By the parents' values encoded as keys, in which the types of both sides are alike.
+    positions: HashMap<Bytes, usize>,
+}
+
+impl ChildSearch<'_> {
+    /// Whether no further child can commit from now on, without the search being validated.
+    async fn guard(&self, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+        // Others cannot add children to parents that do not exist.
+        let has_entries = !matches!(self.purpose, Purpose::Restrict { of_parent: false, .. });
+        transaction
+            .row_locks()
+            .guard_entries(&parent_entries(self.catalog, self.link, if has_entries { self.parents } else { &[] })?)
+            .await
+    }
+
+    /// Searches in a new view, and then locks the children that are to change.
+    async fn search_in_read_view(&self, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
+        let mut outer =
+            transaction.statement().renew_read_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
+        let mark = transaction.marks().read_mark();
+        transaction.marks().read_as_of(None);
+        transaction.catalog().uses_table(self.link.child);
+        let seen = match self.scan(ReadMode::Client, transaction).await {
+            Ok(seen) => transaction.statement().end().await.map(|()| seen),
+            failed => failed,
+        };
+        transaction.marks().read_as_of(mark);
+        transaction.statement().swap_read_view(&mut *outer);
+        let Purpose::Change { deletes } = self.purpose else { return seen };
+        let mut found = Vec::new();
+        for chunk in seen?.chunks(KEYS_AT_ONCE) {
+            let mode = ReadMode::Lock(RowLock::for_change(deletes));
+            transaction.marks().read_as_of(None);
+            let rows = fetch(&self.access, &self.keys_of(chunk)?, mode, transaction).await?;
+            if rows.len() < chunk.len() {
+                return Err(concurrent_delete());
+            }
+            self.add_children(rows, &mut found)?;
+        }
+        Ok(found)
+    }
+
+    /// `mode` is for the rows that an index names. With [`ReadMode::Client`], the scan itself is not validated either.
+    async fn scan(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
+        let (table, client) = (self.link.child, mode == ReadMode::Client);
+        // Short scans ask all replica sets at once, and for many parents together.
+        let scan = Scan { short: self.index.is_some() && !client, client, ..Scan::of_all(table, table.storage_id) };
+        let span = |index, values: &Row| Span::of(table, index, &first_parts(index, &self.link.key.columns, values));
+        let mut spans = match self.index {
+            Some(index) => self.parents.iter().map(|values| span(index, values)).collect::<Result<_, _>>()?,
+            None => vec![Span { placement: scan.placement, range: scan.range.clone(), single: false }],
+        };
+        Span::sort_and_dedup(&mut spans);
+        let (mut entries, mut found) = (Entries::new(spans, scan), Vec::new());
+        while !matches!(self.purpose, Purpose::Restrict { enough, .. } if found.len() >= enough)
+            && let Some(page) = entries.next(&mut Reader::Direct(transaction)).await?
+        {
+            let rows = match self.index.filter(|index| !index.is_row_index()) {
+                Some(index) => fetch(&self.access, &row_keys_of(table, index, &page)?, mode, transaction).await?,
+                None => page.into_iter().map(|stored| FoundRow::new(&self.access, stored)).collect::<Result<_, _>>()?,
+            };
+            self.add_children(rows, &mut found)?;
+        }
+        Ok(found)
+    }
+
+    /// Adds those of the rows that refer to one of the parents.
+    fn add_children(&self, rows: Vec<FoundRow>, found: &mut Vec<Child>) -> Result<(), Error> {
+        for row in rows {
+            let position = self.positions.get(&key::encode_key(0, &row.row)?);
+            found.extend(position.map(|at| (Bytes::copy_from_slice(&row.key), *at)));
+        }
+        check_pending_limit(found.len())
+    }
+
+    fn keys_of(&self, children: &[Child]) -> Result<Vec<(Placement, Bytes)>, Error> {
+        children.iter().map(|(key, _)| Ok((Placement::of_key(self.link.child, key)?, key.clone()))).collect()
+    }
+}

@@ -1,0 +1,248 @@
+//! Enforces EXCLUDE constraints by reading their index.
+//!
+//! Rows can conflict only if their `=` keys are equal. Such rows form a *group*, whose entries are adjacent in key
+//! order. A check scans the group in all replica sets, and that scan is validated with the transaction. Below
+//! SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. The lock is a key
+//! that no entry has. Correctness does not depend on it.
+//!
+//! If the only other key is a range with `&&`, a check reads only the neighbours of its position: ranges sort by their
+//! lower bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent pairs there, also after
+//! its own entry has gone, because that entry may have hidden a conflict between its neighbours.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::catalog::definition::index_columns;
+use crate::catalog::{Index, Table, show_values};
+use crate::context::{CatalogInfo as _, SessionInfo as _};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::functions::{BinaryFn, BinaryOp, resolve_binary};
+use crate::key;
+use crate::parse::privileges::Privileges;
+use crate::storage::{Placement, ReadMode, Scan, Transaction};
+use crate::types::Category;
+use crate::value::{Row, Value};
+
+const EXCLUSION_VIOLATION: SqlState = SqlState::new("23P01");
+
+/// The number of leading keys that are compared with `=`.
+fn group_width(index: &Index) -> usize {
+    index.exclusion.iter().take_while(|operator| operator.symbol == "=").count()
+}
+
+/// The key that the writers of the group of these values lock.
+pub(super) fn group_lock(table: &Table, index: &Index, values: &[Value]) -> Result<(Placement, Bytes), Error> {
+    let group = &values[..group_width(index)];
+    let placement = match Placement::of_all(table) {
+        Placement::AllSlots => Placement::Slot(key::slot(group)?),
+        everywhere => everywhere,
+    };
+    Ok((placement, index.prefix(group)?.into()))
+}
+
+/// One exclusion constraint. Values are those of its index's keys, and none of them is NULL.
+pub(crate) struct Exclusion<'a> {
+    table: &'a Table,
+    index: &'a Index,
+    context: &'a StatementContext,
+    group_width: usize,
+    /// For the keys after the group's.
+    operators: Vec<BinaryFn>,
+}
+
+impl<'a> Exclusion<'a> {
+    pub(crate) fn new(table: &'a Table, index: &'a Index, context: &'a StatementContext) -> Result<Self, Error> {
+        let group_width = group_width(index);
+        let operators = index.exclusion.iter().zip(&index.keys).skip(group_width).map(|(operator, part)| {
+            let op = BinaryOp::from_symbol(&operator.symbol).ok_or_else(|| Error::corrupted("unknown operator"))?;
+            resolve_binary(op, &part.ty, &part.ty)
+        });
+        Ok(Exclusion { table, index, context, group_width, operators: operators.collect::<Result<_, _>>()? })
+    }
+
+    /// Whether any conflict shows between two adjacent entries.
+    fn has_adjacent_conflicts(&self) -> bool {
+        match &self.operators[..] {
+            [] => true,
+            [only] => {
+                let part = &self.index.keys[self.group_width];
+                only.op.symbol() == "&&" && part.ty.category() == Category::Range && !part.descending
+            }
+            _ => false,
+        }
+    }
+
+    fn conflicts(&self, a: &[Value], b: &[Value]) -> Result<bool, Error> {
+        let ((group, a), (other_group, b)) = (a.split_at(self.group_width), b.split_at(self.group_width));
+        if group != other_group {
+            return Ok(false);
+        }
+        for (operator, (a, b)) in self.operators.iter().zip(a.iter().zip(b)) {
+            if !operator.call(self.context, a, b)?.is_true()? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits for the other writers of the groups of these values.
+    pub(crate) async fn lock(&self, all: &[Row], transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let locks = all.iter().map(|values| group_lock(self.table, self.index, values).map(|(at, key)| (key, at)));
+        let sorted: BTreeMap<Bytes, Placement> = locks.collect::<Result<_, _>>()?;
+        for keys in Vec::from_iter(sorted.into_iter().map(|(key, at)| (at, key))).chunks(KEYS_AT_ONCE) {
+            transaction.get(keys, ReadMode::UniqueCheck).await?;
+        }
+        Ok(())
+    }
+
+    /// The values that are part of a conflict, among those that rows have got.
+    pub(super) async fn conflicting(
+        &self,
+        all: Vec<Row>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Vec<Row>, Error> {
+        self.lock(&all, transaction).await?;
+        let mut found = Vec::new();
+        for values in all {
+            if self.find_conflict(&values, true, transaction).await?.is_some() {
+                found.push(values);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Two conflicting entries that involve `values`. Unless it `is_written`, their entry is assumed to exist.
+    pub(super) async fn find_conflict(
+        &self,
+        values: &Row,
+        is_written: bool,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<[Row; 2]>, Error> {
+        // The rows of the running statement count too.
+        let mark = transaction.marks().read_mark();
+        transaction.marks().read_as_of(None);
+        let found = match self.has_adjacent_conflicts() {
+            true => self.conflict_of_neighbours(values, is_written, transaction).await,
+            false => self.conflict_in_group(values, is_written, transaction).await,
+        };
+        transaction.marks().read_as_of(mark);
+        found
+    }
+
+    fn group_scan(&self, values: &[Value]) -> Result<Scan, Error> {
+        let group = &values[..self.group_width];
+        Ok(Scan::of_prefix(Placement::of_entries(self.table, self.index, group)?, self.index.prefix(group)?))
+    }
+
+    /// The values of the first entries of a scan in key order.
+    async fn first(&self, count: usize, scan: Scan, transaction: &mut dyn Transaction) -> Result<Vec<Row>, Error> {
+        let mut pages = Scan { ordered: true, short: true, limit: Some(count as u64), ..scan }.pages();
+        let mut found = Vec::with_capacity(count);
+        while found.len() < count
+            && let Some(page) = pages.next(transaction).await?
+        {
+            for entry in page.iter().take(count - found.len()) {
+                found.push(self.index.values(&entry.key)?);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn conflict_of_neighbours(
+        &self,
+        values: &Row,
+        is_written: bool,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<[Row; 2]>, Error> {
+        let (group, position) = (self.group_scan(values)?, Bytes::from(self.index.prefix(values)?));
+        let mut window = Vec::new();
+        if !self.operators.is_empty() {
+            let before = Scan { range: group.range.start.clone()..position.clone(), reverse: true, ..group.clone() };
+            window = self.first(1, before, transaction).await?;
+        }
+        window.extend((!is_written).then(|| values.clone()));
+        let after = Scan { range: position..group.range.end.clone(), ..group };
+        window.extend(self.first(1 + usize::from(is_written), after, transaction).await?);
+        for pair in window.windows(2) {
+            if self.conflicts(&pair[0], &pair[1])? {
+                let own = usize::from(pair[1] == *values);
+                return Ok(Some([pair[own].clone(), pair[1 - own].clone()]));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn conflict_in_group(
+        &self,
+        values: &Row,
+        is_written: bool,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<[Row; 2]>, Error> {
+        let (mut pages, mut exists, mut other) = (self.group_scan(values)?.pages(), !is_written, None);
+        while !(exists && other.is_some())
+            && let Some(page) = pages.next(transaction).await?
+        {
+            for entry in page {
+                let found = self.index.values(&entry.key)?;
+                if !exists && found == *values {
+                    exists = true;
+                } else if other.is_none() && self.conflicts(values, &found)? {
+                    other = Some(found);
+                }
+            }
+        }
+        Ok(other.filter(|_| exists).map(|other| [values.clone(), other]))
+    }
+
+    /// Checks all entries of a new index. Errors: 23P01.
+    pub(crate) async fn check_all(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let mut pages = Scan { ordered: true, ..Scan::of_all(self.table, self.index.storage_id) }.pages();
+        let mut earlier: Vec<Row> = Vec::new();
+        while let Some(page) = pages.next(transaction).await? {
+            for entry in page {
+                let values = self.index.values(&entry.key)?;
+                if !self.index.is_full_key(&values) {
+                    continue;
+                }
+                crate::cancel::check_interrupt()?;
+                quorate_budget::check()?;
+                for other in &earlier {
+                    if self.conflicts(other, &values)? {
+                        let message = format!("could not create exclusion constraint \"{}\"", self.index.name);
+                        return Err(self.error(message, [other, &values], "key"));
+                    }
+                }
+                let is_same_group = |last: &Row| last[..self.group_width] == values[..self.group_width];
+                if self.has_adjacent_conflicts() || !earlier.last().is_some_and(is_same_group) {
+                    earlier.clear();
+                }
+                earlier.push(values);
+            }
+        }
+        Ok(())
+    }
+
+    /// 23P01 if these written values are part of a conflict.
+    pub(super) async fn refuse(&self, values: &Row, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let Some([own, other]) = self.find_conflict(values, true, transaction).await? else { return Ok(()) };
+        let message = format!("conflicting key value violates exclusion constraint \"{}\"", self.index.name);
+        Err(self.error(message, [&own, &other], "existing key"))
+    }
+
+    fn error(&self, message: String, keys: [&Row; 2], other: &str) -> Error {
+        let (table, order) = (self.table, self.index.written_order());
+        let columns = index_columns(table, self.index, &|text| self.context.deparse(table, text, None, true));
+        let columns = Vec::from_iter(order.iter().map(|at| columns[*at].as_str())).join(", ");
+        let [first, second] = keys.map(|key| show_values(&Vec::from_iter(order.iter().map(|at| key[*at].clone()))));
+        let detail = format!("Key ({columns})=({first}) conflicts with {other} ({columns})=({second}).");
+        // The other key belongs to a row that the user may not be allowed to read.
+        let may_read = self.context.rights().is_ok_and(|rights| {
+            rights.is_superuser || (!table.row_security && rights.has(&table.acl, Privileges::SELECT, |_| false))
+        });
+        let detail = if may_read { detail } else { format!("Key conflicts with {other}.") };
+        table.violation(EXCLUSION_VIOLATION, &self.index.name, message).with_detail(detail)
+    }
+}

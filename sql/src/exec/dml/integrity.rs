@@ -1,0 +1,442 @@
+//! Constraints that are about several rows: foreign keys, exclusions, and unique ones that are DEFERRABLE.
+//!
+//! While a statement writes, it notes its [`PendingConstraintChecks`]; at its end it carries out the
+//! [actions](super::referential_actions) and looks whether all is well. A child holds its parent's row against removal,
+//! and reads the parent's entry in a unique index, which only deleting the parent or changing its key writes. That read
+//! is validated with the transaction. A parent looks for its [`super::children`].
+//!
+//! What is not well and may wait becomes a [`ConstraintCheck`] of the transaction. A doubt names values, not rows, so it stays right whatever is done next.
+
+use std::collections::{BTreeMap, HashSet};
+
+use bytes::Bytes;
+use quorate_levels::Feature;
+
+use super::children::{Purpose, children};
+use super::exclusion::Exclusion;
+use super::referenced_partitions::by_leaf;
+use super::referential_actions::{Actions, CycleDetector, Firing, Step};
+use super::triggers::is_replica;
+use crate::catalog::definition::column_list;
+use crate::catalog::{Catalog, Constraint, ForeignKey, Index, Link, Role, Table, show_values};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::context::deferred::{ConstraintCheck, check_pending_limit};
+use crate::exec::query::index_reader::row_keys_of;
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::rows::is_identical;
+use crate::parse::ddl::Action;
+use crate::physical::access::Access;
+use crate::physical::index_path::Span;
+use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
+use crate::value::{Row, Value};
+
+/// A referenced key that has gone, and the one that its row has instead.
+pub(crate) type RemovedKey = (Row, Option<Row>);
+
+/// What follows from the changes of one table. Constraints are named by their ids.
+#[derive(Default)]
+pub(crate) struct PendingConstraintChecks {
+    /// Values that rows have got.
+    added: BTreeMap<u32, Vec<Row>>,
+    /// By foreign key and its table.
+    removed: BTreeMap<(u32, u32), Vec<RemovedKey>>,
+    /// Values of `added` that were still in doubt when they were last looked at.
+    unresolved: usize,
+}
+
+impl PendingConstraintChecks {
+    /// Notes what a change of a whole row means for foreign keys. Returns whether a referenced key has gone.
+    pub(crate) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
+        let mut has_gone = false;
+        let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.column_values(columns, row)));
+        for key in table.foreign_keys.iter().filter(|key| !key.is_unenforced) {
+            if let [old, Some(new)] = both(&key.columns)
+                && old.as_ref() != Some(&new)
+                && !table.disabled_foreign_keys.contains(&key.id)
+                && needs_parent(table, key, &new)?
+            {
+                self.note_values(key.id, new);
+            }
+        }
+        for reference in table.references.iter().filter(|it| !it.is_unenforced) {
+            if let [Some(old), new] = both(&reference.referenced)
+                && !new.as_ref().is_some_and(|new| new.iter().zip(&old).all(|(new, old)| is_identical(new, old)))
+                && !old.iter().any(Value::is_null)
+                && !table.disabled_foreign_keys.contains(&reference.foreign_key)
+            {
+                let gone = self.removed.entry((reference.foreign_key, reference.child)).or_default();
+                gone.push((old, new));
+                check_pending_limit(gone.len())?;
+                has_gone = true;
+            }
+        }
+        Ok(has_gone)
+    }
+
+    /// Turns the deletion of `old` from a partition, which was noted last, into an update to `new` for the foreign
+    /// keys that reference an ancestor: the row moves to another partition.
+    pub(super) fn note_move(
+        &mut self,
+        catalog: &Catalog,
+        table: &Table,
+        old: &[Value],
+        new: &[Value],
+    ) -> Result<(), Error> {
+        for reference in &table.references {
+            let key = (reference.foreign_key, reference.child);
+            let [old, new] = [old, new].map(|row| table.column_values(&reference.referenced, row));
+            if catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
+                && let Some(gone) =
+                    self.removed.get_mut(&key).and_then(|gone| gone.last_mut()).filter(|gone| gone.0 == old)
+            {
+                gone.1 = Some(new);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn note_values(&mut self, constraint: u32, values: Row) {
+        self.added.entry(constraint).or_default().push(values);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.removed.is_empty()
+    }
+
+    /// Whether [`PendingConstraintChecks::prune`] is due.
+    pub(super) fn needs_pruning(&self) -> bool {
+        self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
+    }
+
+    /// Forgets the values that are fine already, so that a load of any size takes little memory.
+    pub(super) async fn prune(
+        &mut self,
+        table: u32,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        self.unresolved = 0;
+        self.skip_on_replica(table, context);
+        for mut constraint_check in self.take_checks(table) {
+            constraint_check.narrow(context, transaction).await?;
+            self.unresolved += constraint_check.values.len();
+            self.added.insert(constraint_check.constraint, constraint_check.values);
+        }
+        check_pending_limit(self.unresolved)
+    }
+
+    fn take_checks(&mut self, table: u32) -> Vec<ConstraintCheck> {
+        let got = std::mem::take(&mut self.added);
+        got.into_iter()
+            .map(|(constraint, values)| ConstraintCheck { table, constraint, values, of_parent: false })
+            .collect()
+    }
+
+    /// As in PostgreSQL, `session_replication_role = replica` switches off the checks and actions of foreign keys.
+    fn skip_on_replica(&mut self, table: u32, context: &StatementContext) {
+        if is_replica(context)
+            && context.database.feature_level() >= Feature::Descriptors.level()
+            && let Some(table) = context.catalog.table_by_id(table)
+        {
+            self.removed.clear();
+            self.added.retain(|constraint, _| table.foreign_keys.iter().all(|key| key.id != *constraint));
+        }
+    }
+
+    /// Ends a statement that has written all its rows. Each of its parts comes with its table. Referential actions fire
+    /// triggers only with `firing`. Errors: 23503, 23505, and whatever changing children reports.
+    pub(super) async fn enforce_constraints(
+        mut changed: Vec<(u32, PendingConstraintChecks)>,
+        mut firing: Option<Firing<'_>>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        // Triggers may have changed the rows again.
+        let (mut constraint_checks, mut acted) =
+            (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
+        let mut cycles = CycleDetector::default();
+        while !changed.is_empty() {
+            cycles.next_round();
+            // Locking reads must find the rows that the statement and its triggers have written.
+            transaction.marks().read_as_of(None);
+            let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
+            for (table, mut pending_checks) in std::mem::take(&mut changed) {
+                pending_checks.skip_on_replica(table, context);
+                constraint_checks.extend(pending_checks.take_checks(table));
+                for ((constraint, child), gone) in pending_checks.removed {
+                    let link = context.catalog.link(child, constraint)?;
+                    let (updated, deleted): (Vec<RemovedKey>, _) = gone.into_iter().partition(|(_, new)| new.is_some());
+                    cycles.refuse_cycle(link, &updated)?;
+                    let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
+                    for (action, gone) in steps.into_iter().filter(|(_, gone)| !gone.is_empty()) {
+                        let (old, new): (Vec<Row>, _) = gone.into_iter().unzip();
+                        // The default may be the very key that has gone.
+                        if matches!(action, Action::NoAction | Action::SetDefault) {
+                            constraint_checks.push(ConstraintCheck {
+                                table: child,
+                                constraint,
+                                values: old.clone(),
+                                of_parent: true,
+                            });
+                        }
+                        if action != Action::NoAction {
+                            let step = Step { link, action, old, new };
+                            actions.entry(child).or_default().add(step, context, transaction).await?;
+                        }
+                    }
+                }
+            }
+            let mut moved = Vec::new();
+            for (child, actions) in actions {
+                let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+                let follows = actions.execute(&mut moved, firing, context, transaction).await?;
+                changed.extend(follows.map(|follows| (child, follows)));
+            }
+            for rows in moved {
+                let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+                changed.extend(Box::pin(rows.insert(firing, context, transaction)).await?);
+            }
+            acted |= !changed.is_empty();
+        }
+        for mut constraint_check in constraint_checks {
+            if constraint_check.is_checked_late(context) {
+                context.deferred().queue_check(constraint_check)?;
+                continue;
+            }
+            constraint_check.narrow(context, transaction).await?;
+            if constraint_check.values.is_empty() {
+                continue;
+            }
+            if context.deferred().defers(&constraint_check, &context.catalog) {
+                context.deferred().queue_check(constraint_check)?;
+            } else {
+                constraint_check.report_violation(!acted && !constraint_check.of_parent, context, transaction).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ConstraintCheck {
+    /// Whether it is a child's deferred check that need not be tried now. As in PostgreSQL, the parent is then locked
+    /// only when the constraint is due.
+    fn is_checked_late(&self, context: &StatementContext) -> bool {
+        !self.of_parent
+            && context.settings.isolation() != Isolation::Serializable
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+            && matches!(self.constraint(&context.catalog), Some((_, Constraint::Foreign(_))))
+            && context.deferred().can_queue_unchecked(self, &context.catalog)
+    }
+
+    /// Keeps the values that no parent has, or that several rows have.
+    pub(crate) async fn narrow(
+        &mut self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let values = std::mem::take(&mut self.values);
+        self.values = match self.constraint(&context.catalog) {
+            Some((table, Constraint::Key(index))) if index.role == Role::Exclusion => {
+                Box::pin(Exclusion::new(table, &index, context)?.conflicting(values, transaction)).await?
+            }
+            Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
+            Some((_, Constraint::Foreign(key))) if key.is_unenforced => Vec::new(),
+            Some(_) => {
+                let link = context.catalog.link(self.table, self.constraint)?;
+                find_parents(&context.catalog, link, values, !self.of_parent, transaction).await?
+            }
+            None => Vec::new(),
+        };
+        Ok(())
+    }
+
+    /// After [`ConstraintCheck::narrow`]: the error, if there is one. `has_rows` where it is certain that rows have the values.
+    pub(super) async fn report_violation(
+        &self,
+        has_rows: bool,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let Some(first) = self.values.first() else { return Ok(()) };
+        if let Some((table, Constraint::Key(index))) = self.constraint(&context.catalog) {
+            if index.role != Role::Exclusion {
+                return Err(table.duplicate_key(&index.prefix(first)?));
+            }
+            let exclusion = Exclusion::new(table, &index, context)?;
+            for values in &self.values {
+                Box::pin(exclusion.refuse(values, transaction)).await?;
+            }
+            return Ok(());
+        }
+        let link = context.catalog.link(self.table, self.constraint)?;
+        if has_rows {
+            return Err(missing_parent_error(link, first));
+        }
+        refuse_children(link, &self.values, self.of_parent, context, transaction).await
+    }
+}
+
+async fn duplicated(
+    table: &Table,
+    index: &Index,
+    all: Vec<Row>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    let mut found = Vec::new();
+    for values in all {
+        let scan = Scan::of_prefix(Placement::of_entries(table, index, &values)?, index.prefix(&values)?);
+        let (mut pages, mut entries) = (Scan { limit: Some(2), ..scan }.pages(), 0);
+        while entries < 2
+            && let Some(page) = pages.next(transaction).await?
+        {
+            entries += page.len();
+        }
+        found.extend((entries > 1).then_some(values));
+    }
+    Ok(found)
+}
+
+/// Whether a child with these values refers to anything; 23503 for what MATCH FULL forbids.
+pub(crate) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) -> Result<bool, Error> {
+    let nulls = values.iter().filter(|value| value.is_null()).count();
+    if key.match_full && (1..values.len()).contains(&nulls) {
+        return Err(foreign_key_violation(child, key)
+            .with_detail("MATCH FULL does not allow mixing of null and nonnull key values."));
+    }
+    Ok(nulls == 0)
+}
+
+/// The `values` of `columns` for as many of an index's first parts as there are among them.
+pub(super) fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
+    index
+        .keys
+        .iter()
+        .map_while(|part| Some(values[columns.iter().position(|id| Some(*id) == part.column())?].clone()))
+        .collect()
+}
+
+/// The keys of the entries that parents with these values have in the referenced index.
+pub(super) fn parent_entries(
+    catalog: &Catalog,
+    link: Link<'_>,
+    values: &[Row],
+) -> Result<Vec<(Placement, Bytes)>, Error> {
+    if !link.parent.is_partitioned() {
+        return keys_in(link, link.index, values);
+    }
+    let mut entries = Vec::new();
+    for keys in by_leaf(catalog, link, values.to_vec())?.0 {
+        entries.extend(parent_entries(catalog, keys.link()?, &keys.values)?);
+    }
+    Ok(entries)
+}
+
+fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
+    let span = |values: &Row| Span::of(link.parent, index, &first_parts(index, &link.key.referenced, values));
+    values.iter().map(|values| span(values).map(|span| (span.placement, span.range.start))).collect()
+}
+
+/// The keys that no parent has, each once. Nothing is locked.
+pub(crate) async fn without_parent(
+    catalog: &Catalog,
+    link: Link<'_>,
+    all: Vec<Row>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    find_parents(catalog, link, all, false, transaction).await
+}
+
+/// As [`without_parent`]. If it `holds` the parents, it waits for those who are removing them.
+async fn find_parents(
+    catalog: &Catalog,
+    link: Link<'_>,
+    all: Vec<Row>,
+    holds: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    if !link.parent.is_partitioned() {
+        return find_stored_parents(link, all, holds, transaction).await;
+    }
+    // The bounds at every level decide where a parent is looked for.
+    let levels = catalog.descendants_of(link.parent).into_iter().filter(|table| table.is_partitioned());
+    levels.map(|table| &**table).chain([link.parent]).for_each(|table| transaction.catalog().uses_table(table));
+    let (leaves, mut missing) = by_leaf(catalog, link, all)?;
+    for mut keys in leaves {
+        let values = std::mem::take(&mut keys.values);
+        missing.extend(Box::pin(find_stored_parents(keys.link()?, values, holds, transaction)).await?);
+    }
+    Ok(missing)
+}
+
+async fn find_stored_parents(
+    link: Link<'_>,
+    mut all: Vec<Row>,
+    holds: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    transaction.catalog().uses_table(link.parent);
+    let mut seen = HashSet::new();
+    all.retain(|values| seen.insert(values.clone()));
+    let (mut missing, of_rows) = (Vec::new(), link.parent.row_index().filter(|_| link.index.role == Role::Anchor));
+    for chunk in all.chunks(KEYS_AT_ONCE) {
+        let keys = keys_in(link, link.index, chunk)?;
+        let found = match of_rows.as_ref().filter(|_| holds) {
+            Some(of_rows) => transaction.row_locks().lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
+            None => transaction.get(&keys, ReadMode::Validated).await?,
+        };
+        // Only the entries say where these rows are.
+        if holds && of_rows.is_none() {
+            let entries = keys.into_iter().zip(&found);
+            let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));
+            transaction
+                .row_locks()
+                .lock_parents(&row_keys_of(link.parent, link.index, &Vec::from_iter(entries))?, &[])
+                .await?;
+        }
+        missing.extend(chunk.iter().zip(found).filter(|(_, entry)| entry.is_none()).map(|(values, _)| values.clone()));
+    }
+    Ok(missing)
+}
+
+pub(crate) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Access, Error> {
+    let shared = context.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a table of another catalog"))?;
+    Ok(Access::whole_rows(shared.clone()))
+}
+
+async fn refuse_children(
+    link: Link<'_>,
+    parents: &[Row],
+    blames_parent: bool,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let purpose = Purpose::Restrict { enough: 1, of_parent: blames_parent };
+    match children(link, parents, purpose, context, transaction).await?.first() {
+        Some((_, at)) if blames_parent => Err(still_referenced_error(link, &parents[*at])),
+        Some((_, at)) => Err(missing_parent_error(link, &parents[*at])),
+        None => Ok(()),
+    }
+}
+
+fn foreign_key_violation(child: &Table, key: &ForeignKey) -> Error {
+    let message =
+        format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
+    child.violation(SqlState::FOREIGN_KEY_VIOLATION, &key.name, message)
+}
+
+pub(crate) fn missing_parent_error(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+    let (columns, values) = (column_list(child, &key.columns), show_values(values));
+    foreign_key_violation(child, key)
+        .with_detail(format!("Key ({columns})=({values}) is not present in table \"{}\".", parent.name))
+}
+
+pub(super) fn still_referenced_error(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+    let (columns, values) = (column_list(parent, &key.referenced), show_values(values));
+    let message = format!(
+        "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
+        parent.name, key.name, child.name
+    );
+    let detail = format!("Key ({columns})=({values}) is still referenced from table \"{}\".", child.name);
+    child.violation(SqlState::FOREIGN_KEY_VIOLATION, &key.name, message).with_detail(detail)
+}

@@ -1,0 +1,51 @@
+//! Foreign keys that reference a partitioned table. Each referenced key is looked up in the leaf that it belongs in.
+//!
+//! The foreign key names the partitioned table. Every table below it lists the key among its references, so a change
+//! of a leaf acts on the children like one of an ordinary parent.
+
+use std::collections::BTreeMap;
+
+use crate::catalog::{Catalog, ForeignKey, Link, Table};
+use crate::error::Error;
+use crate::value::Row;
+
+/// The referenced keys that belong in one leaf.
+pub(crate) struct LeafKeys<'c> {
+    child: &'c Table,
+    leaf: &'c Table,
+    /// The foreign key as if it referenced the leaf.
+    key: ForeignKey,
+    pub(crate) values: Vec<Row>,
+}
+
+impl LeafKeys<'_> {
+    pub(crate) fn link(&self) -> Result<Link<'_>, Error> {
+        let index = self.leaf.index_to_reference(&self.key.referenced).ok_or_else(|| {
+            Error::corrupted(format!(
+                "partition \"{}\" has no index for foreign key \"{}\"",
+                self.leaf.name, self.key.name
+            ))
+        })?;
+        Ok(Link { child: self.child, key: &self.key, parent: self.leaf, index })
+    }
+}
+
+/// Groups referenced keys by their leaves. Those that belong in none come second.
+pub(super) fn by_leaf<'c>(
+    catalog: &'c Catalog,
+    link: Link<'c>,
+    all: Vec<Row>,
+) -> Result<(Vec<LeafKeys<'c>>, Vec<Row>), Error> {
+    let (mut groups, mut homeless) = (BTreeMap::<u32, (&Table, Vec<Row>)>::new(), Vec::new());
+    for values in all {
+        match catalog.referenced_leaf(link, &values)? {
+            Some(leaf) => groups.entry(leaf.id).or_insert((leaf, Vec::new())).1.push(values),
+            None => homeless.push(values),
+        }
+    }
+    let keys = groups.into_values().map(|(leaf, values)| {
+        let referenced = leaf.column_ids_of(link.parent, &link.key.referenced)?;
+        Ok(LeafKeys { child: link.child, leaf, key: ForeignKey { referenced, ..link.key.clone() }, values })
+    });
+    Ok((keys.collect::<Result<_, Error>>()?, homeless))
+}

@@ -1,0 +1,430 @@
+//! What foreign keys do to the children of keys that have gone: CASCADE, SET NULL, SET DEFAULT and RESTRICT.
+//!
+//! Cascades go in rounds. In each, the children of all foreign keys are found before any is changed, and a row is
+//! written once. Foreign keys may share columns, and one would take the value that another has written there for a
+//! reference to a different parent.
+//!
+//! The children's [`triggers`] fire as for an UPDATE or DELETE by each foreign key, and share the statement's queue. A
+//! BEFORE trigger cannot keep a child whose parent has gone: that is 23503.
+
+mod moves;
+mod triggers;
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::moves::{MovedRow, MovedRows};
+use self::triggers::ActionTriggers;
+use super::children::{Purpose, children};
+use super::integrity::{PendingConstraintChecks, RemovedKey, still_referenced_error, whole_rows};
+use super::row_writer::{KeyCheck, RowWriter};
+use super::triggers::{TriggerQueue, already_modified};
+use crate::cast::{Cast, CastContext, resolve_cast};
+use crate::catalog::{Catalog, Link, Table};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::context::deferred::check_pending_limit;
+use crate::exec::query::Run;
+use crate::exec::query::evaluate::StoredEvaluator;
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::query::source::{FoundRow, fetch};
+use crate::key::encode_key;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::Target;
+use crate::parse::ddl::{Action, TriggerEvent};
+use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
+use crate::value::{Row, Value};
+
+/// Cascades of fewer rounds are not looked at for circles, which would take memory for every key.
+const ROUNDS_BEFORE_CYCLE_CHECK: u32 = 64;
+
+/// The statement whose referential actions fire triggers, and its queue.
+pub(crate) type Firing<'a> = (&'a Run, &'a mut TriggerQueue);
+
+/// Finds updates that cascade for ever, as when two keys that refer to themselves change places.
+#[derive(Default)]
+pub(crate) struct CycleDetector {
+    rounds: u32,
+    /// By foreign key.
+    seen: HashSet<(u32, RemovedKey)>,
+}
+
+impl CycleDetector {
+    pub(super) fn next_round(&mut self) {
+        self.rounds = self.rounds.saturating_add(1);
+    }
+
+    /// 54000 if a key has changed in the same way before.
+    pub(super) fn refuse_cycle(&mut self, Link { key, .. }: Link<'_>, updated: &[RemovedKey]) -> Result<(), Error> {
+        if self.rounds > ROUNDS_BEFORE_CYCLE_CHECK
+            && !updated.iter().all(|gone| self.seen.insert((key.id, gone.clone())))
+        {
+            let message = format!("the update cascades in a cycle through foreign key \"{}\"", key.name);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .with_hint("Update the keys to unused temporary values first, and then to their final values."));
+        }
+        check_pending_limit(self.seen.len())
+    }
+}
+
+/// The action of one foreign key for some parents, which were all deleted or all updated.
+pub(crate) struct Step<'c> {
+    pub link: Link<'c>,
+    pub action: Action,
+    /// The keys that have gone.
+    pub old: Vec<Row>,
+    /// Those that their rows have instead.
+    pub new: Vec<Option<Row>>,
+}
+
+/// A column that a step sets.
+struct ColumnAssignment {
+    /// Its place in the foreign key.
+    part: usize,
+    position: usize,
+    cast: Cast,
+    default: Expr,
+}
+
+impl<'c> Step<'c> {
+    /// The table that its foreign key was declared on: the child, or a partitioned table above it.
+    fn declaring_table(&self, catalog: &'c Catalog) -> &'c Table {
+        moves::declaring_ancestor(self.link, catalog).map_or(self.link.child, |ancestor| &**ancestor)
+    }
+
+    /// The change that it makes to children.
+    fn event(&self) -> Option<TriggerEvent> {
+        match (self.action, &self.new[0]) {
+            (Action::NoAction | Action::Restrict, _) => None,
+            (Action::Cascade, None) => Some(TriggerEvent::Delete),
+            _ => Some(TriggerEvent::Update),
+        }
+    }
+
+    /// The ids of the columns that it sets, with their ordinals in the foreign key.
+    fn columns(&self) -> impl Iterator<Item = (usize, &usize)> {
+        let key = self.link.key;
+        let all = self.new[0].is_some() || key.set_on_delete.is_empty();
+        key.columns.iter().enumerate().filter(move |(_, id)| all || key.set_on_delete.contains(id))
+    }
+
+    /// The positions of the columns that it updates.
+    fn assigned(&self) -> Vec<usize> {
+        let updated = self.columns().filter(|_| self.event() == Some(TriggerEvent::Update));
+        updated.map(|(_, id)| self.link.child.position(*id)).collect()
+    }
+
+    fn assignments(&self, context: &StatementContext) -> Result<Vec<ColumnAssignment>, Error> {
+        let Link { child, key, parent, .. } = self.link;
+        // As in PostgreSQL, SET DEFAULT takes the defaults of the table that the foreign key was declared on.
+        let declaring = self.declaring_table(&context.catalog);
+        self.columns()
+            .map(|(part, id)| {
+                let position = child.position(*id);
+                let cast =
+                    resolve_cast(&parent.layout[key.referenced[part]], &child.layout[*id], CastContext::Assignment)?;
+                let default =
+                    context.binder().default_of(declaring, declaring.find_column(&child.columns[position].name)?)?;
+                Ok(ColumnAssignment { part, position, cast, default })
+            })
+            .collect()
+    }
+}
+
+/// A row that a step applies to.
+struct Child {
+    key: Bytes,
+    step: usize,
+    /// The place of its parent among those of the step.
+    parent: usize,
+}
+
+/// What is to be done to the rows of one table.
+#[derive(Default)]
+pub(crate) struct Actions<'c> {
+    steps: Vec<Step<'c>>,
+    children: Vec<Child>,
+}
+
+impl<'c> Actions<'c> {
+    /// Finds the children of a step. Errors: 23503, 54000.
+    pub(crate) async fn add(
+        &mut self,
+        step: Step<'c>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        // Earlier steps may take so many out of its way.
+        let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
+        let purpose = match enough {
+            Some(enough) => Purpose::Restrict { enough, of_parent: true },
+            None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
+        };
+        let found = children(step.link, &step.old, purpose, context, transaction).await?;
+        // Statement triggers fire even without children, and for the columns of all steps.
+        if found.is_empty() && step.declaring_table(&context.catalog).triggers.is_empty() {
+            return Ok(());
+        }
+        if let Some((_, first)) = found.first().filter(|_| enough.is_some_and(|enough| found.len() >= enough)) {
+            return Err(still_referenced_error(step.link, &step.old[*first]));
+        }
+        let number = self.steps.len();
+        self.children.extend(found.into_iter().map(|(key, parent)| Child { key, step: number, parent }));
+        self.steps.push(step);
+        check_pending_limit(self.children.len())
+    }
+
+    /// Deletes or changes the children. Gives what follows from that; `None` if there are none. Those that leave their
+    /// partition are added to `moved`.
+    pub(crate) async fn execute(
+        mut self,
+        moved: &mut Vec<MovedRows>,
+        firing: Option<Firing<'_>>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<PendingConstraintChecks>, Error> {
+        let Some(table) = self.steps.first().map(|step| step.link.child) else { return Ok(None) };
+        let access = whole_rows(table, context)?;
+        if self.steps.iter().any(|step| step.action == Action::SetDefault) {
+            context.session_state.sequences.invalidate_epochs();
+        }
+        let target = context.binder().target(access.table.clone())?;
+        let mut children = std::mem::take(&mut self.children);
+        let has_fired = firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused());
+        let triggers = match firing {
+            Some(firing) => Box::pin(ActionTriggers::begin(firing, &target, &self.steps, transaction)).await?,
+            None => None,
+        };
+        // Triggers may have changed children since they were found.
+        let may_be_stale = has_fired || triggers.is_some();
+        let mut changes = ChildChanges {
+            table,
+            steps: &self.steps,
+            assignments: self.steps.iter().map(|step| step.assignments(context)).collect::<Result<_, _>>()?,
+            writer: RowWriter::new(target.clone(), KeyCheck::Statement),
+            evaluator: StoredEvaluator::default(),
+            unchanged: Vec::new(),
+            triggers,
+            target: &target,
+            moved: BTreeMap::new(),
+        };
+        children.sort_by(|a, b| a.key.cmp(&b.key));
+        let rows: Vec<&[Child]> = children.chunk_by(|a, b| a.key == b.key).collect();
+        let deletes = |child: &Child| self.steps[child.step].event() == Some(TriggerEvent::Delete);
+        for chunk in rows.chunks(KEYS_AT_ONCE) {
+            let keys = chunk
+                .iter()
+                .map(|row| Ok((Placement::of_key(table, &row[0].key)?, row[0].key.clone())))
+                .collect::<Result<Vec<_>, Error>>()?;
+            transaction.marks().read_as_of(None);
+            let lock = RowLock::for_change(chunk.iter().any(|row| row.iter().any(deletes)));
+            let locked = fetch(&access, &keys, ReadMode::Lock(lock), transaction).await?;
+            if locked.len() != chunk.len() && !may_be_stale {
+                return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
+            }
+            let runs_between = changes.triggers.as_ref().is_some_and(ActionTriggers::run_between_rows);
+            let watched =
+                MarkGuard { mark: runs_between.then(|| transaction.marks().mark(&[table.storage_id])), transaction };
+            let mut rest = chunk.iter();
+            for old in &locked {
+                let Some(steps) = rest.find(|steps| steps[0].key == old.key) else { break };
+                changes.change(old, steps, may_be_stale, watched.mark, context, watched.transaction).await?;
+            }
+            drop(watched);
+            crate::cancel::yield_now().await;
+        }
+        let mut pending_checks = changes.writer.flush(transaction).await?;
+        changes.unchanged.into_iter().for_each(|(key, values)| pending_checks.note_values(key, values));
+        if let Some(triggers) = changes.triggers {
+            Box::pin(triggers.end(transaction)).await?;
+        }
+        for (ancestor, rows) in changes.moved.into_values() {
+            moved.push(MovedRows::new(rows, table, ancestor)?);
+        }
+        Ok(Some(pending_checks))
+    }
+}
+
+/// Keeps a mark that tells which children BEFORE triggers have written, until it is dropped.
+struct MarkGuard<'a> {
+    transaction: &'a mut dyn Transaction,
+    mark: Option<WriteMark>,
+}
+
+impl Drop for MarkGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(mark) = self.mark {
+            self.transaction.marks().drop_mark(mark);
+        }
+    }
+}
+
+/// Applies the steps of one round to the rows of one table.
+struct ChildChanges<'a, 't> {
+    table: &'a Table,
+    steps: &'a [Step<'a>],
+    /// By step.
+    assignments: Vec<Vec<ColumnAssignment>>,
+    writer: RowWriter,
+    evaluator: StoredEvaluator,
+    /// References that rows have kept, by foreign key. They are checked again.
+    unchanged: Vec<(u32, Row)>,
+    triggers: Option<ActionTriggers<'t>>,
+    target: &'a Target,
+    /// By the id of the ancestor that routes them: the rows that have left this partition.
+    moved: BTreeMap<u32, (Arc<Table>, Vec<MovedRow>)>,
+}
+
+/// The index of a step that has changed a row, and the row as that step found it.
+type Version = (usize, Row);
+
+impl ChildChanges<'_, '_> {
+    /// Changes one row. If it `may_be_stale`, steps apply only as far as it still refers to their parents.
+    async fn change(
+        &mut self,
+        old: &FoundRow,
+        children: &[Child],
+        may_be_stale: bool,
+        mark: Option<WriteMark>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (table, steps) = (self.table, self.steps);
+        // Versions are kept only for triggers.
+        let (mut new, mut applied, mut versions) = (Some(old.row.clone()), Vec::new(), Vec::<Version>::new());
+        for child in children {
+            let (step, Some(row)) = (&steps[child.step], &mut new) else { break };
+            let reference = table.column_values(&step.link.key.columns, &old.row);
+            if may_be_stale && encode_key(0, &reference)? != encode_key(0, &step.old[child.parent])? {
+                continue;
+            }
+            if !versions.is_empty() {
+                self.writer.generate(row, context)?;
+            }
+            // As in PostgreSQL, a row that an earlier step has made refer to something else is left alone.
+            if table.column_values(&step.link.key.columns, row) != reference {
+                continue;
+            }
+            applied.push((step, reference));
+            let before = self.triggers.is_some().then(|| row.clone());
+            if !self.apply(child, row, context, transaction).await? {
+                new = None;
+            }
+            let Some((triggers, before)) = self.triggers.as_mut().zip(before) else { continue };
+            if let Some(mark) = mark {
+                if transaction.marks().written_since(mark, &old.key)? {
+                    return Err(already_modified("updated"));
+                }
+                if !Box::pin(triggers.before_row(child.step, &before, new.as_mut(), transaction)).await? {
+                    new = Some(before);
+                    continue;
+                }
+                if transaction.marks().written_since(mark, &old.key)? {
+                    return Err(already_modified(if new.is_some() { "updated" } else { "deleted" }));
+                }
+            }
+            versions.push((child.step, before));
+        }
+        // A trigger may keep the reference, and the child's type may round the new key to the one that has gone.
+        let is_changed = if self.triggers.is_some() { !versions.is_empty() } else { !applied.is_empty() };
+        let ancestor = applied.iter().find_map(|(step, _)| moves::declaring_ancestor(step.link, &context.catalog));
+        for (step, reference) in applied {
+            let key = step.link.key;
+            if new.as_ref().is_some_and(|row| table.column_values(&key.columns, row) == reference) {
+                self.unchanged.extend((step.action != Action::SetDefault).then_some((key.id, reference)));
+            }
+        }
+        if !is_changed {
+            return Ok(());
+        }
+        if let Some((ancestor, row)) = ancestor.zip(new.as_mut()) {
+            self.writer.generate(row, context)?;
+            if !self.target.partition_constraint.contains(&Scope::of(context), row)? {
+                let new = std::mem::take(row);
+                return Box::pin(self.move_out(old, new, versions, ancestor, context, transaction)).await;
+            }
+        }
+        self.writer.change(Some(old), new.as_deref_mut(), context, transaction).await?;
+        if mark.is_some() {
+            self.writer.write_buffered(transaction).await?;
+        }
+        if versions.is_empty() {
+            Ok(())
+        } else {
+            Box::pin(self.after_row(&versions, new.as_deref(), transaction)).await
+        }
+    }
+
+    /// Carries out one step on a row in memory. Returns `false` if it deletes the row.
+    async fn apply(
+        &mut self,
+        child: &Child,
+        row: &mut [Value],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        let Step { link, action, old, new } = &self.steps[child.step];
+        let parent = match (action, &new[child.parent]) {
+            (Action::Restrict, _) => return Err(still_referenced_error(*link, &old[child.parent])),
+            (Action::Cascade, None) => return Ok(false),
+            (_, parent) => parent,
+        };
+        for ColumnAssignment { part, position, cast, default } in &self.assignments[child.step] {
+            row[*position] = match (action, parent) {
+                (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
+                (Action::SetDefault, _) => self.evaluator.value(default, &[], context, transaction).await?,
+                _ => Value::Null,
+            };
+        }
+        Ok(true)
+    }
+
+    /// Queues the AFTER triggers for the change from each version of a row to the next, and finally to `last`.
+    async fn after_row(
+        &mut self,
+        versions: &[Version],
+        last: Option<&[Value]>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let Some(triggers) = &mut self.triggers else { return Ok(()) };
+        for (at, (step, old)) in versions.iter().enumerate() {
+            let rows = [Some(&old[..]), versions.get(at + 1).map(|(_, next)| &next[..]).or(last)];
+            triggers.after_row(*step, rows, transaction).await?;
+            triggers.capture(*step, rows)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`]. For
+    /// triggers, the last step makes the move.
+    async fn move_out(
+        &mut self,
+        old: &FoundRow,
+        new: Row,
+        mut versions: Vec<Version>,
+        ancestor: &Arc<Table>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let last = versions.pop();
+        if let Some((triggers, (step, row))) = self.triggers.as_mut().zip(last.as_ref())
+            && !triggers.before_row(*step, row, None, transaction).await?
+        {
+            // The row keeps its references, which are checked again.
+            let keys = self.steps.iter().map(|step| step.link.key);
+            self.unchanged.extend(keys.map(|key| (key.id, self.table.column_values(&key.columns, &old.row))));
+            return Ok(());
+        }
+        self.writer.change(Some(old), None, context, transaction).await?;
+        self.writer.note_move(&old.row, &new, context)?;
+        self.after_row(&versions, last.as_ref().map(|(_, row)| &row[..]), transaction).await?;
+        if let Some((triggers, (step, row))) = self.triggers.as_mut().zip(last.as_ref()) {
+            triggers.after_row(*step, [Some(row), None], transaction).await?;
+        }
+        let (_, rows) = self.moved.entry(ancestor.id).or_insert_with(|| (ancestor.clone(), Vec::new()));
+        rows.push(MovedRow { old: last.map(|(_, row)| row), new });
+        Ok(())
+    }
+}

@@ -1,0 +1,695 @@
+//! The one way by which rows change. INSERT, UPDATE, DELETE, COPY and rewrites hand the old and the new row to [`RowWriter::change`], both whole, so
+//! that whatever has to hold for a table's rows is seen to here: generated columns, checks, entries of indexes, and what [`super::integrity`] has
+//! to know. Where a row goes follows from its key alone ([`Placement::of_key`]).
+//!
+//! Uniqueness: in a block, the first rows of an INSERT are looked up before they are written, so that a duplicate is reported by the
+//! statement that makes it. A statement with many rows then writes without looking, as does one that commits by itself; the leaders refuse
+//! an existing key when the writes reach them, at the latest on commit ([`Transaction::put`]).
+//!
+//! After an error some of the statement's rows may be written: the transaction is rolled back, at least to a savepoint.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_levels::Feature;
+use quorate_sql_types::extended::xid::Xid;
+
+use super::change_capture::{ChangeCapture, check_publications};
+use super::exclusion::group_lock;
+use super::integrity::PendingConstraintChecks;
+use super::row_limits;
+use crate::catalog::{Check, Index, Role, Table, show_values};
+use crate::context::SessionInfo as _;
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::query::evaluate::StoredEvaluator;
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::query::source::FoundRow;
+use crate::exec::rows::is_identical;
+use crate::key;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::{BoundIndex, Record, ShadowTarget, Target};
+use crate::statistics::TableCounters;
+use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
+use crate::value::{Row, Value};
+
+/// Rows that are looked up and written in one go.
+const CHUNK_ROWS: u64 = 500;
+/// Rows of a statement that are looked up before they are written.
+const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
+/// Beyond so many bytes, changed unique values do not wait for the end of their statement.
+const REKEYED_BYTES_MAX: usize = 16 << 20;
+
+/// Who finds out that the key of an inserted row is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyCheck {
+    /// The statement for its first rows, the storage for the others.
+    Statement,
+    /// The storage, which costs no read.
+    Storage,
+}
+
+/// Rows and entries that are written later.
+#[derive(Default)]
+struct WriteBuffer {
+    records: Vec<Record>,
+    bytes: usize,
+}
+
+impl WriteBuffer {
+    fn push(&mut self, record: Record) {
+        self.bytes += size_of::<Record>() + record.key.len() + record.value.len();
+        self.records.push(record);
+    }
+
+    /// Looks the exclusive keys up, and writes all if those are free.
+    async fn write(&mut self, table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        for records in std::mem::take(self).records.chunks(KEYS_AT_ONCE) {
+            let keys: Vec<_> = records
+                .iter()
+                .filter(|record| record.exclusive)
+                .map(|record| (record.placement, record.key.clone()))
+                .collect();
+            if !keys.is_empty() {
+                let there = transaction.get(&keys, ReadMode::UniqueCheck).await?;
+                let mut seen = HashSet::with_capacity(keys.len());
+                if let Some(((_, key), _)) =
+                    keys.iter().zip(there).find(|((_, key), there)| there.is_some() || !seen.insert(&key[..]))
+                {
+                    return Err(table.duplicate_key(key));
+                }
+            }
+            for record in records {
+                transaction.put(record.placement, record.key.clone(), Some(record.value.clone()), false).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A row's key, and the whole row.
+type KeyedRow<'a> = (&'a [u8], &'a [Value]);
+
+/// What becomes of a row.
+#[derive(Clone, Copy, PartialEq)]
+enum ChangeKind {
+    Inserted,
+    /// It keeps its key.
+    Updated,
+    /// It gets another key, or goes.
+    Moved,
+}
+
+/// Changes the rows of one table for one statement, which is complete only after [`RowWriter::finish`].
+pub(crate) struct RowWriter {
+    target: Arc<Target>,
+    /// How many more inserted rows are looked up.
+    to_check: u64,
+    /// Whether `to_check` starts over when it runs out.
+    checks_all: bool,
+    /// Inserted rows with their entries, which wait to be looked up together.
+    inserted: WriteBuffer,
+    /// Rows whose key changes, with their entries. They come when all old ones have gone, so that `SET id = id + 1` neither meets them again nor finds
+    /// duplicates of its own making.
+    moved: WriteBuffer,
+    /// Exclusive entries of updated rows, which wait for the latter reason.
+    rekeyed: WriteBuffer,
+    /// Below serializable, the first exclusive entries that were removed. They are locked, so that whoever wants them waits instead of spoiling the commit.
+    removed_unique_keys: Vec<(Placement, Bytes)>,
+    /// Updated rows whose primary key or referenced key has changed. They need a stronger lock than the UPDATE took.
+    with_new_keys: Vec<(Placement, Bytes)>,
+    pending_checks: PendingConstraintChecks,
+    counters: TableCounters,
+    evaluator: StoredEvaluator,
+    /// Set while a replication slot may need the changes.
+    capture: Option<Box<ChangeCapture>>,
+    /// The rows are stored ones. Their generated columns and checks could give other results today.
+    keeps_values: bool,
+}
+
+impl RowWriter {
+    /// Follows the deletion of a row that moves to another partition, where it is `new`.
+    pub(super) fn note_move(&mut self, old: &[Value], new: &[Value], context: &StatementContext) -> Result<(), Error> {
+        self.pending_checks.note_move(&context.catalog, &self.target.table, old, new)
+    }
+
+    pub(crate) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
+        // A hidden row id is new by its making.
+        let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
+        let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
+        let (inserted, moved, rekeyed, pending_checks) = Default::default();
+        RowWriter {
+            capture: target.table.is_captured.then(|| Box::new(ChangeCapture::new(&target.table))),
+            target,
+            to_check,
+            checks_all: false,
+            inserted,
+            moved,
+            rekeyed,
+            removed_unique_keys: Vec::new(),
+            with_new_keys: Vec::new(),
+            pending_checks,
+            counters: TableCounters::default(),
+            evaluator: StoredEvaluator::default(),
+            keeps_values: false,
+        }
+    }
+
+    /// A writer that copies the table's own rows to new storage, which is no change for replication.
+    pub(crate) fn for_rewrite(target: Arc<Target>, keeps_values: bool) -> RowWriter {
+        RowWriter { capture: None, keeps_values, ..RowWriter::new(target, KeyCheck::Storage) }
+    }
+
+    /// Declares that the statement both inserts rows and changes others, in no certain order.
+    pub(super) fn mix_changes(&mut self) {
+        self.capture.iter_mut().for_each(|capture| capture.keys.watches_inserts = true);
+    }
+
+    /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
+    pub(super) fn check_all_keys(&mut self) {
+        self.checks_all = true;
+    }
+
+    /// Replaces `old` by `new`: without an old row it inserts, without a new one it deletes. Rows have all columns of the table, in its order and of
+    /// their types; generated ones are filled in here.
+    ///
+    /// # Errors
+    /// 23502, 23514, 54000; 23505, perhaps for an earlier row.
+    pub(crate) async fn change(
+        &mut self,
+        old: Option<&FoundRow>,
+        mut new: Option<&mut [Value]>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let target = self.target.clone();
+        let table = &target.table;
+        let is_whole = |row: &[Value]| row.len() == table.columns.len();
+        assert!(
+            old.is_none_or(|old| is_whole(&old.row)) && new.as_deref().is_none_or(is_whole),
+            "rows that change are whole"
+        );
+        let before = old.map(|old| &old.row[..]);
+        match &mut new {
+            // A new primary key may have made columns NOT NULL.
+            Some(new) if self.keeps_values => check_not_null(table, new)?,
+            Some(new) if target.must_await => Box::pin(self.complete(before, new, context, transaction)).await?,
+            Some(new) => complete(&target, &Scope::of(context), before, new)?,
+            None => {}
+        }
+        let new = new.as_deref();
+        let count = match (old, new) {
+            (None, _) => &mut self.counters.inserted,
+            (_, None) => &mut self.counters.deleted,
+            _ => &mut self.counters.updated,
+        };
+        *count += 1;
+        if *count == 1 && old.is_some() && context.catalog.has_publications() {
+            check_publications(&context.catalog, table, new.is_none())?;
+        }
+        crate::exec::query::tracing::trace_change(table, before, new, context);
+        quorate_budget::check()?;
+        if let Some(old) = old {
+            context.session_state.cursor_rows.note_change(&old.key);
+        }
+        let loses_referenced_key = self.pending_checks.note(table, before, new)?;
+        let (change_kind, record) = match (old, new) {
+            (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
+                let value = encode(&target, (&old.key, new), None, context)?;
+                (
+                    ChangeKind::Updated,
+                    Some(Record { placement: old.placement, key: old.key.clone(), value, exclusive: false }),
+                )
+            }
+            _ => (
+                old.map_or(ChangeKind::Inserted, |_| ChangeKind::Moved),
+                new.map(|new| new_row(&target, new, context, transaction)).transpose()?,
+            ),
+        };
+        if let (Some(old), Some(_)) = (old, new)
+            && (loses_referenced_key || (change_kind == ChangeKind::Moved && !transaction.statement().may_skip_locks()))
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+        {
+            self.with_new_keys.push((old.placement, old.key.clone()));
+            if self.with_new_keys.len() == KEYS_AT_ONCE {
+                Box::pin(self.lock_changed_keys(transaction)).await?;
+            }
+        }
+        let captured = self.capture.is_some().then(|| new.zip(record.as_ref().map(|record| record.value.clone())));
+        if let (ChangeKind::Moved, Some(old)) = (change_kind, old) {
+            self.capture.iter_mut().for_each(|capture| capture.keys.note_freed(&old.key));
+            transaction.put(old.placement, old.key.clone(), None, false).await?;
+        }
+        let key = record
+            .as_ref()
+            .filter(|_| !target.indexes.is_empty() || target.shadow_target.is_some())
+            .map(|record| record.key.clone());
+        if let Some(record) = record {
+            if record.exclusive {
+                context.session_state.routines.note_new_key(&record.key);
+            }
+            self.put(record, change_kind, transaction).await?;
+        }
+        if !target.indexes.is_empty() {
+            let old = old.map(|old| (&old.key[..], &old.row[..]));
+            Box::pin(self.change_entries(&target, [old, key.as_deref().zip(new)], change_kind, context, transaction))
+                .await?;
+        }
+        if let Some(twins) = &target.shadow_target {
+            Box::pin(self.change_shadow_row(twins, old, key.as_deref().zip(new), change_kind, context, transaction))
+                .await?;
+        }
+        if let (Some(capture), Some(new)) = (&mut self.capture, captured) {
+            Box::pin(capture.log(&target, before, new, context, transaction)).await?;
+        }
+        if change_kind == ChangeKind::Inserted && self.to_check > 0 {
+            self.to_check -= 1;
+            if self.to_check.is_multiple_of(CHUNK_ROWS) {
+                self.inserted.write(table, transaction).await?;
+            }
+            // A savepoint or a handler can recover only from an error that the statement itself reports.
+            let may_recover = context.nesting.in_subtransaction || context.nesting.below_savepoint;
+            if self.to_check == 0 && (self.checks_all || may_recover) {
+                self.to_check = CHECKED_ROWS;
+            }
+        }
+        // What is held back could not be seen by it.
+        if self.pending_checks.needs_pruning() && self.moved.bytes == 0 {
+            self.inserted.write(table, transaction).await?;
+            Box::pin(self.pending_checks.prune(table.id, context, transaction)).await?;
+        }
+        Ok(())
+    }
+
+    /// Computes the generated columns of a whole row.
+    pub(super) fn generate(&self, row: &mut [Value], context: &StatementContext) -> Result<(), Error> {
+        generate(&self.target, &Scope::of(context), row)
+    }
+
+    /// As [`complete`], for checks that may call routines.
+    pub(crate) async fn complete(
+        &mut self,
+        old: Option<&[Value]>,
+        row: &mut [Value],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (target, scope) = (&*self.target, Scope::of(context));
+        generate(target, &scope, row)?;
+        for check in due_domain_checks(target, old, row) {
+            self.evaluator.value(check, row, context, transaction).await?;
+        }
+        check_not_null(&target.table, row)?;
+        for (check, condition) in target.table.checks.iter().zip(&target.checks) {
+            let holds = if condition.must_await() {
+                self.evaluator.value(condition, row, context, transaction).await?
+            } else {
+                check.semantics.or_on_invalid_regex(|| condition.eval(&scope, row))?
+            };
+            if holds == Value::Bool(false) {
+                return Err(violation(&target.table, check, row));
+            }
+        }
+        target.check_partition(&scope, row)
+    }
+
+    async fn change_shadow_row(
+        &mut self,
+        twins: &ShadowTarget,
+        old: Option<&FoundRow>,
+        new: Option<KeyedRow<'_>>,
+        change_kind: ChangeKind,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        // A row that cannot be converted has no twin.
+        let before = old.and_then(|old| shadow_row(twins, (&old.key, &old.row), None, context).ok());
+        let after = new.map(|new| shadow_row(twins, new, None, context)).transpose()?;
+        if let (ChangeKind::Moved, Some((record, _))) = (change_kind, &before) {
+            transaction.put(record.placement, record.key.clone(), None, false).await?;
+        }
+        if let Some((record, _)) = &after {
+            self.put(record.clone(), change_kind, transaction).await?;
+        }
+        let rows =
+            [&before, &after].map(|shadow_row| shadow_row.as_ref().map(|(record, row)| (&record.key[..], &row[..])));
+        self.change_entries(&twins.target, rows, change_kind, context, transaction).await
+    }
+
+    async fn change_entries(
+        &mut self,
+        target: &Target,
+        [old, new]: [Option<KeyedRow<'_>>; 2],
+        change_kind: ChangeKind,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let scope = Scope::of(context);
+        for bound in &target.indexes {
+            if let (ChangeKind::Updated, Some((_, old)), Some((_, new))) = (change_kind, old, new)
+                && bound.is_unaffected(old, new)
+            {
+                continue;
+            }
+            let (table, index) = (&target.table, &bound.index);
+            if index.is_inverted() {
+                Box::pin(self.change_terms(table, bound, [old, new], change_kind, &scope, transaction)).await?;
+                continue;
+            }
+            let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
+                // A row from before the index may be one that can have no entry.
+                Some(Err(_)) if index.building => None,
+                before => before.transpose()?.flatten(),
+            };
+            let after = new.map(|(key, row)| bound.entry(table, &scope, key, row)).transpose()?.flatten();
+            if before == after {
+                continue;
+            }
+            if let Some(capture) = self.capture.as_mut().filter(|_| index.role == Role::Exclusion) {
+                capture.keys.note_excluded(before.is_none() && change_kind == ChangeKind::Inserted, after.is_none());
+            }
+            if let Some(before) = before {
+                let is_weak = context.settings.isolation() != Isolation::Serializable;
+                if is_weak
+                    && before.exclusive
+                    && index.role != Role::Anchor
+                    && self.removed_unique_keys.len() < KEYS_AT_ONCE
+                {
+                    self.removed_unique_keys.push((before.placement, before.key.clone()));
+                }
+                if is_weak && index.role == Role::Exclusion && self.removed_unique_keys.len() < KEYS_AT_ONCE {
+                    let values = index.values(&before.key)?;
+                    let lock = index.is_full_key(&values).then(|| group_lock(table, index, &values)).transpose()?;
+                    self.removed_unique_keys.extend(lock.filter(|lock| !self.removed_unique_keys.contains(lock)));
+                }
+                self.capture
+                    .iter_mut()
+                    .filter(|_| before.exclusive)
+                    .for_each(|capture| capture.keys.note_freed(&before.key));
+                remove(index, before, is_weak, transaction).await?;
+            }
+            let Some(mut after) = after else { continue };
+            if index.is_checked_by_scan()
+                && let values = index.values(&after.key)?
+                && index.is_full_key(&values)
+            {
+                self.pending_checks.note_values(index.id, values);
+            }
+            // The row's own key is looked at.
+            after.exclusive &= index.role != Role::Anchor;
+            self.put(after, change_kind, transaction).await?;
+        }
+        if self.rekeyed.bytes > REKEYED_BYTES_MAX {
+            self.rekeyed.write(&self.target.table, transaction).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes only those entries of an inverted index that differ between the two rows.
+    async fn change_terms(
+        &mut self,
+        table: &Table,
+        bound: &BoundIndex,
+        [old, new]: [Option<KeyedRow<'_>>; 2],
+        change_kind: ChangeKind,
+        scope: &Scope<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let (ChangeKind::Updated, Some((_, old)), Some((_, new))) = (change_kind, old, new)
+            && bound.has_same_texts(old, new)
+        {
+            return Ok(());
+        }
+        let entries =
+            |row: Option<KeyedRow<'_>>| row.map_or(Ok(Vec::new()), |(key, row)| bound.entries(table, scope, key, row));
+        let before = match entries(old) {
+            // A row from before the index may be one that can have no entries.
+            Err(_) if bound.index.building => Vec::new(),
+            before => before?,
+        };
+        let after = entries(new)?;
+        let lacks = |entries: &[Record], entry: &Record| entries.binary_search_by(|it| it.key.cmp(&entry.key)).is_err();
+        for entry in &before {
+            if lacks(&after, entry) {
+                transaction.put(entry.placement, entry.key.clone(), None, false).await?;
+            }
+        }
+        for entry in after {
+            if lacks(&before, &entry) {
+                self.put(entry, change_kind, transaction).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn put(
+        &mut self,
+        record: Record,
+        change_kind: ChangeKind,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let Some(capture) = self.capture.as_mut().filter(|_| record.exclusive) {
+            capture.keys.note_taken(&record.key, change_kind == ChangeKind::Inserted);
+        }
+        match change_kind {
+            ChangeKind::Inserted if self.to_check > 0 => self.inserted.push(record),
+            ChangeKind::Updated if record.exclusive => self.rekeyed.push(record),
+            ChangeKind::Moved => self.moved.push(record),
+            ChangeKind::Inserted | ChangeKind::Updated => {
+                transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?
+            }
+        }
+        Ok(())
+    }
+
+    /// Bytes that are held until the end of the statement, however many they become.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.moved.bytes
+    }
+
+    /// Locks a row that moves to another partition like one whose primary key changes.
+    pub(super) async fn lock_for_move(
+        &mut self,
+        old: &FoundRow,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if !transaction.statement().may_skip_locks()
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+        {
+            self.with_new_keys.push((old.placement, old.key.clone()));
+        }
+        if self.with_new_keys.len() == KEYS_AT_ONCE { self.lock_changed_keys(transaction).await } else { Ok(()) }
+    }
+
+    /// Waits for those who hold the rows with changed keys as FOR KEY SHARE does.
+    async fn lock_changed_keys(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let mode = ReadMode::Lock(RowLock { strength: LockStrength::Move, ..RowLock::EXCLUSIVE });
+        transaction.get(&std::mem::take(&mut self.with_new_keys), mode).await.map(drop)
+    }
+
+    /// Writes what was held back, so that a routine can see it.
+    pub(super) async fn write_buffered(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        if !self.with_new_keys.is_empty() {
+            Box::pin(self.lock_changed_keys(transaction)).await?;
+        }
+        if !self.removed_unique_keys.is_empty() && !transaction.statement().is_optimistic() {
+            transaction.get(&std::mem::take(&mut self.removed_unique_keys), ReadMode::UniqueRemoval).await?;
+        }
+        for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
+            if held.bytes > 0 {
+                held.write(&self.target.table, transaction).await?;
+            }
+        }
+        if let Some(capture) = self.capture.as_mut().filter(|capture| capture.holds_changes()) {
+            Box::pin(capture.flush(self.target.table.id, transaction)).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
+    pub(crate) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<PendingConstraintChecks, Error> {
+        self.write_buffered(transaction).await?;
+        Ok(std::mem::take(&mut self.pending_checks))
+    }
+
+    /// As [`RowWriter::flush`], for a statement: it also counts the changes. Returns the table's id too.
+    pub(super) async fn finish_part(
+        &mut self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(u32, PendingConstraintChecks), Error> {
+        context.count(&self.target.table, std::mem::take(&mut self.counters));
+        Ok((self.target.table.id, self.flush(transaction).await?))
+    }
+
+    /// Writes what was held back, and sees to foreign keys. No triggers fire.
+    ///
+    /// # Errors
+    /// 23505, 23503.
+    pub(crate) async fn finish(
+        &mut self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let changed = self.finish_part(context, transaction).await?;
+        if changed.1.is_empty() {
+            return Ok(());
+        }
+        Box::pin(PendingConstraintChecks::enforce_constraints(vec![changed], None, context, transaction)).await
+    }
+}
+
+/// While an index is built, an exclusive entry may be that of a duplicate which came since. Removing it would let that one slip past the builder.
+///
+/// An absent entry is deleted all the same, which tells the builder that its row has changed (rule 29, bulk backfill).
+/// The lock keeps the builder from writing the entry meanwhile, which would fail this transaction.
+async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    if index.building && entry.exclusive {
+        let lock = if is_weak { ReadMode::UniqueCheck } else { ReadMode::EXCLUSIVE };
+        let stored = transaction.get(&[(entry.placement, entry.key.clone())], lock).await?;
+        if stored.into_iter().flatten().any(|value| value != entry.value) {
+            return Ok(());
+        }
+    }
+    transaction.put(entry.placement, entry.key, None, false).await
+}
+
+/// The twin of a row, as it is stored and whole. `xmin` is the row's version unless the transaction has written it.
+pub(crate) fn shadow_row(
+    twins: &ShadowTarget,
+    (key, old): KeyedRow<'_>,
+    xmin: Option<Xid>,
+    context: &StatementContext,
+) -> Result<(Record, Row), Error> {
+    let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
+    if let Some((column, value)) = &twins.conversion {
+        twins.semantics.apply(|| {
+            row[*column] = value.eval(&scope, old)?;
+            complete(&twins.target, &scope, None, &mut row)
+        })?;
+    }
+    let key = table.shadow_key(key);
+    Ok((
+        Record {
+            placement: Placement::of_key(table, &key)?,
+            value: encode(&twins.target, (&key, &row), xmin, context)?,
+            key,
+            exclusive: false,
+        },
+        row,
+    ))
+}
+
+/// Storage picks an id's slot in a set that the transaction writes to. At a home that is always the same set, where
+/// the rows would stay when their table spreads, so these ids take all slots in turn.
+fn new_row_id(table: &Table, transaction: &mut dyn Transaction) -> [u8; 16] {
+    let mut id = transaction.new_row_id();
+    if table.home.is_some() {
+        let slot = u16::from_be_bytes([id[14], id[15]]) % key::SLOTS;
+        id[..2].copy_from_slice(&slot.to_be_bytes());
+    }
+    id
+}
+
+fn new_row(
+    target: &Target,
+    row: &[Value],
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<Record, Error> {
+    let table = &target.table;
+    let key = match table.primary_key {
+        Some(_) => table.key_of(row)?,
+        None => [&key::storage_prefix(table.storage_id)[..], &new_row_id(table, transaction)].concat().into(),
+    };
+    key::check_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
+    Ok(Record {
+        placement: Placement::of_key(table, &key)?,
+        value: encode(target, (&key, row), None, context)?,
+        key,
+        exclusive: table.primary_key.is_some(),
+    })
+}
+
+/// Works out the generated columns of a whole row, and looks at what has to hold of it alone (23502, 23514).
+pub(crate) fn complete(
+    target: &Target,
+    scope: &Scope<'_>,
+    old: Option<&[Value]>,
+    row: &mut [Value],
+) -> Result<(), Error> {
+    generate(target, scope, row)?;
+    due_domain_checks(target, old, row).try_for_each(|check| check.value(scope, row).map(drop))?;
+    check_not_null(&target.table, row)?;
+    for (check, condition) in target.table.checks.iter().zip(&target.checks) {
+        if check.semantics.or_on_invalid_regex(|| condition.value(scope, row)?.as_bool())? == Some(false) {
+            return Err(violation(&target.table, check, row));
+        }
+    }
+    target.check_partition(scope, row)
+}
+
+/// The checks of the columns that get a new value. A stored one may violate a NOT VALID constraint.
+fn due_domain_checks<'a>(
+    target: &'a Target,
+    old: Option<&'a [Value]>,
+    new: &'a [Value],
+) -> impl Iterator<Item = &'a Expr> {
+    let is_kept = move |column: usize| old.is_some_and(|old| is_identical(&old[column], &new[column]));
+    target.domain_checks.iter().filter(move |(column, _)| !is_kept(*column)).map(|(_, check)| check)
+}
+
+fn generate(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
+    let grid = scope.context.grid_semantics();
+    row_limits::round_wide_numbers(row, grid);
+    for (position, expr) in &target.generated {
+        row[*position] = target.table.columns[*position].semantics.or_on_invalid_regex(|| expr.eval(scope, row))?;
+        row_limits::round_wide_numbers(&mut row[*position..=*position], grid);
+    }
+    Ok(())
+}
+
+fn with_failing_row(error: Error, row: &[Value]) -> Error {
+    error.with_detail(format!("Failing row contains ({}).", show_values(row)))
+}
+
+fn check_not_null(table: &Table, row: &[Value]) -> Result<(), Error> {
+    let Some((column, _)) = table.columns.iter().zip(row).find(|(column, value)| column.not_null && value.is_null())
+    else {
+        return Ok(());
+    };
+    let message =
+        format!("null value in column \"{}\" of relation \"{}\" violates not-null constraint", column.name, table.name);
+    let error = Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&*table.schema.name, &table.name);
+    Err(with_failing_row(error.with_column(&column.name), row))
+}
+
+fn violation(table: &Table, check: &Check, row: &[Value]) -> Error {
+    let message = format!("new row for relation \"{}\" violates check constraint \"{}\"", table.name, check.name);
+    with_failing_row(table.violation(SqlState::CHECK_VIOLATION, &check.name, message), row)
+}
+
+/// The stored form of a row. Without `xmin`, it gets the transaction's version.
+fn encode(
+    target: &Target,
+    (key, row): KeyedRow<'_>,
+    xmin: Option<Xid>,
+    context: &StatementContext,
+) -> Result<Bytes, Error> {
+    let (Target { table, codec, .. }, level) = (target, context.database.feature_level());
+    let xmin = if level >= Feature::RowVersions.level() { xmin.or_else(|| context.written_xmin()) } else { None };
+    let encoded = if table.layout.len() == table.columns.len() {
+        codec.encode_version(row, xmin)?
+    } else {
+        // Dropped columns keep their places in stored rows.
+        let mut whole = vec![Value::Null; table.layout.len()];
+        for (column, value) in table.columns.iter().zip(row) {
+            whole[column.id] = value.clone();
+        }
+        codec.encode_version(&whole, xmin)?
+    };
+    row_limits::check(table, row, key.len() + encoded.len() - xmin.map_or(0, |_| size_of::<Xid>()), level)?;
+    Ok(encoded)
+}

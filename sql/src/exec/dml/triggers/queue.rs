@@ -1,0 +1,212 @@
+//! The AFTER triggers that wait for the end of a statement, and their transition tables.
+//!
+//! Row events are spooled. They and the transition tables count against the session's memory (53200).
+
+use std::sync::Arc;
+
+use super::{call, firing};
+use crate::cancel::{check_interrupt, yield_now};
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::exec::context::deferred::DeferredEvent;
+use crate::exec::dml::input_spool::InputSpool;
+use crate::exec::query::Run;
+use crate::exec::rows::BATCH_ROWS;
+use crate::parse::ddl::TriggerEvent;
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// The changes of one kind to one table, by all parts of a statement and its referential actions.
+struct ChangeSet {
+    table: Arc<Table>,
+    event: TriggerEvent,
+    /// Whether its BEFORE STATEMENT triggers have fired. They do not if the table changes only through an ancestor.
+    has_begun: bool,
+    /// The old and the new transition table, where a trigger names one.
+    transitions: [Option<Arc<Vec<Row>>>; 2],
+}
+
+/// The AFTER STATEMENT triggers of one change set.
+struct StatementEvent {
+    /// The number of row events that fire before it.
+    after_rows: usize,
+    set: usize,
+    triggers: Vec<usize>,
+}
+
+/// The queued events of a statement. Triggers are named by their ordinals in their table.
+#[derive(Default)]
+pub(crate) struct TriggerQueue {
+    sets: Vec<ChangeSet>,
+    /// Each has the old row and the new row as far as they exist, the triggers, and last the index of its set.
+    rows: InputSpool,
+    row_count: usize,
+    statements: Vec<StatementEvent>,
+}
+
+fn number(index: usize) -> Value {
+    Value::Int64(index as i64)
+}
+
+fn index(value: Option<&Value>) -> Result<usize, Error> {
+    let number = value.and_then(Value::as_i64).ok_or_else(|| Error::internal("a queued trigger event is damaged"))?;
+    Ok(number as usize)
+}
+
+impl TriggerQueue {
+    /// Whether the statement has changed no table with triggers.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.sets.is_empty()
+    }
+
+    /// The index of the set for changes of this kind to this table, which is added if they are the first.
+    pub(super) fn set_of(&mut self, table: &Arc<Table>, event: TriggerEvent) -> usize {
+        if let Some(set) = self.sets.iter().position(|set| set.table.id == table.id && set.event == event) {
+            return set;
+        }
+        let triggers = || table.triggers.iter().filter(|trigger| trigger.events.contains(&event));
+        let wanted = [triggers().any(|it| it.old_table.is_some()), triggers().any(|it| it.new_table.is_some())];
+        let transitions = wanted.map(|it| it.then(Arc::default));
+        self.sets.push(ChangeSet { table: table.clone(), event, has_begun: false, transitions });
+        self.sets.len() - 1
+    }
+
+    /// Records that a part of the statement names this table. Returns whether it is the first for this kind of change.
+    pub(super) fn begin(&mut self, table: &Arc<Table>, event: TriggerEvent) -> bool {
+        let set = self.set_of(table, event);
+        !std::mem::replace(&mut self.sets[set].has_begun, true)
+    }
+
+    /// Adds a changed row to the transition tables of a table.
+    pub(super) fn capture(
+        &mut self,
+        table: &Arc<Table>,
+        event: TriggerEvent,
+        rows: [Option<&[Value]>; 2],
+    ) -> Result<(), Error> {
+        let set = self.set_of(table, event);
+        for (transition, row) in self.sets[set].transitions.iter_mut().zip(rows) {
+            if let (Some(transition), Some(row)) = (transition, row) {
+                Arc::make_mut(transition).push(row.to_vec());
+                quorate_budget::check()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Queues the row triggers with these ordinals.
+    pub(super) fn push_row(
+        &mut self,
+        table: &Arc<Table>,
+        event: TriggerEvent,
+        rows: [Option<&[Value]>; 2],
+        triggers: &[usize],
+        run: &Run,
+    ) -> Result<(), Error> {
+        if triggers.is_empty() {
+            return Ok(());
+        }
+        let set = self.set_of(table, event);
+        let values = rows.into_iter().flatten().flatten().cloned();
+        self.row_count += 1;
+        self.rows.push(values.chain(triggers.iter().copied().chain([set]).map(number)).collect(), run)
+    }
+
+    /// Statement triggers fire once, after the last part that makes such changes.
+    pub(super) fn push_statement(&mut self, table: &Arc<Table>, event: TriggerEvent, mut triggers: Vec<usize>) {
+        let set = self.set_of(table, event);
+        if let Some(earlier) = self.statements.iter().position(|statement| statement.set == set) {
+            triggers.extend(self.statements.remove(earlier).triggers);
+            triggers.sort_unstable();
+            triggers.dedup();
+        }
+        self.statements.push(StatementEvent { after_rows: self.row_count, set, triggers });
+    }
+
+    /// Fires the events in the order in which they were queued. Deferred ones move to the transaction first, so that
+    /// they precede the events that the others cause.
+    pub(crate) async fn fire(self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let TriggerQueue { sets, rows, statements, .. } = self;
+        let is_deferred: Vec<Vec<bool>> = {
+            let deferred = run.context.deferred();
+            let of_set = |set: &ChangeSet| set.table.triggers.iter().map(|it| deferred.defers_trigger(it)).collect();
+            sets.iter().map(of_set).collect()
+        };
+        let mut batches = rows.into_batches();
+        if is_deferred.iter().flatten().any(|is_deferred| *is_deferred) {
+            batches.inspect(|rows| defer(rows, &sets, &is_deferred, run))?;
+        }
+        let (mut statements, mut fired) = (statements.into_iter().peekable(), 0usize);
+        while let Some(rows) = batches.next_batch()? {
+            for row in rows {
+                while let Some(statement) = statements.next_if(|statement| statement.after_rows == fired) {
+                    sets[statement.set].fire(&statement.triggers, [None, None], run, transaction).await?;
+                }
+                let RowEvent { set, rows, mut triggers } = RowEvent::decode(&row, &sets)?;
+                triggers.retain(|at| !is_deferred[set][*at]);
+                sets[set].fire(&triggers, rows, run, transaction).await?;
+                fired += 1;
+                if fired.is_multiple_of(BATCH_ROWS) {
+                    yield_now().await;
+                }
+            }
+        }
+        for statement in statements {
+            sets[statement.set].fire(&statement.triggers, [None, None], run, transaction).await?;
+        }
+        Ok(())
+    }
+}
+
+struct RowEvent<'r> {
+    set: usize,
+    rows: [Option<&'r [Value]>; 2],
+    triggers: Vec<usize>,
+}
+
+impl<'r> RowEvent<'r> {
+    fn decode(row: &'r [Value], sets: &[ChangeSet]) -> Result<RowEvent<'r>, Error> {
+        let set = index(row.last())?;
+        let (ChangeSet { table, event, .. }, mut rest) = (&sets[set], &row[..row.len() - 1]);
+        let rows = [TriggerEvent::Insert, TriggerEvent::Delete].map(|without| {
+            let (taken, after) = rest.split_at(if *event == without { 0 } else { table.columns.len() });
+            rest = after;
+            (*event != without).then_some(taken)
+        });
+        Ok(RowEvent { set, rows, triggers: rest.iter().map(|at| index(Some(at))).collect::<Result<_, _>>()? })
+    }
+}
+
+fn defer(rows: &[Row], sets: &[ChangeSet], is_deferred: &[Vec<bool>], run: &Run) -> Result<(), Error> {
+    check_interrupt()?;
+    for row in rows {
+        let RowEvent { set, rows, triggers } = RowEvent::decode(row, sets)?;
+        let ChangeSet { table, event, .. } = &sets[set];
+        for at in triggers.into_iter().filter(|at| is_deferred[set][*at]) {
+            run.context.refuse_if_restricted("fire deferred trigger")?;
+            run.context.deferred().queue_event(DeferredEvent::new(table, &table.triggers[at], *event, rows))?;
+        }
+        quorate_budget::check()?;
+    }
+    Ok(())
+}
+
+impl ChangeSet {
+    async fn fire(
+        &self,
+        triggers: &[usize],
+        [old, new]: [Option<&[Value]>; 2],
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        for at in triggers {
+            check_interrupt()?;
+            let trigger = &self.table.triggers[*at];
+            let mut firing = firing(&self.table, trigger, self.event, old, new);
+            firing.old_table = trigger.old_table.as_ref().and(self.transitions[0].clone());
+            firing.new_table = trigger.new_table.as_ref().and(self.transitions[1].clone());
+            call(firing, run, transaction).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,312 @@
+//! INSERT … ON CONFLICT.
+//!
+//! The keys that decide are locked, whether or not they are there, and read as they are now. So those who race for a key take turns, and each sees
+//! what the one before has left. Below serializable they are looked at first, to lock no more than PostgreSQL does, and rows before their entries.
+//! A statement that finds a row only after locking its entry lets the entries go before it waits for that row. An
+//! optimistic statement needs no such care, because it waits for no lock.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use quorate_levels::Feature;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::exclusion::Exclusion;
+use super::write::Changes;
+use crate::catalog::Index;
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::query::index_reader::row_keys_of;
+use crate::exec::query::operator::evaluate_for_row;
+use crate::exec::query::reader::is_self_modified;
+use crate::exec::query::source::{FoundRow, fetch};
+use crate::exec::query::{Frame, Reader};
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::{BoundIndex, Target};
+use crate::physical::access::Access;
+use crate::physical::statement::Upsert;
+use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, StoredRow, Transaction};
+use crate::value::{Row, Value};
+
+/// A key that decides, and its index.
+type Arbiter<'a> = (&'a Index, Placement, Bytes);
+
+/// How often a statement lets its locks go to take them in the right order.
+const REORDERINGS_MAX: usize = 100;
+
+pub(crate) struct Upserter<'a> {
+    plan: &'a Upsert,
+    /// The plan's arbiters, or those of a partition.
+    indexes: &'a [BoundIndex],
+    target: &'a Target,
+    access: Access,
+    /// Hashes of the deciding keys of the rows that the statement has written.
+    written: HashSet<u128>,
+}
+
+impl<'a> Upserter<'a> {
+    pub(crate) fn new(plan: &'a Upsert, indexes: &'a [BoundIndex], target: &'a Target) -> Upserter<'a> {
+        Upserter { plan, indexes, target, access: Access::whole_rows(target.table.clone()), written: HashSet::new() }
+    }
+
+    fn arbiters(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Vec<Arbiter<'a>>, Error> {
+        let mut keys = Vec::new();
+        for bound in self.indexes {
+            if let Some(values) = bound.values(scope, row)?.filter(|values| bound.index.is_exclusive(values)) {
+                let placement = Placement::of_entries(&self.target.table, &bound.index, &values)?;
+                keys.push((&bound.index, placement, bound.index.prefix(&values)?.into()));
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Inserts whole rows, or does with those in their way what the plan says. Errors: 21000, and those of changing rows.
+    pub(crate) async fn rows(
+        &mut self,
+        mut rows: Vec<Row>,
+        changes: &mut Changes<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let scope = changes.run.scope();
+        if changes.has_triggers() {
+            for mut row in std::mem::take(&mut rows) {
+                if Box::pin(changes.before_row(None, Some(&mut row), transaction)).await? {
+                    rows.push(row);
+                }
+            }
+        }
+        let mut arbiters = Vec::with_capacity(rows.len());
+        for row in &mut rows {
+            changes.check_policies(false, row, transaction).await?;
+            changes.complete(self.target, None, row, transaction).await?;
+            arbiters.push(self.arbiters(&scope, row)?);
+        }
+        let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
+        let is_optimistic = is_weak && rows.len() == 1 && transaction.statement().is_optimistic();
+        let conflicting =
+            if is_weak && !is_optimistic { self.precheck(&mut rows, &mut arbiters, transaction).await? } else { None };
+        let keys = keys_of(&arbiters);
+        let stored = match conflicting {
+            Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
+            None => transaction.get(&keys, ReadMode::EXCLUSIVE).await?,
+        };
+        // It has read without the lock, whose holder may be deleting the row.
+        if is_optimistic
+            && self.plan.new_row.is_none()
+            && stored.iter().any(Option::is_some)
+            && transaction
+                .row_locks()
+                .wait_for_deletes(&keys)
+                .await?
+                .is_some_and(|newest| newest.iter().all(Option::is_none))
+        {
+            return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
+        }
+        let mut stored = stored.into_iter();
+        // Keys that were there just now, and whose rows have been updated since.
+        let mut outdated = Vec::new();
+        let mut rows = rows.into_iter().zip(arbiters);
+        while let Some((row, arbiters)) = rows.next() {
+            let stored: Vec<_> = stored.by_ref().take(arbiters.len()).collect();
+            let again = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
+            let conflicting = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
+                Some((index, StoredRow { value: value.filter(|_| !outdated.contains(&key))?, key }))
+            });
+            let (old, new) = match (&self.plan.new_row, again, conflicting) {
+                (None, false, None) if self.is_excluded(&row, changes, transaction).await? => continue,
+                (_, false, None) => (None, row),
+                (None, ..) => continue,
+                (Some(_), true, _) => return Err(affected_twice_error()),
+                (Some(new_row), false, Some((index, entry))) => {
+                    let old = self.locked_row(index, entry, transaction).await?;
+                    let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
+                    let Some(new) = self.updated(new_row, &both, changes, transaction).await? else {
+                        // The lock may have been skipped, and its holder may be about to make the condition true.
+                        if is_weak && transaction.statement().is_optimistic() {
+                            transaction.get(&[(old.placement, old.key)], ReadMode::EXCLUSIVE).await?;
+                        }
+                        continue;
+                    };
+                    let mut new = changes.in_stored_order(new);
+                    if changes.has_triggers()
+                        && !Box::pin(changes.before_row(Some(&old), Some(&mut new), transaction)).await?
+                    {
+                        continue;
+                    }
+                    if rows.len() > 0 {
+                        outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
+                    }
+                    changes.check_policies(true, &mut new, transaction).await?;
+                    changes.complete(self.target, Some(&old.row), &mut new, transaction).await?;
+                    (Some(old), new)
+                }
+            };
+            self.written.extend(self.arbiters(&scope, &new)?.iter().map(|(.., key)| xxh3_128(key)));
+            let xmax = if changes.returns() { vec![Value::Int64(old.is_some().into())] } else { Row::new() };
+            changes.write(old, Some(new), xmax, transaction).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether an exclusion constraint among the arbiters forbids the row.
+    async fn is_excluded(
+        &self,
+        row: &[Value],
+        changes: &mut Changes<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        let context = &changes.run.context;
+        for bound in self.indexes.iter().filter(|bound| !bound.index.unique) {
+            Box::pin(changes.writer().write_buffered(transaction)).await?;
+            let values = bound.values(&Scope::of(context), row)?;
+            let Some(values) = values.filter(|values| bound.index.is_full_key(values)) else { continue };
+            let exclusion = Exclusion::new(&self.target.table, &bound.index, context)?;
+            exclusion.lock(std::slice::from_ref(&values), transaction).await?;
+            if Box::pin(exclusion.find_conflict(&values, false, transaction)).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The row after DO UPDATE, from the old row followed by `excluded`; `None` if its condition does not hold.
+    async fn updated(
+        &self,
+        new_row: &[Expr],
+        both: &Row,
+        changes: &Changes<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Row>, Error> {
+        if self.plan.computed.is_empty() {
+            let filter = changes.evaluate(self.plan.filter.as_slice(), both, transaction).await?;
+            if filter.iter().any(|holds| *holds != Value::Bool(true)) {
+                return Ok(None);
+            }
+            return changes.evaluate(new_row, both, transaction).await.map(Some);
+        }
+        let ((filter, new_row), frame, storage) =
+            (self.plan.computed.split_at(1), &Frame::new(changes.run), &mut Reader::Direct(transaction));
+        if evaluate_for_row(filter, both, frame, storage).await? != [Value::Bool(true)] {
+            return Ok(None);
+        }
+        evaluate_for_row(new_row, both, frame, storage).await.map(Some)
+    }
+
+    /// Leaves out the rows for which nothing is to be done. For DO UPDATE with an arbiter other than the primary key,
+    /// returns the rows that are in the way.
+    async fn precheck(
+        &self,
+        rows: &mut Vec<Row>,
+        arbiters: &mut Vec<Vec<Arbiter<'a>>>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
+        let updates = self.plan.new_row.is_some();
+        if updates && self.indexes.iter().all(|bound| bound.index.is_row_index()) {
+            return Ok(None);
+        }
+        let keys = keys_of(arbiters);
+        let newest = if updates { None } else { transaction.row_locks().wait_for_deletes(&keys).await? };
+        let seen = match newest {
+            Some(newest) => newest,
+            None => {
+                // Conflicts are with the newest rows, whatever other parts of the statement have done to them.
+                let mark = transaction.marks().read_mark();
+                transaction.marks().read_as_of(None);
+                let seen = transaction.get(&keys, ReadMode::Client).await;
+                transaction.marks().read_as_of(mark);
+                seen?
+            }
+        };
+        if updates {
+            return self.conflicting_rows(arbiters, &seen).map(Some);
+        }
+        let mut seen = seen.into_iter();
+        for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
+            if seen.by_ref().take(its.len()).flatten().count() == 0 {
+                rows.push(row);
+                arbiters.push(its);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The rows that the arbiters name if they have these values.
+    fn conflicting_rows(
+        &self,
+        arbiters: &[Vec<Arbiter<'a>>],
+        values: &[Option<Bytes>],
+    ) -> Result<Vec<(Placement, Bytes)>, Error> {
+        let mut rows = Vec::new();
+        for ((index, _, key), value) in arbiters.iter().flatten().zip(values) {
+            let entry = value.clone().map(|value| StoredRow { key: key.clone(), value });
+            rows.extend(row_keys_of(&self.target.table, index, entry.as_slice())?);
+        }
+        Ok(rows)
+    }
+
+    /// Locks the rows that are in the way as an UPDATE of them would, and then the arbiters, whose values it returns.
+    async fn lock_rows_first(
+        &self,
+        mut conflicting: Vec<(Placement, Bytes)>,
+        arbiters: &[Vec<Arbiter<'a>>],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let (keys, savepoint) = (keys_of(arbiters), context.session_state.routines.next_savepoint());
+        let mut reorders = context.database.feature_level() >= Feature::RowLockModes.level();
+        transaction.savepoint(savepoint);
+        for attempt in 1.. {
+            match conflicting.is_empty() {
+                true => transaction.get(&[], ReadMode::EXCLUSIVE).await.map(drop)?,
+                false => transaction.row_locks().lock_before(&conflicting, &keys).await?,
+            }
+            let stored = transaction.get(&keys, ReadMode::EXCLUSIVE).await?;
+            let locked: HashSet<Bytes> = conflicting.into_iter().map(|(_, key)| key).collect();
+            conflicting = self.conflicting_rows(arbiters, &stored)?;
+            let others = Vec::from_iter(conflicting.iter().filter(|(_, key)| !locked.contains(key)).cloned());
+            let try_lock = ReadMode::Lock(RowLock { if_locked: IfLocked::Skip, ..RowLock::EXCLUSIVE });
+            let must_wait = reorders && !others.is_empty() && transaction.get(&others, try_lock).await?.contains(&None);
+            if !must_wait {
+                transaction.release(savepoint);
+                return Ok(stored);
+            }
+            transaction.rollback_to(savepoint).await?;
+            reorders = transaction.row_locks().release_row_locks().await? && attempt < REORDERINGS_MAX;
+        }
+        Err(Error::internal("an upsert has run out of attempts"))
+    }
+
+    async fn locked_row(
+        &self,
+        index: &Index,
+        entry: StoredRow,
+        transaction: &mut dyn Transaction,
+    ) -> Result<FoundRow, Error> {
+        if index.is_row_index() {
+            return if is_self_modified(transaction, &entry.key)? {
+                Err(affected_twice_error())
+            } else {
+                FoundRow::new(&self.access, entry)
+            };
+        }
+        let keys = row_keys_of(&self.target.table, index, &[entry])?;
+        for (_, key) in &keys {
+            if is_self_modified(transaction, key)? {
+                return Err(affected_twice_error());
+            }
+        }
+        let row = fetch(&self.access, &keys, ReadMode::EXCLUSIVE, transaction).await?.pop();
+        row.ok_or_else(|| Error::serialization_failure("could not serialize access due to concurrent delete"))
+    }
+}
+
+fn keys_of(arbiters: &[Vec<Arbiter<'_>>]) -> Vec<(Placement, Bytes)> {
+    arbiters.iter().flatten().map(|(_, placement, key)| (*placement, key.clone())).collect()
+}
+
+fn affected_twice_error() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
+        .with_hint(
+            "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
+        )
+}

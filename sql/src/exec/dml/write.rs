@@ -1,0 +1,738 @@
+//! INSERT, UPDATE and DELETE: which rows change and into what. [`RowWriter`] changes them.
+//!
+//! A statement never reads what it has written itself. Rows that it has to know first for that are [`InputSpool`]; what it holds for RETURNING counts against `work_memory` (53200).
+//!
+//! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
+//! those writes. The statement's own reads are then isolated by its mark. The same holds for BEFORE triggers; see
+//! [`super::triggers`].
+
+mod partitions;
+mod row_checks;
+mod scan;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
+
+use self::partitions::Upserters;
+use super::input_spool::InputSpool;
+use super::integrity::PendingConstraintChecks;
+use super::partition_writer::PartitionWriter;
+use super::row_writer::{KeyCheck, RowWriter, complete};
+use super::statement_end::StatementEnd;
+use super::triggers::{Triggers, already_modified};
+use crate::cancel::{check_interrupt, yield_now};
+use crate::error::Error;
+use crate::exec::profile::Part;
+use crate::exec::query::locking::{key_of_seen, lock_seen, seen_row};
+use crate::exec::query::pushdown::condition;
+use crate::exec::query::reader::{KEYS_AT_ONCE, RangeReader, is_self_modified};
+use crate::exec::query::select::filter_rows;
+use crate::exec::query::source::{FoundRow, KEYS_MAX, TableReader, fetch, lock};
+use crate::exec::query::{Frame, Reader, Run, SelectStream};
+use crate::exec::rows::BATCH_ROWS;
+use crate::logical::expression::Expr;
+use crate::logical::routine_call::Calls;
+use crate::logical::statement::{CheckStage, Returning};
+use crate::logical::target::Target;
+use crate::parse::ddl::TriggerEvent;
+use crate::physical::measurements::{CHANGE_SCAN, Stage};
+use crate::physical::select::{SelectPlan, Source};
+use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource};
+use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
+use crate::value::{Row, Value, row_memory};
+
+/// A statement that scans locks so many rows at least. Further locks would cost a large change more than all the rest.
+const LOCKED_ROWS: u64 = 4096;
+
+/// What a row change did.
+#[derive(Debug, Default)]
+pub struct Written {
+    /// Rows inserted, updated or deleted.
+    pub count: u64,
+    /// RETURNING's rows.
+    pub rows: Vec<Row>,
+}
+
+/// The changes of one statement, and its answer so far.
+pub(crate) struct Changes<'a> {
+    writer: RowWriter,
+    returning: Option<&'a Returning>,
+    pub(crate) checks: &'a [crate::physical::statement::RowCheck],
+    pub(crate) run: &'a Run,
+    written: Written,
+    /// Bytes of RETURNING's rows.
+    returning_bytes: usize,
+    /// Whether the statement calls routines.
+    has_calls: bool,
+    /// Whether it may run a VOLATILE one, or a trigger, between two rows.
+    has_effects: bool,
+    /// Whether a routine or a trigger may change a row before the statement does.
+    may_be_self_modified: bool,
+    triggers: Option<Box<Triggers>>,
+    /// If the table has triggers and the statement has several parts: [`StatementEnd::changed_keys`].
+    changed_keys: Option<HashSet<u128>>,
+    /// Takes the place of `writer` and `triggers` if the table is partitioned.
+    partitions: Option<Box<PartitionWriter>>,
+    /// The old row, while an update inserts it into another partition.
+    moved_row: Option<Row>,
+}
+
+impl<'a> Changes<'a> {
+    pub(crate) fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
+        // A duplicate key must be reported before AFTER triggers fire.
+        let check = if run.commits && target.triggers.is_none() { KeyCheck::Storage } else { KeyCheck::Statement };
+        Changes {
+            writer: RowWriter::new(target, check),
+            returning,
+            checks: &[],
+            run,
+            written: Written::default(),
+            returning_bytes: 0,
+            has_calls: false,
+            has_effects: false,
+            may_be_self_modified: false,
+            triggers: None,
+            changed_keys: None,
+            partitions: None,
+            moved_row: None,
+        }
+    }
+
+    /// Prepares for the routines that `plan` calls.
+    pub(crate) fn calling(mut self, plan: &impl Calls) -> Changes<'a> {
+        self.has_calls = self.run.context.catalog.has_routines() && plan.has_calls();
+        self.has_effects = self.has_calls && plan.has_effects();
+        self.may_be_self_modified = self.has_effects;
+        self
+    }
+
+    /// Begins the changes of a table that has triggers or partitions, and fires the triggers before the statement.
+    pub(super) async fn begin_triggers(
+        &mut self,
+        target: &Arc<Target>,
+        events: Vec<TriggerEvent>,
+        transaction: &mut dyn Transaction,
+        end: Option<&mut StatementEnd>,
+    ) -> Result<(), Error> {
+        let check = if self.run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
+        self.partitions = PartitionWriter::of(target, &events, check, self.run)?;
+        self.triggers = Triggers::of(target, &events, &self.run.context).filter(|_| self.partitions.is_none());
+        if let Some(end) = end {
+            self.changed_keys = (self.run.plan.effects.writers > 1).then(|| std::mem::take(&mut end.changed_keys));
+            if let Some(triggers) = &mut self.triggers {
+                triggers.queue = std::mem::take(&mut end.queue);
+            } else if let Some(partitions) = &mut self.partitions {
+                partitions.queue = std::mem::take(&mut end.queue);
+            }
+        }
+        if let Some(partitions) = &mut self.partitions {
+            self.has_effects |= partitions.runs_between_rows;
+            self.may_be_self_modified |= self.has_effects || partitions.fires_early;
+            return partitions.begin(self.run, transaction).await;
+        }
+        let Some(triggers) = &mut self.triggers else { return Ok(()) };
+        self.has_effects |= triggers.run_between_rows();
+        self.may_be_self_modified |= self.has_effects || triggers.fire_early();
+        if !self.has_effects && triggers.queue_rows() {
+            self.writer.check_all_keys();
+        }
+        triggers.begin(self.run, transaction).await
+    }
+
+    /// Whether each row of the statement's query is written before the next is read.
+    pub(crate) fn is_row_by_row(&self, transaction: &mut dyn Transaction) -> bool {
+        self.has_effects && transaction.marks().read_mark().is_some()
+    }
+
+    /// The row that an UPDATE makes of `old`; `None` for a DELETE.
+    async fn new_row(
+        &self,
+        plan: &ChangePlan,
+        old: &[Value],
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Row>, Error> {
+        let Some(new) = &plan.new_row else { return Ok(None) };
+        self.evaluate(new, old, transaction).await.map(Some)
+    }
+
+    /// Evaluates expressions of the statement over `row`.
+    pub(crate) async fn evaluate(
+        &self,
+        exprs: &[Expr],
+        row: &[Value],
+        transaction: &mut dyn Transaction,
+    ) -> Result<Row, Error> {
+        if exprs.iter().any(Expr::must_await) {
+            Box::pin(crate::exec::query::evaluate::values(exprs, row, self.run, transaction)).await
+        } else {
+            evaluate(exprs, self.run, row)
+        }
+    }
+
+    /// Computes the generated columns of a row and checks its constraints, without writing it.
+    pub(crate) async fn complete(
+        &mut self,
+        target: &Target,
+        old: Option<&[Value]>,
+        row: &mut [Value],
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if target.must_await {
+            let run = self.run;
+            Box::pin(self.writer().complete(old, row, &run.context, transaction)).await
+        } else {
+            complete(target, &self.run.scope(), old, row)
+        }
+    }
+
+    /// 27000 if a routine or a trigger has changed the row since the statement began.
+    pub(super) fn refuse_modified(
+        &self,
+        key: &Bytes,
+        is_update: bool,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if !self.was_modified_by_routine(key, transaction)? {
+            return Ok(());
+        }
+        let error = already_modified(if is_update { "updated" } else { "deleted" });
+        Err(match self.row_triggers() {
+            Some(_) => error,
+            None => error.with_hint("Change the row either in the statement or in the function that it calls."),
+        })
+    }
+
+    fn was_modified_by_routine(&self, key: &Bytes, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+        Ok(self.may_be_self_modified
+            && is_self_modified(transaction, key)?
+            && !self.changed_keys.as_ref().is_some_and(|keys| keys.contains(&xxh3_128(key))))
+    }
+
+    /// Records that the statement changes a stored row. Errors as [`Changes::refuse_modified`].
+    fn note_change(&mut self, key: &Bytes, is_update: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        self.refuse_modified(key, is_update, transaction)?;
+        if let Some(keys) = &mut self.changed_keys {
+            keys.insert(xxh3_128(key));
+        }
+        Ok(())
+    }
+
+    /// Whether there is a RETURNING clause.
+    pub(super) fn returns(&self) -> bool {
+        self.returning.is_some()
+    }
+
+    /// Changes one row, unless a trigger skips it. `beside` is what RETURNING wants of other relations.
+    pub(crate) async fn change_row(
+        &mut self,
+        old: Option<FoundRow>,
+        mut new: Option<Row>,
+        beside: Row,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if self.partitions.is_some() {
+            return Box::pin(self.change_in_partition(old, new, beside, transaction)).await;
+        }
+        if self.triggers.is_some() && !Box::pin(self.before_row(old.as_ref(), new.as_mut(), transaction)).await? {
+            return Ok(());
+        }
+        if let Some(new) = new.as_mut().filter(|_| !self.checks.is_empty()) {
+            Box::pin(self.check_policies(old.is_some(), new, transaction)).await?;
+        }
+        self.write(old, new, beside, transaction).await
+    }
+
+    /// Fires the BEFORE ROW or INSTEAD OF triggers. Returns `false` if the row is to be skipped.
+    pub(super) async fn before_row(
+        &mut self,
+        old: Option<&FoundRow>,
+        new: Option<&mut Row>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        let Some(triggers) = self.row_triggers() else { return Ok(true) };
+        if let Some(old) = old.filter(|_| !triggers.are_of_view()) {
+            self.refuse_modified(&old.key, true, transaction)?;
+        }
+        triggers.before_row(old.map(|old| &old.row[..]), new, self.run, transaction).await
+    }
+
+    /// Whether the table has triggers that can fire.
+    pub(super) fn has_triggers(&self) -> bool {
+        self.row_triggers().is_some()
+    }
+
+    /// As [`Changes::change_row`], after [`Changes::before_row`] and [`Changes::check_policies`].
+    pub(crate) async fn write(
+        &mut self,
+        mut old: Option<FoundRow>,
+        mut new: Option<Row>,
+        beside: Row,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let run = self.run;
+        if !self.triggers.as_ref().is_some_and(|triggers| triggers.are_of_view()) {
+            if let Some(old) = &old {
+                self.note_change(&old.key, new.is_some(), transaction)?;
+            }
+            self.writer().change(old.as_ref(), new.as_deref_mut(), &run.context, transaction).await?;
+        } else if let Some(new) = &mut new {
+            // The columns of a view may be of domains.
+            let old = old.as_ref().map(|old| &old.row[..]);
+            Box::pin(self.writer.complete(old, new, &self.run.context, transaction)).await?;
+        }
+        if self.has_effects {
+            Box::pin(self.writer().write_buffered(transaction)).await?;
+        }
+        let versions_at = self.returning.and_then(|returning| returning.versions_at);
+        let moved_row = versions_at.and_then(|_| self.moved_row.clone());
+        if self.partitions.is_some() {
+            Box::pin(self.leave_partition(old.as_mut().map(|old| &mut old.row), new.as_mut(), transaction)).await?;
+        }
+        if let Some(triggers) = &mut self.triggers {
+            let old = old.as_ref().map(|old| &old.row[..]);
+            Box::pin(triggers.after_row(old, new.as_deref(), self.run, transaction)).await?;
+        }
+        if let Some(new) = new.as_ref().filter(|_| !self.checks.is_empty()) {
+            Box::pin(row_checks::check_row(self.checks, CheckStage::AfterWrite, new, self.run, transaction)).await?;
+        }
+        self.written.count += 1;
+        let old = old.map(|old| old.row).or(moved_row);
+        let versions = versions_at.map(|at| (at, row_versions([old.as_ref(), new.as_ref()])));
+        if let (Some(returning), Some(mut row)) = (self.returning, new.or(old)) {
+            row.extend(beside);
+            if let Some((at, versions)) = versions {
+                row.resize(at, Value::Null);
+                row.extend(versions);
+            }
+            let output = self.evaluate(&returning.output, &row, transaction).await?;
+            // The rows of a CTE are bounded by the session's memory alone, so that a table can be moved.
+            self.returning_bytes += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
+            self.written.rows.push(output);
+        }
+        run.check_memory(self.returning_bytes + self.writer().buffered_bytes())
+    }
+
+    /// Inserts whole rows.
+    async fn insert(
+        &mut self,
+        rows: Vec<Row>,
+        upserter: &mut Option<Box<Upserters<'_>>>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let Some(upserter) = upserter {
+            return Box::pin(upserter.rows(rows, self, transaction)).await;
+        }
+        for row in rows {
+            self.change_row(None, Some(row), Row::new(), transaction).await?;
+        }
+        Ok(())
+    }
+
+    /// Inserts the whole rows that `whole` makes of the rows of a query.
+    async fn insert_filled(
+        &mut self,
+        whole: &[Expr],
+        rows: &[Row],
+        upserter: &mut Option<Box<Upserters<'_>>>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let mut filled = Vec::with_capacity(rows.len());
+        for row in rows {
+            filled.push(self.evaluate(whole, row, transaction).await?);
+        }
+        self.insert(filled, upserter, transaction).await
+    }
+
+    /// Completes the changes. A part of a statement leaves its constraint checks and AFTER triggers in `end`.
+    pub(crate) async fn finish(
+        &mut self,
+        transaction: &mut dyn Transaction,
+        end: Option<&mut StatementEnd>,
+    ) -> Result<Written, Error> {
+        let changed = self.writer.finish_part(&self.run.context, transaction).await?;
+        if !changed.1.is_empty() || self.triggers.is_some() || self.changed_keys.is_some() || self.partitions.is_some()
+        {
+            Box::pin(self.finish_part(changed, transaction, end)).await?;
+        }
+        Ok(std::mem::take(&mut self.written))
+    }
+
+    async fn finish_part(
+        &mut self,
+        changed: (u32, PendingConstraintChecks),
+        transaction: &mut dyn Transaction,
+        end: Option<&mut StatementEnd>,
+    ) -> Result<(), Error> {
+        let mut own = None;
+        let end = end.unwrap_or_else(|| own.insert(StatementEnd::default()));
+        if let Some(keys) = self.changed_keys.take() {
+            end.changed_keys = keys;
+        }
+        match self.partitions.take() {
+            Some(partitions) => Box::pin(partitions.finish(end, self.run, transaction)).await?,
+            None => end.add_part(changed, self.triggers.take(), self.run, transaction).await?,
+        }
+        match own {
+            Some(end) => end.finish(self.run, transaction).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// The old and the new row, as [`Returning::versions_at`] describes them.
+fn row_versions(versions: [Option<&Row>; 2]) -> Row {
+    let width = versions.iter().flatten().next().map_or(0, |row| row.len());
+    let mut values = Row::with_capacity(2 * (width + 1));
+    for version in versions {
+        match version {
+            Some(row) => values.extend(row.iter().cloned().chain([Value::Bool(true)])),
+            None => values.resize(values.len() + width + 1, Value::Null),
+        }
+    }
+    values
+}
+
+/// INSERT.
+///
+/// # Errors
+/// 23505, 23502, 54000, and what evaluation and reading report.
+pub async fn insert(
+    plan: &InsertPlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    mut end: Option<&mut StatementEnd>,
+) -> Result<Written, Error> {
+    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
+    changes.checks = &plan.checks;
+    if plan.target.needs_preparation() {
+        Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
+    }
+    let mut upserter = Upserters::of(plan);
+    // An upsert asks for many keys at once; else no more than one whole row is held.
+    let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
+    match &plan.source {
+        InsertSource::Rows(rows) if changes.has_calls => {
+            for row in 0..rows.count() {
+                let whole = Vec::from_iter(rows.row(row).cloned());
+                Box::pin(changes.insert_filled(&whole, &[Row::new()], &mut upserter, transaction)).await?;
+            }
+        }
+        InsertSource::Rows(rows) => {
+            for first in (0..rows.count()).step_by(at_once) {
+                let mut batch = Vec::new();
+                for row in first..rows.count().min(first + at_once) {
+                    batch.push(if rows.row(row).any(Expr::must_await) {
+                        let whole = Vec::from_iter(rows.row(row));
+                        Box::pin(crate::exec::query::evaluate::values(&whole, &[], run, transaction)).await?
+                    } else {
+                        evaluate(rows.row(row), run, &[])?
+                    });
+                }
+                changes.insert(batch, &mut upserter, transaction).await?;
+            }
+        }
+        InsertSource::Query(query, whole) => {
+            let from_itself = plan.reads_target
+                && reads_after_first_row(query, plan.target.table.id)
+                && !changes.is_row_by_row(transaction);
+            let mut kept = InputSpool::default();
+            let mut stream = SelectStream::new(query, run)?;
+            while let Some(rows) = stream.next(query, run, transaction).await? {
+                if from_itself {
+                    rows.into_iter().try_for_each(|row| kept.push(row, run))?;
+                } else {
+                    for rows in rows.chunks(at_once) {
+                        changes.insert_filled(whole, rows, &mut upserter, transaction).await?;
+                    }
+                }
+                yield_now().await;
+            }
+            for part in kept.into_parts()? {
+                for rows in part.rows()?.chunks(at_once) {
+                    check_interrupt()?;
+                    changes.insert_filled(whole, rows, &mut upserter, transaction).await?;
+                }
+            }
+        }
+    }
+    changes.finish(transaction, end).await
+}
+
+/// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
+fn reads_after_first_row(query: &SelectPlan, table: u32) -> bool {
+    match &query.source {
+        Source::Table(access) => access.table.id == table || !access.table.is_outside_partitioning(),
+        Source::Subquery(inner, _) => reads_after_first_row(inner, table),
+        Source::Operator(_) | Source::Locked(_) | Source::Cte(_) => true,
+        _ => false,
+    }
+}
+
+/// UPDATE and DELETE.
+///
+/// # Errors
+/// 23505, 23502, 54000, and what evaluation and reading report.
+pub async fn change(
+    plan: &ChangePlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    mut end: Option<&mut StatementEnd>,
+) -> Result<Written, Error> {
+    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
+    changes.checks = &plan.checks;
+    if plan.target.needs_preparation() {
+        Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
+    }
+    match &plan.source_query {
+        Some(query) if !plan.target.table.has_storage() => {
+            Box::pin(change_view_rows(plan, query, &mut changes, transaction)).await?;
+        }
+        Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
+        None => change_locked(plan, &mut changes, transaction).await?,
+    }
+    changes.finish(transaction, end).await
+}
+
+/// By key, rows are locked and their newest versions read; else a scan finds them, and the condition is looked at again once they are locked.
+async fn change_locked(
+    plan: &ChangePlan,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let run = &Frame::new(changes.run);
+    let filtered = |found, filter: &Option<Expr>| match filter {
+        Some(filter) => filter_rows(found, filter, run),
+        None => Ok(found),
+    };
+    let meter = run.profile.as_ref().map(|profile| profile.start(CHANGE_SCAN));
+    let time = || meter.as_ref().map(|meter| meter.time(Part::Source));
+    let mut stopwatch = time();
+    let mut reader = TableReader::new(&plan.access, run, None, None)?;
+    // All entries are read first, since a changed row's may move to where the reading has not been yet.
+    if let TableReader::Index(index) = &mut reader {
+        let table = &plan.access.table;
+        reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::of(transaction, meter.as_ref()))).await? {
+            Some(keys) => TableReader::Keys(keys.into_iter(), index.mode),
+            None => {
+                let scan = Scan { client: true, ..Scan::of_all(table, table.storage_id) };
+                TableReader::Scan(RangeReader::new(scan, false))
+            }
+        };
+    }
+    if let TableReader::Scan(range) = &mut reader {
+        range.scan.condition = condition(&plan.access, &plan.filter, run);
+    }
+    let mut search = plan.candidate_scan.as_ref().filter(|_| reader.needs_locking(&plan.access));
+    // Rows that are written between two reads could be met again, so then all are read first.
+    let (mut spool, mut count) = (changes.has_effects.then(InputSpool::default), 0);
+    loop {
+        if changes.may_be_self_modified
+            && let TableReader::Keys(keys, _) = &reader
+        {
+            Box::pin(refuse_modified_keys(plan, keys.as_slice(), changes, transaction)).await?;
+        }
+        let found = if let (Some(search), TableReader::Scan(range), false) =
+            (search, &mut reader, changes.may_be_self_modified)
+        {
+            let Some(found) =
+                Box::pin(scan::next_locked(range, plan, search, run, meter.as_ref(), transaction)).await?
+            else {
+                break;
+            };
+            found
+        } else {
+            let access = search.map_or(&plan.access, |it| &it.access);
+            let Some(mut found) = reader.next(access, run, &mut Reader::of(transaction, meter.as_ref())).await? else {
+                break;
+            };
+            if let Some(search) = search {
+                found = filtered(found, &search.filter)?;
+                if changes.may_be_self_modified {
+                    // Locking would skip such a row.
+                    found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
+                }
+                found = Box::pin(lock(&plan.access, found, &mut Reader::of(transaction, meter.as_ref()))).await?;
+            }
+            filtered(found, &plan.filter)?
+        };
+        count += found.len() as u64;
+        search.take_if(|_| count >= LOCKED_ROWS && transaction.statement().may_skip_locks());
+        if let Some(meter) = &meter {
+            meter.returned(Stage::Source, found.len());
+        }
+        drop(stopwatch);
+        for mut old in found {
+            if let Some(spool) = &mut spool {
+                old.row.push(Value::Bytes(old.key[..].into()));
+                spool.push(old.row, run)?;
+            } else {
+                let new = changes.new_row(plan, &old.row, transaction).await?;
+                changes.change_row(Some(old), new, Row::new(), transaction).await?;
+            }
+        }
+        stopwatch = time();
+    }
+    drop(stopwatch);
+    match spool {
+        Some(spool) => Box::pin(change_spooled(plan, spool, changes, transaction)).await,
+        None => Ok(()),
+    }
+}
+
+/// 27000 if a routine or a trigger has changed a row under the next batch of `keys` that the statement would change.
+/// The locking read would skip it.
+async fn refuse_modified_keys(
+    plan: &ChangePlan,
+    keys: &[(Placement, Bytes)],
+    changes: &Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let mut modified = Vec::new();
+    for key in &keys[..keys.len().min(KEYS_AT_ONCE)] {
+        if changes.was_modified_by_routine(&key.1, transaction)? {
+            modified.push(key.clone());
+        }
+    }
+    for found in fetch(&plan.access, &modified, ReadMode::Client, transaction).await? {
+        if plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&changes.run.scope(), &found.row))? {
+            changes.refuse_modified(&found.key, plan.is_update(), transaction)?;
+        }
+    }
+    Ok(())
+}
+
+/// Changes locked rows, each of which is followed by its key. Triggers can observe the order, so each batch goes by
+/// primary key. That is usually the order of insertion, which applications are used to from PostgreSQL.
+async fn change_spooled(
+    plan: &ChangePlan,
+    spool: InputSpool,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let mut batches = spool.into_batches();
+    while let Some(rows) = batches.next_batch()? {
+        let keyed = rows.into_iter().map(|mut row| match row.pop() {
+            Some(Value::Bytes(key)) => Ok((Bytes::copy_from_slice(&key), row)),
+            _ => Err(Error::internal("a spooled row has no key")),
+        });
+        let mut rows = keyed.collect::<Result<Vec<_>, Error>>()?;
+        if plan.access.table.primary_key.is_some() {
+            rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        }
+        for (done, (key, row)) in (1usize..).zip(rows) {
+            check_interrupt()?;
+            let new = changes.new_row(plan, &row, transaction).await?;
+            let old = FoundRow::of_row(Placement::of_key(&plan.access.table, &key)?, key, row);
+            changes.change_row(Some(old), new, Row::new(), transaction).await?;
+            if done.is_multiple_of(BATCH_ROWS) {
+                yield_now().await;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Passes the rows of a view to its INSTEAD OF triggers. They have no keys, so nothing is locked, and a row that the
+/// query finds twice is passed twice.
+async fn change_view_rows(
+    plan: &ChangePlan,
+    query: &SelectPlan,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (width, run) = (plan.target.table.columns.len(), changes.run);
+    let (mut spool, mut stream) = (InputSpool::default(), SelectStream::new(query, run)?);
+    while let Some(rows) = stream.next(query, run, transaction).await? {
+        rows.into_iter().try_for_each(|row| spool.push(row, run))?;
+        yield_now().await;
+    }
+    drop(stream);
+    let mut batches = spool.into_batches();
+    while let Some(rows) = batches.next_batch()? {
+        for mut row in rows {
+            check_interrupt()?;
+            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
+            let new = plan.is_update().then(|| row.split_off(width));
+            let old = FoundRow::of_row(Placement::AllSlots, Bytes::new(), row);
+            changes.change_row(Some(old), new, beside, transaction).await?;
+        }
+        yield_now().await;
+    }
+    Ok(())
+}
+
+/// Rows that a query finds. All are found before the first is changed, so that the query does not see what it causes. A row that is found several
+/// times is changed once, as PostgreSQL does it.
+async fn change_found(
+    plan: &ChangePlan,
+    query: &SelectPlan,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (table, run) = (&plan.access.table, changes.run);
+    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let (mut found, mut seen) = (InputSpool::default(), HashSet::new());
+    let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
+    let mut stream = SelectStream::new(query, run)?;
+    while let Some(rows) = stream.next(query, run, transaction).await? {
+        for row in rows {
+            let key = key_of(&row)?;
+            if !seen.insert(key.clone()) {
+                continue;
+            }
+            // Locking would skip such a row.
+            changes.refuse_modified(&key, plan.is_update(), transaction)?;
+            found.push(row, run)?;
+            if is_row_by_row {
+                lock_and_change(plan, std::mem::take(&mut found), changes, transaction).await?;
+            }
+        }
+        yield_now().await;
+    }
+    drop((stream, seen));
+    lock_and_change(plan, found, changes, transaction).await
+}
+
+/// Locks and changes rows of the query that finds them.
+async fn lock_and_change(
+    plan: &ChangePlan,
+    found: InputSpool,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (table, run) = (&plan.access.table, changes.run);
+    let width = table.columns.len();
+    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    // All are locked before the first is changed, too: a foreign key's action may reach a later one.
+    let (parts, mut are_there) = (found.into_parts()?, Vec::new());
+    for part in &parts {
+        let rows = part.rows()?;
+        let xmin = |row: &Row| row.len() - 1 - usize::from(table.needs_row_key());
+        let seen =
+            Vec::from_iter(rows.iter().map(|row| seen_row(row, 0..width, run.plan.reads_xmin.then(|| xmin(row)))));
+        let seen = Vec::from_iter(seen.iter().map(|row| &**row));
+        let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
+        let storage = &mut Reader::Direct(transaction);
+        let lock = RowLock::for_change(!plan.is_update());
+        are_there.push(lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?);
+    }
+    for (part, is_there) in parts.into_iter().zip(are_there) {
+        for (mut row, _) in part.rows()?.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {
+            check_interrupt()?;
+            let key = key_of(&row)?;
+            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
+            let new = plan.is_update().then(|| row.split_off(width));
+            let old = changes.found(&plan.access, key, row)?;
+            changes.change_row(Some(old), new, beside, transaction).await?;
+        }
+    }
+    Ok(())
+}
+
+fn evaluate<'e>(expressions: impl IntoIterator<Item = &'e Expr>, run: &Run, row: &[Value]) -> Result<Row, Error> {
+    let scope = run.scope();
+    expressions.into_iter().map(|expr| expr.eval(&scope, row)).collect()
+}

@@ -1,0 +1,251 @@
+//! The steps of building an index, or the twins of a [`crate::catalog::ShadowTable`], while the table is written, each a transaction of its own.
+//!
+//! No two schemas live at once (rule 14), so from the commit that put the index into the catalog every writer maintains it. What is left are the rows
+//! from before: they are listed without validation, and then, a few at a time, locked, read as they are now, and given their entries. Every step can
+//! be repeated, also by several instances at once, so whoever finds that a [`Build`] stands still goes on with it.
+//!
+//! Where storage allows it, most rows take the [`bulk`] path instead, and only changed rows are locked.
+//!
+//! An outdated index is rebuilt the same way. A replacement with today's semantics is built beside it, so that it keeps
+//! enforcing uniqueness meanwhile and stays as it was if the build fails. At the end it takes over the new entries.
+//! A change of an index's placement uses such a replacement too.
+
+mod bulk;
+mod external_sort;
+mod sorted_run;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub(crate) use external_sort::ExternalSort;
+
+use super::old_rows::reword_for_existing_row;
+use crate::catalog::{Catalog, Index, ObjectDescriptor, Table};
+use crate::corrections::Semantics;
+use crate::error::Error;
+use crate::exec::build_progress::{Build, begin_builder};
+use crate::exec::context::StatementContext;
+use crate::exec::dml::row_writer::shadow_row;
+use crate::exec::query::source::fetch;
+use crate::logical::expression::Scope;
+use crate::parse::ddl::SequenceOptions;
+use crate::physical::access::Access;
+use crate::storage::system_rows::{SystemRow, encode};
+use crate::storage::{
+    Database, Declarations, Placement, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
+};
+
+/// Stored from feature level 4 on.
+const ABANDONED: i32 = -1;
+
+pub(crate) struct RowScan {
+    table: Arc<Table>,
+    transaction: Box<dyn Transaction>,
+}
+
+/// Keys of rows, and where the scan goes on behind them.
+pub(crate) type RowPage = (Vec<(Placement, Bytes)>, Option<Bytes>);
+
+/// An index to build beside the one with the id of `new`, which takes over its entries and their placement at the end.
+pub(crate) fn replacement(new: Index, id: u32, semantics: Semantics, table: &Table, catalog: &Catalog) -> Index {
+    let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
+    let name = names.find(|name| catalog.relation(table.schema.id, name).is_none()).unwrap_or_default();
+    let mut new = Index { id, name, building: true, statistics: None, replaces: Some(new.id), ..new };
+    new.renew_storage(id, semantics);
+    new
+}
+
+impl Build {
+    /// Begins to rebuild an index with `semantics`. `None` if it has them, is gone, or is part of another build.
+    pub(crate) async fn begin_rebuild(
+        index: u32,
+        semantics: Semantics,
+        database: &dyn Database,
+    ) -> Result<Option<Build>, Error> {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let catalog = locked_catalog(&mut *transaction, &[]).await?;
+        let Some((table, old)) = catalog.index(index) else { return Ok(None) };
+        let is_replaced = table.indexes.iter().any(|other| other.replaces == Some(index));
+        if old.semantics >= semantics || old.building || is_replaced || table.shadow_table.is_some() {
+            return Ok(None);
+        }
+        let id = transaction.catalog().new_storage_id().await?;
+        let new = replacement(old.into_owned(), id, semantics, table, &catalog);
+        let mut table = Table { version: table.version + 1, ..table.clone() };
+        table.indexes.push(new);
+        let build = Build { table: table.id, index: id, process_id: 0, rows_done: 0, from: None };
+        transaction.catalog().alter(Arc::new(catalog.with(ObjectDescriptor::Table(table)))).await?;
+        build.write(&mut *transaction).await?;
+        transaction.commit().await.map(|()| Some(build))
+    }
+
+    pub(crate) async fn write(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        SystemRow::index_build(self.index).write(Some(encode(self)), transaction).await
+    }
+
+    /// Stores the progress, unless another is stored than the one `expected`. Whether it did.
+    pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
+        let mut transaction = begin_builder(database)?;
+        if expected.is_some()
+            && SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.as_ref()
+                != expected
+        {
+            return Ok(false);
+        }
+        self.write(&mut *transaction).await?;
+        transaction.commit().await.map(|()| true)
+    }
+
+    /// Leaves the rollback to a deputy. Unlike the rollback, this waits for no writer.
+    pub(crate) async fn abandon(&self, database: &dyn Database) -> Result<(), Error> {
+        let mut transaction = begin_builder(database)?;
+        if SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.is_some() {
+            Build { process_id: ABANDONED, ..self.clone() }.write(&mut *transaction).await?;
+        }
+        transaction.commit().await
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.process_id == ABANDONED
+    }
+
+    /// Whether it is a move that the placement advisor has begun.
+    pub fn is_automatic(&self, catalog: &Catalog) -> bool {
+        let shadow_table = catalog.table_by_id(self.table).and_then(|table| table.shadow_table.as_ref());
+        shadow_table.is_some_and(|it| it.storage_id == self.index && it.is_automatic())
+    }
+
+    fn is_in_progress(&self, table: &Table) -> bool {
+        table.index(self.index).is_some_and(|index| index.building)
+            || table.shadow_table.as_ref().is_some_and(|new| new.storage_id == self.index)
+    }
+
+    /// The table, unless what is built is complete or gone.
+    async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
+        loop {
+            if let Some(table) = transaction.catalog().read().await?.table_by_id(self.table)
+                && self.is_in_progress(table)
+            {
+                transaction.catalog().uses_table(table);
+                return Ok(Some(table.clone()));
+            }
+            if transaction.catalog().is_current().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// A snapshot to list rows at, which no writer spoils; `None` if nothing is left to build. It shows what is built, and so every row from before.
+    pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
+        let mut transaction = begin_builder(database)?;
+        transaction.statement().declare(Declarations::read_only_block());
+        Ok(self.unfinished(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
+    }
+
+    /// The next rows.
+    pub(crate) async fn next_rows(&self, RowScan { table, transaction }: &mut RowScan) -> Result<RowPage, Error> {
+        let page = transaction.scan(&Scan::of_all(table, table.storage_id), self.from.clone().map(ScanCursor)).await?;
+        let keys = page.rows.into_iter().map(|row| Ok((Placement::of_key(table, &row.key)?, row.key)));
+        Ok((keys.collect::<Result<_, Error>>()?, page.next.map(|cursor| cursor.0)))
+    }
+
+    /// Gives rows their entries. Errors: 23505, and what the index's expressions report.
+    pub(crate) async fn add(&self, rows: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
+        let mut transaction = begin_builder(&*context.database)?;
+        let Some(table) = self.unfinished(&mut *transaction).await? else { return Ok(()) };
+        match add_entries(&table, self.index, rows, context, &mut *transaction).await {
+            Ok(()) => transaction.commit().await,
+            Err(error) => transaction.validate().await.and(Err(reword_for_existing_row(&table, error))),
+        }
+    }
+
+    /// Puts what was built to use if it is `complete`, else takes it back. Whether it is there afterwards.
+    pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let is_there = self.prepare_end(complete, &mut *transaction).await?;
+        transaction.commit().await.map(|()| is_there)
+    }
+
+    /// [`Build::end`] without the commit. It may wait for the table's open writers.
+    pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+        let mut catalog = locked_catalog(transaction, &[]).await?;
+        // Part of what was built may have been in the lost set.
+        let complete = complete && !transaction.index_builds().needs_repair();
+        if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_in_progress(table)) {
+            catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);
+            transaction.catalog().alter(catalog.clone()).await?;
+        }
+        let is_there = catalog.table_by_id(self.table).is_some_and(|table| {
+            table.storage_id == self.index
+                || table.indexes.iter().any(|index| index.id == self.index || index.storage_id == self.index)
+        });
+        SystemRow::index_build(self.index).write(None, transaction).await.map(|()| is_there)
+    }
+
+    fn catalog_after_end(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {
+        let mut table = Table { version: old.version + 1, ..old.clone() };
+        let Some(shadow_table) = table.shadow_table.take().filter(|_| complete) else {
+            table.indexes.retain(|index| complete || index.id != self.index);
+            table.indexes.iter_mut().for_each(|index| index.building &= index.id != self.index);
+            if let Some(at) = table.indexes.iter().position(|index| index.id == self.index && index.replaces.is_some())
+            {
+                let new = table.indexes.remove(at);
+                if let Some(old) = table.indexes.iter_mut().find(|index| Some(index.id) == new.replaces) {
+                    old.renew_storage(new.storage_id, new.semantics);
+                    (old.global, old.placement) = (new.global, new.placement);
+                }
+            }
+            return Ok(catalog.with(ObjectDescriptor::Table(table)));
+        };
+        table = shadow_table.table(&table);
+        table.indexes.iter_mut().for_each(|index| index.building = false);
+        let catalog = catalog.with(ObjectDescriptor::Table(table));
+        if shadow_table.placement.is_some() {
+            return Ok(catalog);
+        }
+        let column = &old.columns[shadow_table.column];
+        let Some(identity) = catalog.sequence_of(old, column).filter(|_| column.is_identity()) else {
+            return Ok(catalog);
+        };
+        let mut sequence = (**identity).clone();
+        sequence.alter(&SequenceOptions { ty: Some(shadow_table.ty), ..Default::default() })?;
+        Ok(catalog.with(ObjectDescriptor::Sequence(sequence)))
+    }
+}
+
+async fn add_entries(
+    table: &Arc<Table>,
+    index: u32,
+    rows: &[(Placement, Bytes)],
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let catalog = transaction.catalog().read().await?;
+    let context = &*context.for_table(table, &catalog)?;
+    let (target, scope) = (context.binder().target(table.clone())?, Scope::of(context));
+    let mut entries = Vec::with_capacity(rows.len());
+    for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::EXCLUSIVE, transaction).await? {
+        for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
+            entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
+        }
+        if let Some(twins) = &target.shadow_target {
+            let (record, row) = shadow_row(twins, (&found.key, &found.row), Some(found.xmin), context)?;
+            for bound in &twins.target.indexes {
+                entries.extend(bound.entries(&twins.target.table, &scope, &record.key, &row)?);
+            }
+            entries.push(record);
+        }
+    }
+    let exclusive: Vec<_> =
+        entries.iter().filter(|entry| entry.exclusive).map(|entry| (entry.placement, entry.key.clone())).collect();
+    let mut stored = transaction.get(&exclusive, ReadMode::Validated).await?.into_iter();
+    for entry in entries {
+        match entry.exclusive.then(|| stored.next()).flatten().flatten() {
+            None => transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?,
+            Some(there) if there == entry.value => {}
+            Some(_) => return Err(table.duplicate_key(&entry.key)),
+        }
+    }
+    Ok(())
+}

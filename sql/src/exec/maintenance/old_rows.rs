@@ -1,0 +1,33 @@
+//! Errors about rows that were there before a change of their table, which PostgreSQL words otherwise than those about new ones.
+
+use crate::catalog::Table;
+use crate::error::{Error, SqlState};
+
+pub(crate) fn contains_nulls(table: &Table, column: &str) -> Error {
+    let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+    Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&*table.schema.name, &table.name).with_column(column)
+}
+
+pub(crate) fn violated_by_some_row(table: &Table, check: &str) -> Error {
+    let message = format!("check constraint \"{check}\" of relation \"{}\" is violated by some row", table.name);
+    table.violation(SqlState::CHECK_VIOLATION, check, message)
+}
+
+/// What writing a row has reported, in the words for an old one.
+pub(crate) fn reword_for_existing_row(table: &Table, mut error: Error) -> Error {
+    match (&error.column, &error.constraint) {
+        // The violation of a domain does not name the row.
+        _ if error.data_type.is_some() => error,
+        (Some(column), _) if error.code == SqlState::NOT_NULL_VIOLATION => contains_nulls(table, column),
+        (_, Some(check)) if error.code == SqlState::CHECK_VIOLATION => violated_by_some_row(table, check),
+        (_, Some(index)) if error.code == SqlState::UNIQUE_VIOLATION => {
+            error.message = format!("could not create unique index \"{index}\"");
+            error.detail = error
+                .detail
+                .as_ref()
+                .map(|detail| format!("{}is duplicated.", detail.trim_end_matches("already exists.")));
+            error
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,140 @@
+//! Child rows whose parents were lost with a replica set: finding them, and deleting them.
+//!
+//! They are found at a snapshot that no writer spoils, and deleted by small transactions that look again. Foreign keys that are NOT VALID are left
+//! alone: their old rows never had to have parents.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+
+use crate::catalog::definition::column_list;
+use crate::catalog::{Catalog, Link, show_values};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::dml::integrity::{whole_rows, without_parent};
+use crate::exec::dml::row_writer::{KeyCheck, RowWriter};
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::query::source::{FoundRow, TableRows, fetch};
+use crate::storage::{
+    Declarations, Placement, ReadMode, Transaction, TransactionOptions, current_catalog, with_retries,
+};
+use crate::value::{Row, Value};
+
+/// So many of each foreign key are named.
+const EXAMPLES_MAX: usize = 100;
+
+/// The orphans of one foreign key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OrphanReport {
+    /// The child table's name.
+    pub table: String,
+    /// The foreign key's.
+    pub constraint: String,
+    /// The parent table's.
+    pub parent: String,
+    /// How many.
+    pub rows: u64,
+    /// Of the first ones: the row's key, and what it refers to.
+    pub examples: Vec<String>,
+}
+
+/// Of all foreign keys that have any. With `delete`, until there are none: a deleted child may be a parent too.
+pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec<OrphanReport>, Error> {
+    let mut reports: Vec<OrphanReport> = Vec::new();
+    loop {
+        let mut listing = context.database.begin(&TransactionOptions::default())?;
+        listing.statement().declare(Declarations::read_only_block());
+        let catalog = current_catalog(&mut *listing).await?;
+        if catalog.version() != context.catalog.version() {
+            return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
+        }
+        let mut found_any = false;
+        let keys = catalog.tables().flat_map(|table| table.foreign_keys.iter().map(|key| (table.id, key)));
+        for (table, key) in keys.filter(|(_, key)| key.valid).collect::<Vec<_>>() {
+            let link = catalog.link(table, key.id)?;
+            let mut rows = TableRows::new(whole_rows(link.child, context)?);
+            while let Some(page) = rows.next(&mut *listing).await? {
+                let orphans = filter_orphans(&catalog, link, page, &mut *listing).await?;
+                found_any |= !orphans.is_empty();
+                for some in orphans.chunks(KEYS_AT_ONCE) {
+                    add_to_reports(link, some, &mut reports);
+                    if delete {
+                        let keys: Vec<_> = some.iter().map(|found| (found.placement, found.key.clone())).collect();
+                        remove(link, &keys, context).await?;
+                    }
+                }
+            }
+        }
+        if !(delete && found_any) {
+            return listing.commit().await.map(|()| reports);
+        }
+    }
+}
+
+fn foreign_key_values(link: Link<'_>, found: &FoundRow) -> Row {
+    link.child.column_values(&link.key.columns, &found.row)
+}
+
+async fn filter_orphans(
+    catalog: &Catalog,
+    link: Link<'_>,
+    mut rows: Vec<FoundRow>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<FoundRow>, Error> {
+    let values =
+        rows.iter().map(|found| foreign_key_values(link, found)).filter(|values| !values.iter().any(Value::is_null));
+    let missing: HashSet<Row> =
+        without_parent(catalog, link, values.collect(), transaction).await?.into_iter().collect();
+    rows.retain(|found| missing.contains(&foreign_key_values(link, found)));
+    Ok(rows)
+}
+
+fn add_to_reports(link: Link<'_>, orphans: &[FoundRow], reports: &mut Vec<OrphanReport>) {
+    let (table, constraint) = (&link.child.display_name(), &link.key.name);
+    let at = reports.iter().position(|known| (&known.table, &known.constraint) == (table, constraint)).unwrap_or_else(
+        || {
+            let (table, constraint, parent) = (table.clone(), constraint.clone(), link.parent.display_name());
+            reports.push(OrphanReport { table, constraint, parent, ..OrphanReport::default() });
+            reports.len() - 1
+        },
+    );
+    let shown = orphans.iter().take(EXAMPLES_MAX - reports[at].examples.len()).map(|found| {
+        let row = link.child.show_key(&found.key).unwrap_or_else(|| "a row".to_owned());
+        format!(
+            "{row} refers to ({})=({})",
+            column_list(link.child, &link.key.columns),
+            show_values(&foreign_key_values(link, found))
+        )
+    });
+    reports[at].examples.extend(shown);
+    reports[at].rows += orphans.len() as u64;
+}
+
+/// Their own children fare as ON DELETE says. Where that refuses, they are left as orphans for the next round.
+async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
+    let attempt = |with_actions: bool| async move {
+        context.session_state.reset_transaction_state();
+        let mut transaction = context.database.begin(&TransactionOptions::default())?;
+        if transaction.catalog().read().await?.version() != context.catalog.version() {
+            return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
+        }
+        transaction.catalog().uses_table(link.child);
+        let access = whole_rows(link.child, context)?;
+        let rows = fetch(&access, keys, ReadMode::EXCLUSIVE, &mut *transaction).await?;
+        let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Storage);
+        for orphan in filter_orphans(&context.catalog, link, rows, &mut *transaction).await? {
+            writer.change(Some(&orphan), None, context, &mut *transaction).await?;
+        }
+        match with_actions {
+            true => writer.finish(context, &mut *transaction).await?,
+            false => drop(writer.flush(&mut *transaction).await?),
+        }
+        transaction.commit().await
+    };
+    match with_retries(|| attempt(true)).await {
+        Err(error) if error.code.class() == SqlState::FOREIGN_KEY_VIOLATION.class() => {
+            with_retries(|| attempt(false)).await
+        }
+        ended => ended,
+    }
+}

@@ -1,0 +1,97 @@
+//! Repairs the sequences whose counters were in a replica set that was lost.
+//!
+//! A sequence continues after its stored bound and after the values in its columns. Only the bound of an intact replica
+//! set proves that no value repeats: rows may have been lost or deleted, and other systems may still hold their ids.
+//! Without such a bound, the sequence is named to the operator.
+//!
+//! The repair writes no bound, so that a retry names the same sequences.
+
+use crate::catalog::{Sequence, SequenceParams};
+use crate::error::Error;
+use crate::exec::context::StatementContext;
+use crate::exec::query::source::TableRows;
+use crate::key::SLOTS;
+use crate::physical::access::Access;
+use crate::sequences::{Bound, is_counted_in, restore};
+use crate::storage::{Database, Declarations, TransactionOptions, current_catalog};
+use crate::value::Value;
+
+/// Repairs the sequences whose counters were in `lost` slots. Returns notes for the operator.
+pub(crate) async fn sequences(
+    lost: &(dyn Fn(u16) -> bool + Sync),
+    context: &StatementContext,
+) -> Result<Vec<String>, Error> {
+    let database = &*context.database;
+    let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
+    // A rollback to the last epoch loses no block, because each block is followed by an epoch before its first use.
+    let has_lost_blocks = database.sequences().has_lost_replica_set();
+    // The bounds of a revived set may lag as far as its counters.
+    let has_intact_set = !(0..SLOTS).all(lost);
+    let (mut unbounded, mut exhausted) = (Vec::new(), Vec::new());
+    for sequence in catalog.sequences().filter(|sequence| is_counted_in(sequence, lost)) {
+        // First, so that no gateway gives out more of its block while the columns are read.
+        restore(database, sequence, None).await?;
+        let steps @ SequenceParams { increment, min, max, cycle, .. } = sequence.params;
+        let stored = if has_lost_blocks { database.sequences().sequence_bound(sequence.counter).await? } else { None };
+        let stored = stored.map(|stored| Bound::decode(stored, steps));
+        let bound = stored.filter(|bound| !bound.is_past_the_end(steps));
+        let (beginning, end) = if increment > 0 { (min, max) } else { (max, min) };
+        // The range may have been changed to begin after the bound.
+        let from = bound.map_or(beginning, |bound| bound.value.clamp(min, max));
+        let value = furthest_in_columns(database, sequence, from).await?;
+        restore(database, sequence, Some(Bound { epoch: stored.map_or(0, |bound| bound.epoch), value })).await?;
+        if has_lost_blocks && !(has_intact_set && bound.is_some()) {
+            unbounded.push(sequence.qualified_name());
+        } else if value == end && !cycle {
+            exhausted.push(sequence.qualified_name());
+        }
+    }
+    let notes = [
+        (
+            unbounded,
+            "These sequences may repeat values, because no intact replica set had a bound for them. Use setval to \
+             move each beyond the last value that it gave out",
+        ),
+        (
+            exhausted,
+            "These sequences are at the end of their range, because their last values are unknown. Extend the range, \
+             or use setval",
+        ),
+    ];
+    let notes = notes.into_iter().filter(|(names, _)| !names.is_empty()).map(|(mut names, text)| {
+        names.sort_unstable();
+        format!("{text}: {}", names.join(", "))
+    });
+    Ok(notes.collect())
+}
+
+/// The last among `from` and the values in the columns that draw from a sequence, or reference such a column.
+async fn furthest_in_columns(database: &dyn Database, sequence: &Sequence, from: i64) -> Result<i64, Error> {
+    let SequenceParams { increment, min, max, .. } = sequence.params;
+    let mut listing = database.begin(&TransactionOptions::default())?;
+    listing.statement().declare(Declarations::read_only_block());
+    let (catalog, mut furthest) = (current_catalog(&mut *listing).await?, from);
+    for table in catalog.tables() {
+        let mut drawing: Vec<usize> =
+            (0..table.columns.len()).filter(|at| table.columns[*at].uses_sequence(sequence)).collect();
+        // A new parent must not get the children of one that is lost.
+        for key in &table.foreign_keys {
+            let link = catalog.link(table.id, key.id)?;
+            let pairs = key.columns.iter().zip(&key.referenced);
+            let drawn = pairs.filter(|(_, referenced)| link.parent.column_by_id(**referenced).uses_sequence(sequence));
+            drawing.extend(drawn.map(|(column, _)| table.position(*column)));
+        }
+        drawing.sort_unstable();
+        drawing.dedup();
+        if drawing.is_empty() {
+            continue;
+        }
+        let mut rows = TableRows::new(Access::whole_rows(table.clone()).with_columns(drawing));
+        while let Some(page) = rows.next(&mut *listing).await? {
+            let values = page.iter().flat_map(|found| &found.row).filter_map(Value::as_i64);
+            let values = values.filter(|value| (min..=max).contains(value));
+            furthest = values.fold(furthest, if increment > 0 { i64::max } else { i64::min });
+        }
+    }
+    Ok(furthest)
+}

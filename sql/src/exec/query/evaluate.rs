@@ -1,0 +1,296 @@
+//! Evaluates expressions that call user-defined routines, or built-in functions that [wait](crate::exec::context::waits).
+//!
+//! CASE, COALESCE, AND and OR evaluate only the operands that they reach. For any other form, the calls and the
+//! volatile functions below it run first, from left to right, and the synchronous evaluator does the rest.
+
+use std::borrow::Borrow;
+use std::sync::{Arc, Mutex};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::{Frame, Reader, Run};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::context::waits::Waits;
+use crate::exec::no_tables::NoTables;
+use crate::exec::stack::poll_with_stack;
+use crate::functions::{Volatility, domain_violation, logic};
+use crate::logical::domains::DomainCondition;
+use crate::logical::expression::{ExecParam, Expr, Scope};
+use crate::logical::routine_call::{Callee, call_result};
+use crate::parse::parse_in;
+use crate::physical::statement::PlannedInitPlan;
+use crate::plan::Plan;
+use crate::session_registry::locked;
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// Evaluates expressions over `row`, in order.
+pub(crate) async fn values(
+    exprs: &[impl Borrow<Expr>],
+    row: &[Value],
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<Row, Error> {
+    all(exprs, row, &Frame::new(run), &mut Reader::Direct(transaction)).await
+}
+
+/// As [`values`], within a query.
+pub(crate) async fn all(
+    exprs: &[impl Borrow<Expr>],
+    row: &[Value],
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<Row, Error> {
+    let mut values = Vec::with_capacity(exprs.len());
+    for expr in exprs {
+        values.push(value(expr.borrow(), row, frame, reader).await?);
+    }
+    Ok(values)
+}
+
+/// Evaluates one expression within a query.
+pub(crate) async fn value(
+    expr: &Expr,
+    row: &[Value],
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<Value, Error> {
+    let (mut has_calls, mut waiting, mut has_other_effects) = (false, 0, false);
+    expr.walk(&mut |part| match part {
+        Expr::Call(..) => has_calls = true,
+        Expr::Function(function, _) if function.may_wait => waiting += 1,
+        Expr::Function(function, _) => has_other_effects |= function.volatility == Volatility::Volatile,
+        _ => {}
+    });
+    match (has_calls, waiting) {
+        (false, 0) => expr.eval(&frame.scope(), row),
+        // The usual case, such as the default of a serial column.
+        (false, 1) if !has_other_effects => attempt(expr, row, frame, reader).await,
+        _ => poll_with_stack(form(expr, row, frame, reader)).await,
+    }
+}
+
+/// Evaluates an expression that can be repeated while its one waiting function waits.
+async fn attempt(expr: &Expr, row: &[Value], frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Value, Error> {
+    frame.context.attempt(Some(reader), |context| expr.eval(&Scope { context, ..frame.scope() }, row)).await
+}
+
+fn form<'a, 'r: 'a>(
+    expr: &'a Expr,
+    row: &'a [Value],
+    frame: &'a Frame<'a>,
+    reader: &'a mut Reader<'r>,
+) -> BoxFuture<'a, Result<Value, Error>> {
+    async move {
+        match expr {
+            Expr::Call(callee, arguments) => {
+                let arguments = all(arguments, row, frame, reader).await?;
+                reader.call(callee, arguments, frame).await
+            }
+            Expr::And(operands) | Expr::Or(operands) => {
+                let is_and = matches!(expr, Expr::And(_));
+                let mut result = Some(is_and);
+                for operand in operands {
+                    let truth = value(operand, row, frame, reader).await?.as_bool()?;
+                    result = if is_and { logic::and(result, truth) } else { logic::or(result, truth) };
+                    if result == Some(!is_and) {
+                        break;
+                    }
+                }
+                Ok(result.into())
+            }
+            Expr::Coalesce(operands) => {
+                for operand in operands {
+                    let found = value(operand, row, frame, reader).await?;
+                    if !found.is_null() {
+                        return Ok(found);
+                    }
+                }
+                Ok(Value::Null)
+            }
+            Expr::Case { branches, otherwise } => {
+                for (when, then) in branches {
+                    if value(when, row, frame, reader).await?.is_true()? {
+                        return value(then, row, frame, reader).await;
+                    }
+                }
+                value(otherwise, row, frame, reader).await
+            }
+            Expr::CaseOf { operand, branches, otherwise } => {
+                let operand = value(operand, row, frame, reader).await?;
+                for (when, then) in branches {
+                    let other = value(&when.value, row, frame, reader).await?;
+                    if when.compare(&frame.context, &operand, &other)? == Some(true) {
+                        return value(then, row, frame, reader).await;
+                    }
+                }
+                value(otherwise, row, frame, reader).await
+            }
+            _ => {
+                let (rest, inputs) = split(expr, row.len());
+                let mut wider = row.to_vec();
+                wider.extend(all(&inputs, row, frame, reader).await?);
+                if rest.is_awaited() {
+                    attempt(&rest, &wider, frame, reader).await
+                } else {
+                    rest.eval(&frame.scope(), &wider)
+                }
+            }
+        }
+    }
+    .boxed()
+}
+
+/// Takes the parts whose order matters out of `expr`. The rest reads their values as columns from `width` on.
+fn split(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
+    let (mut rest, mut inputs, mut is_root) = (expr.clone(), Vec::new(), true);
+    rest.rewrite(&mut |part| {
+        let is_input = match part {
+            _ if std::mem::take(&mut is_root) => false,
+            Expr::And(_) | Expr::Or(_) | Expr::Coalesce(_) | Expr::Case { .. } | Expr::CaseOf { .. } => true,
+            _ => part.is_awaited() || (part.is_volatile() && !part.must_await()),
+        };
+        is_input.then(|| {
+            inputs.push(part.clone());
+            Expr::Column(width + inputs.len() - 1)
+        })
+    });
+    (rest, inputs)
+}
+
+/// Runs a call whose arguments are evaluated.
+pub(crate) fn call<'a>(
+    callee: &'a Callee,
+    mut arguments: Row,
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<Value, Error>> {
+    async move {
+        match callee {
+            Callee::Routine(call) => {
+                let values = run.context.session_state.runner.call(call, arguments, &run.context, transaction).await?;
+                Ok(call_result(call, values))
+            }
+            Callee::Domain(check) => {
+                let checked = arguments.swap_remove(0);
+                for DomainCondition { domain, check, value } in check.conditions(&checked) {
+                    let holds = match check {
+                        None => !value.is_null(),
+                        Some((_, condition)) => {
+                            let (condition, row) = (std::slice::from_ref(condition), std::slice::from_ref(value));
+                            values(condition, row, run, transaction).await? != [Value::Bool(false)]
+                        }
+                    };
+                    if !holds {
+                        return Err(domain_violation(&run.context, domain, check.map(|(name, _)| name.as_str())));
+                    }
+                }
+                Ok(checked)
+            }
+            Callee::Aggregate(fold) => {
+                let mut folding = fold.begin(&run.scope(), &arguments[0])?;
+                let (frame, reader) = (Frame::new(run), &mut Reader::Direct(transaction));
+                while let Some(input) = folding.next_input()? {
+                    folding.state = value(&fold.step, &input, &frame, reader).await?;
+                }
+                value(&fold.finish, &[folding.state], &frame, reader).await
+            }
+            Callee::Subquery { init_plans: slots, .. } => {
+                for slot in slots {
+                    if let (ExecParam::Lazy(cell), PlannedInitPlan::Timed(calling)) =
+                        (&run.init_plan_results[*slot], &run.plan.init_plans[*slot])
+                        && cell.get().is_none()
+                    {
+                        let filled =
+                            run.init_plan_result(&calling.init_plan, &*run.context.database, transaction).await?;
+                        cell.get_or_init(|| filled);
+                    }
+                }
+                let last = slots.last().ok_or_else(|| Error::internal("a subquery has no slot"))?;
+                Expr::InitPlan(*last).eval(&run.scope(), &[])
+            }
+        }
+    }
+    .boxed()
+}
+
+/// Evaluates stored expressions, such as defaults and checks, for callers that run no plan.
+#[derive(Default)]
+pub(crate) struct StoredEvaluator {
+    /// The execution to which its calls belong. It is created by the first call.
+    run: Option<Box<Run>>,
+}
+
+impl StoredEvaluator {
+    pub(crate) async fn value(
+        &mut self,
+        expr: &Expr,
+        row: &[Value],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Value, Error> {
+        if !expr.must_await() {
+            return expr.eval(&Scope::of(context), row);
+        }
+        let run = match &mut self.run {
+            Some(run) => run,
+            empty => empty.insert(Box::new(execution_in(context)?)),
+        };
+        Box::pin(value(expr, row, &Frame::new(run), &mut Reader::Direct(transaction))).await
+    }
+}
+
+/// Evaluates an expression outside a transaction. A routine that reads a table fails.
+pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext) -> Result<Value, Error> {
+    let mut context = context.clone();
+    context.nesting.has_no_tables = true;
+    StoredEvaluator::default().value(expr, &[], &context, &mut NoTables::default()).await
+}
+
+/// The execution of a trivial query in `context`.
+pub(crate) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
+    let parsed = parse_in("SELECT 1", None)?;
+    let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[], None)?;
+    Ok(Run::within(Arc::new(plan), context.clone(), Vec::new()))
+}
+
+impl StatementContext {
+    /// Runs an attempt to its result. A run that reads through a batcher must pass its `reader`.
+    pub(crate) async fn attempt<T>(
+        &self,
+        reader: Option<&mut Reader<'_>>,
+        attempt: impl Fn(&StatementContext) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match attempt(self) {
+            Err(error) if error.code == SqlState::FEATURE_NOT_SUPPORTED => Box::pin(self.retry(reader, attempt)).await,
+            result => result,
+        }
+    }
+
+    async fn retry<T>(
+        &self,
+        mut reader: Option<&mut Reader<'_>>,
+        attempt: impl Fn(&StatementContext) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let waits = Arc::<Mutex<Waits>>::default();
+        let context = StatementContext { waits: Some(waits.clone()), ..self.clone() };
+        loop {
+            let pending = {
+                let result = attempt(&context);
+                match std::mem::take(&mut locked(&waits).pending) {
+                    pending if pending.is_empty() => return result,
+                    pending => pending,
+                }
+            };
+            for (request, wait) in pending {
+                let response = match &mut reader {
+                    Some(reader) => reader.wait(wait).await?,
+                    None => wait.await?,
+                };
+                locked(&waits).responses.insert(request, Some(response));
+            }
+        }
+    }
+}

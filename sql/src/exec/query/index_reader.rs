@@ -1,0 +1,315 @@
+//! Reading through an index: its entries, and the rows that they name or stand for.
+
+mod term_search;
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::term_search::{Candidates, TermSearch};
+use super::reader::{KEYS_AT_ONCE, RangeReader};
+use super::source::{FoundRow, read_rows};
+use super::{Frame, Reader};
+use crate::catalog::{Index, Table, split_entry_value};
+use crate::error::Error;
+use crate::key;
+use crate::physical::access::{Access, Path};
+use crate::physical::index_path::{IndexPath, Span};
+use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow};
+
+/// The entries of some spans, one span after the other. The beginnings of many spans are read with one request.
+pub(crate) struct Entries {
+    spans: VecDeque<Span>,
+    /// How each is scanned.
+    scan: Scan,
+    /// The spans that have been begun: their entries that were not returned yet, and the reader of the rest.
+    begun: VecDeque<(Vec<StoredRow>, RangeReader)>,
+    /// The number of spans to begin next. Under a LIMIT it starts small.
+    step: usize,
+}
+
+impl Entries {
+    pub(crate) fn new(mut spans: Vec<Span>, scan: Scan) -> Entries {
+        if scan.reverse {
+            spans.reverse();
+        }
+        let step = if scan.limit.is_some() { 1 } else { KEYS_AT_ONCE };
+        Entries { spans: spans.into(), scan, begun: VecDeque::new(), step }
+    }
+
+    fn is_done(&self) -> bool {
+        self.spans.is_empty() && self.begun.is_empty()
+    }
+
+    /// The next ones, perhaps none; `None` at the end.
+    pub(crate) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Option<Vec<StoredRow>>, Error> {
+        if self.begun.is_empty() {
+            let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
+            if singles > 0 {
+                let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
+                let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Validated };
+                let values = storage.get(&keys, mode).await?;
+                let entries =
+                    keys.into_iter().zip(values).filter_map(|((_, key), value)| Some(StoredRow { key, value: value? }));
+                return Ok(Some(entries.collect()));
+            }
+            self.begin(storage).await?;
+        }
+        let Some((entries, rest)) = self.begun.front_mut() else { return Ok(None) };
+        let mut entries = match std::mem::take(entries) {
+            none if none.is_empty() => rest.next(storage).await?.map(|page| page.rows).unwrap_or_default(),
+            entries => entries,
+        };
+        while self.begun.front().is_some_and(|(_, rest)| rest.is_done()) {
+            self.begun.pop_front();
+            if let Some((more, _)) = self.begun.front_mut() {
+                entries.append(more);
+            }
+        }
+        Ok(Some(entries))
+    }
+
+    async fn begin(&mut self, storage: &mut Reader<'_>) -> Result<(), Error> {
+        let count = self.spans.iter().take(self.step).take_while(|span| !span.single).count();
+        self.step = (self.step * 4).min(KEYS_AT_ONCE);
+        for Span { placement, range, .. } in self.spans.drain(..count) {
+            self.begun.push_back((Vec::new(), RangeReader::new(Scan { placement, range, ..self.scan.clone() }, true)));
+        }
+        if count > 1 {
+            let ranges = self.begun.iter().map(|(_, rest)| (rest.scan.placement, rest.scan.range.clone())).collect();
+            let results = Box::pin(storage.scan_ranges(RangeReader::batch(&self.scan, ranges))).await?;
+            for ((entries, rest), first) in self.begun.iter_mut().zip(results) {
+                rest.skip(&first);
+                *entries = first.rows;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Where the rows of some entries are.
+pub(crate) fn row_keys_of(
+    table: &Table,
+    index: &Index,
+    entries: &[StoredRow],
+) -> Result<Vec<(Placement, Bytes)>, Error> {
+    let named = |entry: &StoredRow| {
+        let key = if index.is_row_index() { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
+        Ok((Placement::of_key(table, &key)?, key))
+    };
+    entries.iter().map(named).collect()
+}
+
+/// Where the row is that an entry of any of the table's indexes names, or that it is itself.
+fn row_key_of(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
+    let key = if is_row(table, entry) { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
+    Ok((Placement::of_key(table, &key)?, key))
+}
+
+fn is_row(table: &Table, entry: &StoredRow) -> bool {
+    key::storage_id(&entry.key) == Some(table.storage_id)
+}
+
+/// A row that an index has led to.
+enum Hit {
+    /// An entry, or the row itself.
+    Stored(StoredRow),
+    /// The row's key.
+    Key(Bytes),
+}
+
+impl Hit {
+    fn row(&self, table: &Table) -> Result<(Placement, Bytes), Error> {
+        match self {
+            Hit::Stored(entry) => row_key_of(table, entry),
+            Hit::Key(key) => Ok((Placement::of_key(table, key)?, key.clone())),
+        }
+    }
+}
+
+/// Reads by [`Path::Index`] or [`Path::Union`].
+pub(crate) struct IndexReader {
+    /// The index, if its entries hold all columns that are wanted.
+    covering: Option<Arc<IndexPath>>,
+    /// The searches of inverted indexes, which come before the `entries`.
+    searches: Vec<TermSearch>,
+    entries: Entries,
+    /// Hits whose rows were not asked for yet.
+    waiting: std::vec::IntoIter<Hit>,
+    /// For a union: the keys of the rows so far.
+    seen: Option<HashSet<Bytes>>,
+    /// So many rows are fetched next.
+    step: usize,
+    /// How rows are fetched. Under a LIMIT they are not locked here, since most may not be wanted.
+    pub(crate) mode: ReadMode,
+}
+
+impl IndexReader {
+    /// `is_retryable`: the statement can be run again unseen if what it reads changes meanwhile.
+    pub(crate) fn new(
+        access: &Access,
+        run: &Frame<'_>,
+        limit: Option<u64>,
+        is_retryable: bool,
+    ) -> Result<IndexReader, Error> {
+        let scope = &run.scope();
+        let (paths, covering) = match &access.path {
+            Path::Index(path) => (std::slice::from_ref(&**path), path.covering.then(|| path.clone())),
+            Path::Union(paths) => (&paths[..], None),
+            Path::Keys(_) | Path::Range(_) => return Err(Error::internal("an access path has no index")),
+        };
+        let (mut spans, mut searches, short) = (Vec::new(), Vec::new(), paths.iter().all(|path| path.short));
+        for path in paths {
+            match path.term_query(scope)? {
+                Some(query) => searches.push(TermSearch::new(query, Placement::of_all(&access.table))),
+                None if spans.is_empty() => spans = path.spans(&access.table, scope)?,
+                None => spans.extend(path.spans(&access.table, scope)?),
+            }
+        }
+        if paths.len() > 1 {
+            spans.sort_by_key(|span| !span.single);
+        }
+        // Rows that are likely to fail the filter are not locked before it is checked.
+        // At READ COMMITTED none are, because a row must match before a lock wait as well as after it.
+        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
+            && run.context.settings.isolation() != Isolation::ReadCommitted;
+        let is_single = matches!(spans[..], [Span { single: true, .. }]);
+        let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
+        let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
+        let step = limit.and_then(|limit| usize::try_from(limit).ok());
+        let short = short && is_retryable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
+        let placement = Placement::AllSlots;
+        let scan = Scan {
+            placement,
+            range: Default::default(),
+            ordered,
+            reverse,
+            limit,
+            pushdown: None,
+            condition: None,
+            short,
+            client: true,
+        };
+        Ok(IndexReader {
+            covering,
+            searches,
+            entries: Entries::new(spans, scan),
+            waiting: Vec::new().into_iter(),
+            seen: matches!(access.path, Path::Union(_)).then(HashSet::new),
+            step: step.unwrap_or(KEYS_AT_ONCE).clamp(1, KEYS_AT_ONCE),
+            mode: lock.map_or(ReadMode::Client, ReadMode::Lock),
+        })
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.waiting.len() == 0 && self.searches.is_empty() && self.entries.is_done()
+    }
+
+    /// The next hits, perhaps none; `None` at the end.
+    async fn hits(&mut self, table: &Table, storage: &mut Reader<'_>) -> Result<Option<Vec<Hit>>, Error> {
+        let Some(search) = self.searches.last_mut() else {
+            return Ok(self.entries.next(storage).await?.map(|entries| entries.into_iter().map(Hit::Stored).collect()));
+        };
+        let candidates = Box::pin(search.next(storage)).await?;
+        self.searches.pop_if(|search| search.is_done());
+        let prefix = key::storage_prefix(table.storage_id);
+        let row_key = |rest: &Bytes| Bytes::from([&prefix[..], &rest[..]].concat());
+        match candidates {
+            Candidates::Rows(rows) => Ok(Some(rows.iter().map(row_key).map(Hit::Key).collect())),
+            Candidates::AllFrom(start) => {
+                let Scan { placement, range, .. } = Scan::of_all(table, table.storage_id);
+                self.entries.spans.push_back(Span { placement, range: row_key(&start)..range.end, single: false });
+                Ok(Some(Vec::new()))
+            }
+        }
+    }
+
+    /// The next rows, perhaps none; `None` at the end.
+    pub(crate) async fn next(
+        &mut self,
+        access: &Access,
+        storage: &mut Reader<'_>,
+    ) -> Result<Option<Vec<FoundRow>>, Error> {
+        if self.waiting.len() == 0 {
+            let Some(hits) = self.hits(&access.table, storage).await? else { return Ok(None) };
+            self.waiting = hits.into_iter();
+        }
+        let hits = self.waiting.by_ref().take(self.step);
+        self.step = (self.step * 2).min(KEYS_AT_ONCE);
+        if let Some(path) = &self.covering {
+            let row = |hit| match hit {
+                Hit::Stored(entry) => row_in(path, entry, access),
+                Hit::Key(_) => Err(Error::internal("an inverted index was taken to have a column")),
+            };
+            return hits.map(row).collect::<Result<_, _>>().map(Some);
+        }
+        let (mut found, mut keys) = (Vec::new(), Vec::new());
+        for hit in hits {
+            let (placement, key) = hit.row(&access.table)?;
+            // Copied, since a slice would keep its whole page.
+            match (self.seen.as_mut().map(|seen| seen.insert(Bytes::copy_from_slice(&key))), hit) {
+                (Some(false), _) => {}
+                // The rows of a union or of a search come in no order.
+                (_, Hit::Stored(entry))
+                    if !access.ordered && self.mode == ReadMode::Client && is_row(&access.table, &entry) =>
+                {
+                    found.push(FoundRow::new(access, entry)?)
+                }
+                _ => keys.push((placement, key)),
+            }
+        }
+        let mut fetched = read_rows(access, &keys, self.mode, storage).await?;
+        fetched.append(&mut found);
+        Ok(Some(fetched))
+    }
+
+    /// Where all its rows are, in the order of their keys; `None` if there are more than `most`.
+    pub(crate) async fn all_keys(
+        &mut self,
+        table: &Table,
+        most: usize,
+        storage: &mut Reader<'_>,
+    ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
+        let mut keys = Vec::new();
+        while let Some(hits) = self.hits(table, storage).await? {
+            for hit in hits {
+                let (placement, key) = hit.row(table)?;
+                // Copied, since a slice would keep its whole page.
+                keys.push((placement, Bytes::copy_from_slice(&key)));
+            }
+            if keys.len() > most {
+                return Ok(None);
+            }
+        }
+        keys.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+        keys.dedup();
+        Ok(Some(keys))
+    }
+}
+
+/// The wanted columns from an entry alone.
+fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<FoundRow, Error> {
+    let (table, bound) = (&access.table, &path.bound);
+    if bound.index.is_row_index() {
+        return FoundRow::new(access, entry);
+    }
+    let (key, included) = split_entry_value(&entry.value)?;
+    let parts = bound.index.values(&entry.key)?;
+    let value = |position: &usize| {
+        let id = table.columns[*position].id;
+        let in_include = bound.included.as_ref().zip(bound.index.include.iter().position(|column| *column == id));
+        match (
+            in_include,
+            bound.index.key_position(id),
+            table.key_columns().iter().position(|column| column == position),
+        ) {
+            (Some((codec, at)), ..) => codec.decode_column(included, at),
+            (_, Some(at), _) => Ok(parts[at].clone()),
+            (.., Some(at)) => Ok(table.key_values(&key)?.swap_remove(at)),
+            _ => Err(Error::internal("an index was taken to have a column")),
+        }
+    };
+    let row = access.columns.iter().map(value).collect::<Result<_, _>>()?;
+    Ok(FoundRow::of_row(Placement::AllSlots, key, row))
+}

@@ -1,0 +1,126 @@
+//! Computes init plans: the uncorrelated subqueries whose results a statement needs before it reads its first row.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::{Frame, Reader, Run, SelectStream, evaluate};
+use crate::error::{Error, SqlState};
+use crate::exec::rows::memory;
+use crate::logical::expression::ExecParam;
+use crate::logical::init_plan::Timing;
+use crate::physical::statement::{PlannedInitPlan, PlannedTimedInitPlan};
+use crate::storage::{Database, Transaction};
+use crate::value::{Array, Row, Value};
+
+impl Run {
+    /// Works out the prerequisites, in order. What is wrong with the data there is said by whatever reads the slot, if anything does.
+    ///
+    /// # Errors
+    /// What reading reports; 53200; 57014.
+    pub async fn run_init_plans(
+        &mut self,
+        database: &dyn Database,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let plan = self.plan.clone();
+        for init_plan in &plan.init_plans {
+            let slot = self.init_plan_result(init_plan, database, transaction).await?;
+            self.init_plan_results.push(slot);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn init_plan_result(
+        &self,
+        init_plan: &PlannedInitPlan,
+        database: &dyn Database,
+        transaction: &mut dyn Transaction,
+    ) -> Result<ExecParam, Error> {
+        match self.run_init_plan(init_plan, database, transaction).await {
+            result if matches!(init_plan, PlannedInitPlan::Timed(_)) => result,
+            Err(error) if matches!(error.code.class(), "21" | "22") => Ok(ExecParam::Failed(error)),
+            result => result,
+        }
+    }
+
+    async fn run_init_plan(
+        &self,
+        init_plan: &PlannedInitPlan,
+        database: &dyn Database,
+        transaction: &mut dyn Transaction,
+    ) -> Result<ExecParam, Error> {
+        Ok(ExecParam::Value(match init_plan {
+            PlannedInitPlan::Scalar(select) => {
+                let mut rows = self.collect(select, transaction, 2).await?;
+                if rows.len() > 1 {
+                    let message = "more than one row returned by a subquery used as an expression";
+                    return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+                }
+                rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
+            }
+            PlannedInitPlan::Timed(calling) => return timed_result(calling, self, transaction).await,
+            PlannedInitPlan::Unused => {
+                let named =
+                    self.context.nesting.relations.iter().find(|(slot, _)| *slot == self.init_plan_results.len());
+                return Ok(named.map_or(ExecParam::Value(Value::Null), |(_, rows)| ExecParam::Rows(rows.clone())));
+            }
+            PlannedInitPlan::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
+            PlannedInitPlan::List(select, element) => {
+                let rows = self.collect(select, transaction, usize::MAX).await?;
+                let values = rows.into_iter().filter_map(|mut row| row.pop()).collect();
+                Value::Array(Arc::new(Array::new(element.clone(), values)))
+            }
+            PlannedInitPlan::Exists(select) => Value::Bool(!self.collect(select, transaction, 1).await?.is_empty()),
+            PlannedInitPlan::TxidCurrent => Value::Int64(transaction.txid_current().await?),
+            PlannedInitPlan::TxidStatus(id) => match evaluate::values(&[id], &[], self, transaction).await?[0].as_i64()
+            {
+                Some(id) => Value::from(database.txid_status(id).await?),
+                None => Value::Null,
+            },
+        }))
+    }
+
+    /// The first `most` rows of a query.
+    async fn collect(
+        &self,
+        select: &crate::physical::select::SelectPlan,
+        transaction: &mut dyn Transaction,
+        most: usize,
+    ) -> Result<Vec<Row>, Error> {
+        let (frame, mut reader) = (Frame::new(self), Reader::Direct(transaction));
+        let mut stream = SelectStream::start(select, &frame, (most < usize::MAX).then_some(most as u64))?;
+        let mut rows = Vec::new();
+        let mut held = 0;
+        while rows.len() < most {
+            let Some(batch) = stream.pull(select, &frame, &mut reader, most - rows.len()).await? else { break };
+            held += memory(&batch);
+            self.check_memory(held)?;
+            rows.extend(batch);
+        }
+        rows.truncate(most);
+        Ok(rows)
+    }
+}
+
+/// The slot of a prerequisite that calls routines.
+fn timed_result<'a>(
+    calling: &'a PlannedTimedInitPlan,
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<ExecParam, Error>> {
+    async move {
+        if calling.timing == Timing::Lazy {
+            return Ok(ExecParam::Lazy(Arc::default()));
+        }
+        // Errors of the transaction, the connection or the system end the statement whether or not the value is read.
+        let is_fatal =
+            |error: &Error| matches!(error.code.class(), "08" | "40" | "53" | "55" | "57" | "58" | "72" | "XX");
+        match run.run_init_plan(&calling.init_plan, &*run.context.database, transaction).await {
+            Err(error) if calling.timing == Timing::Speculative && !is_fatal(&error) => Ok(ExecParam::Failed(error)),
+            result => result,
+        }
+    }
+    .boxed()
+}

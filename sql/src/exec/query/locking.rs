@@ -1,0 +1,157 @@
+//! Locks that are no part of reading one table: on rows that a query has found, and on whole tables.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::reader::is_self_modified;
+use super::source::{FoundRow, read_rows};
+use super::{Frame, Reader, Run, SelectStream};
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::key;
+use crate::physical::access::Access;
+use crate::physical::select::LockedRows;
+use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock};
+use crate::value::{Row, Value};
+
+/// The key of a whole `row`. If the table has no primary key, the query has returned it as `row_key`.
+pub(crate) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>) -> Result<Bytes, Error> {
+    match (table.primary_key.as_ref().filter(|_| !table.is_partitioned()), row_key) {
+        (Some(_), _) => table.key_of(row),
+        (None, Some(Value::Bytes(key))) => Ok(Bytes::copy_from_slice(key)),
+        (None, _) => Err(Error::internal("a row without a primary key came without its key")),
+    }
+}
+
+/// The part of a query's row that [`lock_seen`] compares: the `columns` of a table, and the version at `xmin`.
+pub(crate) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
+    match xmin {
+        Some(place) => row[columns].iter().chain([&row[place]]).cloned().collect(),
+        None => Cow::Borrowed(&row[columns]),
+    }
+}
+
+/// Locks whole rows that a query has seen, and says of each whether it is still there.
+///
+/// What a query has made of a row cannot be made again of a newer one, so then it is 40001, and the statement is repeated with the locks that it
+/// has. With SKIP LOCKED such a row is passed over, as it would have been a moment before.
+pub(crate) async fn lock_seen(
+    access: &Access,
+    lock: RowLock,
+    keys: &[Bytes],
+    seen: &[&[Value]],
+    run: &Run,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<bool>, Error> {
+    let table = &access.table;
+    if table.is_partitioned() {
+        return Box::pin(lock_in_partitions(access, lock, keys, seen, run, storage)).await;
+    }
+    let mut wanted =
+        keys.iter().map(|key| Ok((Placement::of_key(table, key)?, key.clone()))).collect::<Result<Vec<_>, Error>>()?;
+    wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+    wanted.dedup();
+    let locked = read_rows(access, &wanted, ReadMode::Lock(lock), storage).await?;
+    let has_xmin = seen.first().is_some_and(|row| row.len() > access.columns.len());
+    let keyed = |FoundRow { key, mut row, xmin, .. }| {
+        row.extend(has_xmin.then(|| Value::of(xmin)));
+        (key, row)
+    };
+    let newest: HashMap<Bytes, Row> = locked.into_iter().map(keyed).collect();
+    // At the other levels the transaction has seen to it that they are the same.
+    let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
+    // To SQL 1.0 equals 1.00, and a day 24 hours.
+    let is_same = |row: &[Value], seen: &[Value]| row == seen && format!("{row:?}") == format!("{seen:?}");
+    let is_there = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
+        Some(row) if !may_differ || is_same(row, seen) => Ok(true),
+        Some(_) if lock.if_locked != IfLocked::Skip => {
+            Err(Error::serialization_failure("could not serialize access due to concurrent update"))
+        }
+        _ => Ok(false),
+    };
+    keys.iter().zip(seen).map(is_there).collect()
+}
+
+/// The place in [`LockedRows`].
+pub(crate) struct RowLocker {
+    stream: SelectStream,
+    /// Found and not locked yet.
+    waiting: std::vec::IntoIter<Row>,
+}
+
+impl RowLocker {
+    pub(crate) fn new(plan: &LockedRows, run: &Frame<'_>, hint: Option<u64>) -> Result<RowLocker, Error> {
+        Ok(RowLocker { stream: SelectStream::start(&plan.rows, run, hint)?, waiting: Vec::new().into_iter() })
+    }
+
+    /// The next rows, no more than are `wanted` and perhaps none; `None` at the end.
+    pub(crate) async fn next(
+        &mut self,
+        wanted: usize,
+        plan: &LockedRows,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        if self.waiting.len() == 0 {
+            let Some(rows) = Box::pin(self.stream.pull(&plan.rows, run, storage, wanted)).await? else {
+                return Ok(None);
+            };
+            self.waiting = rows.into_iter();
+        }
+        let mut rows: Vec<Row> = self.waiting.by_ref().take(wanted).collect();
+        for table in &plan.tables {
+            let (access, end) = (&table.access, table.ordinal + table.access.columns.len());
+            let xmin = run.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
+            let seen = Vec::from_iter(rows.iter().map(|row| seen_row(row, table.ordinal..end, xmin)));
+            let seen = Vec::from_iter(seen.iter().map(|row| &**row));
+            let key = |row: &Row| key_of_seen(&access.table, &row[table.ordinal..end], row.get(end));
+            let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+            let mut is_there = lock_seen(access, table.lock, &keys, &seen, run, storage).await?.into_iter();
+            if plan.with_keys {
+                rows.iter_mut().zip(&keys).for_each(|(row, key)| row.push(Value::Bytes(key[..].into())));
+            }
+            rows.retain(|_| is_there.next() == Some(true));
+        }
+        Ok(Some(rows))
+    }
+}
+
+/// [`lock_seen`] for a partitioned table. A row that is gone may have moved to another partition, so that is 40001.
+async fn lock_in_partitions(
+    access: &Access,
+    lock: RowLock,
+    keys: &[Bytes],
+    seen: &[&[Value]],
+    run: &Run,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<bool>, Error> {
+    let mut by_storage = BTreeMap::<_, Vec<usize>>::new();
+    keys.iter().enumerate().for_each(|(at, key)| by_storage.entry(key::storage_id(key)).or_default().push(at));
+    let (leaves, mut are_there) = (run.context.catalog.descendants_of(&access.table), vec![false; keys.len()]);
+    for (storage_id, rows) in by_storage {
+        let leaf = leaves.iter().find(|leaf| Some(leaf.storage_id) == storage_id);
+        let leaf =
+            *leaf.ok_or_else(|| Error::serialization_failure("a partition was changed by a concurrent transaction"))?;
+        let own = Access::all_rows(leaf.clone()).with_columns(leaf.positions_of(&access.table)?);
+        let (own_keys, own_seen): (Vec<_>, Vec<_>) = rows.iter().map(|at| (keys[*at].clone(), seen[*at])).unzip();
+        let locked = Box::pin(lock_seen(&own, lock, &own_keys, &own_seen, run, storage)).await?;
+        for (at, is_there) in rows.into_iter().zip(locked) {
+            if !is_there && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[at])? {
+                return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
+            }
+            are_there[at] = is_there;
+        }
+    }
+    Ok(are_there)
+}
+
+fn is_own_change(storage: &mut Reader<'_>, key: &Bytes) -> Result<bool, Error> {
+    match storage {
+        Reader::Direct(transaction) => is_self_modified(*transaction, key),
+        Reader::Metered(inner, _) => is_own_change(inner, key),
+        Reader::Batched(_) => Ok(false),
+    }
+}

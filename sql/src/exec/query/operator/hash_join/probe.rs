@@ -1,0 +1,171 @@
+//! Joins outer rows with one hash table, for every join type.
+//!
+//! The table may be one of several chunks of the inner side. Whether an outer row has a match is then known only after
+//! the last chunk, so a [`MatchHistory`] carries that from one pass over the outer rows to the next.
+
+use crate::error::Error;
+use crate::exec::query::bitmap::Bitmap;
+use crate::exec::query::key_index::PREFETCH_ROWS;
+use crate::exec::query::operator::Output;
+use crate::exec::query::operator::row_table::RowTable;
+use crate::exec::query::{Frame, Reader, evaluate};
+use crate::logical::expression::Expr;
+use crate::physical::operator::{HashJoin, JoinType};
+use crate::value::{Row, Value};
+
+/// A call compares at most this many pairs, so that a join with few results still sees interrupts.
+const PAIRS_MAX: usize = 1 << 16;
+
+/// One pass over outer rows. A value behind the columns of an outer row is a tag, which its results get at their end.
+#[derive(Default)]
+pub(super) struct Prober {
+    /// For right and full joins: the inner rows that have had a match.
+    matched: Bitmap,
+    pending: std::vec::IntoIter<Row>,
+    /// The number of pending rows whose matches are prefetched.
+    prefetched: usize,
+    current: Option<Probe>,
+    /// The key of the current outer row.
+    key: Vec<Value>,
+    /// The number of outer rows so far, including the current one.
+    count: usize,
+    /// After the last outer row: the next inner row to return if it has had no match.
+    unmatched: Option<usize>,
+    pub history: Option<MatchHistory>,
+}
+
+#[derive(Default)]
+pub(super) struct MatchHistory {
+    /// The outer rows that have had a match in any chunk so far, and their number.
+    rows: Bitmap,
+    pub matched: usize,
+    pub has_more_chunks: bool,
+}
+
+/// An outer row whose matches are being returned.
+struct Probe {
+    row: Row,
+    tag: Option<Value>,
+    candidate: Option<usize>,
+    has_matched: bool,
+}
+
+impl Probe {
+    fn result(&self, mut row: Row) -> Row {
+        row.extend(self.tag.clone());
+        row
+    }
+
+    fn into_result(mut self) -> Row {
+        self.row.extend(self.tag);
+        self.row
+    }
+}
+
+impl Prober {
+    pub(super) fn with(history: Option<MatchHistory>) -> Prober {
+        Prober { history, ..Prober::default() }
+    }
+
+    pub(super) fn needs_rows(&self) -> bool {
+        self.unmatched.is_none() && self.current.is_none() && self.pending.len() == 0
+    }
+
+    pub(super) fn feed(&mut self, rows: Vec<Row>) {
+        self.pending = rows.into_iter();
+    }
+
+    pub(super) fn end_outer(&mut self) {
+        self.unmatched = Some(0);
+    }
+
+    pub(super) fn into_pending(self) -> Vec<Row> {
+        self.pending.collect()
+    }
+
+    /// Whether no further row can come from this table.
+    pub(super) fn is_done(&self, plan: &HashJoin, table: &RowTable) -> bool {
+        self.unmatched.is_some_and(|next| next == table.rows.len() || !plan.join_type.keeps_inner())
+            || (table.rows.is_empty() && !plan.join_type.keeps_outer())
+    }
+
+    /// Joins pending rows, and also returns whether it stopped before their end.
+    pub(super) async fn next_rows(
+        &mut self,
+        plan: &HashJoin,
+        table: &RowTable,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<(Vec<Row>, bool), Error> {
+        let (scope, outer_width, mut output) = (frame.scope(), plan.outer.columns.len(), Output::default());
+        let is_filter = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
+        // Only a full join has no other method for a condition that must be awaited.
+        let waits = plan.condition.as_ref().is_some_and(Expr::must_await);
+        for _ in 0..PAIRS_MAX {
+            if output.is_full() {
+                break;
+            }
+            if let Some(place) = &mut self.unmatched {
+                let Some(row) = table.rows.get(*place) else { return Ok((output.rows, false)) };
+                if !self.matched.contains(*place) {
+                    output.push(std::iter::repeat_n(Value::Null, outer_width).chain(row.iter().cloned()).collect());
+                }
+                *place += 1;
+                continue;
+            }
+            let Some(probe) = &mut self.current else {
+                if self.prefetched == 0 {
+                    self.prefetched = self.pending.len().min(PREFETCH_ROWS);
+                    table.prefetch(&self.pending.as_slice()[..self.prefetched], &plan.outer_keys);
+                }
+                let Some(mut row) = self.pending.next() else { return Ok((output.rows, false)) };
+                (self.prefetched, self.count) = (self.prefetched - 1, self.count + 1);
+                let has_matched = self.history.as_ref().is_some_and(|history| history.rows.contains(self.count));
+                if !(has_matched && is_filter) {
+                    Expr::eval_all(&plan.outer_keys, &scope, &row, &mut self.key)?;
+                    let tag = if row.len() > outer_width { row.pop() } else { None };
+                    self.current = Some(Probe { row, tag, candidate: table.find(&self.key), has_matched });
+                }
+                continue;
+            };
+            let is_result = if let Some(place) = probe.candidate {
+                probe.candidate = table.find_after(place, &self.key);
+                probe.row.extend_from_slice(&table.rows[place]);
+                let holds = match &plan.condition {
+                    None => true,
+                    Some(it) if waits => Box::pin(evaluate::value(it, &probe.row, frame, reader)).await?.is_true()?,
+                    Some(condition) => condition.holds(&scope, &probe.row)?,
+                };
+                if !holds {
+                    probe.row.truncate(outer_width);
+                    continue;
+                }
+                probe.has_matched = true;
+                if plan.join_type.keeps_inner() {
+                    self.matched.insert(place);
+                }
+                if let Some(history) = &mut self.history {
+                    history.matched += usize::from(history.rows.insert(self.count));
+                }
+                if is_filter {
+                    probe.row.truncate(outer_width);
+                } else if probe.candidate.is_some() {
+                    output.push(probe.result(probe.row.clone()));
+                    probe.row.truncate(outer_width);
+                    continue;
+                }
+                plan.join_type != JoinType::Anti
+            } else {
+                let is_unmatched = !probe.has_matched && !self.history.as_ref().is_some_and(|it| it.has_more_chunks);
+                if is_unmatched && matches!(plan.join_type, JoinType::Left | JoinType::Full) {
+                    probe.row.resize(outer_width + plan.inner.columns.len(), Value::Null);
+                }
+                is_unmatched && plan.join_type.keeps_outer()
+            };
+            if let Some(probe) = self.current.take().filter(|_| is_result) {
+                output.push(probe.into_result());
+            }
+        }
+        Ok((output.rows, true))
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads the partitions that pruning leaves: one after another, or merged by a sort order.
+
+use std::collections::VecDeque;
+
+use super::Pulled;
+use crate::exec::query::{Frame, Reader, SelectStream};
+use crate::exec::rows::BATCH_ROWS;
+use crate::exec::spill::compare_rows;
+use crate::physical::operator::PartitionScan;
+use crate::value::Row;
+
+/// A partition that has not been read to its end.
+struct Input {
+    /// Its index in [`PartitionScan::plans`].
+    plan: usize,
+    stream: Option<SelectStream>,
+    /// Read, and not merged yet.
+    rows: VecDeque<Row>,
+}
+
+impl Input {
+    async fn pull(
+        &mut self,
+        scan: &PartitionScan,
+        hint: Option<u64>,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+        demand: usize,
+    ) -> Pulled {
+        let plan = &scan.plans[self.plan];
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            none => none.insert(SelectStream::start(plan, frame, hint)?),
+        };
+        stream.pull(plan, frame, reader, demand).await
+    }
+}
+
+pub(crate) struct State {
+    hint: Option<u64>,
+    inputs: VecDeque<Input>,
+}
+
+impl State {
+    pub(super) fn new(scan: &PartitionScan, frame: &Frame<'_>, hint: Option<u64>) -> State {
+        let kept = scan.pruning.leaves_in(&frame.scope());
+        let plans = kept.iter().filter_map(|leaf| scan.leaves.binary_search(leaf).ok());
+        State { hint, inputs: plans.map(|plan| Input { plan, stream: None, rows: VecDeque::new() }).collect() }
+    }
+
+    pub(super) async fn next(
+        &mut self,
+        scan: &PartitionScan,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+        demand: usize,
+    ) -> Pulled {
+        if !scan.order.is_empty() {
+            return self.merge(scan, frame, reader, demand).await;
+        }
+        while let Some(input) = self.inputs.front_mut() {
+            if let Some(rows) = input.pull(scan, self.hint, frame, reader, demand).await? {
+                return Ok(Some(rows));
+            }
+            self.inputs.pop_front();
+        }
+        Ok(None)
+    }
+
+    async fn merge(
+        &mut self,
+        scan: &PartitionScan,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+        demand: usize,
+    ) -> Pulled {
+        while let Some(at) = self.inputs.iter().position(|input| input.rows.is_empty()) {
+            match self.inputs[at].pull(scan, self.hint, frame, reader, demand).await? {
+                Some(rows) if rows.is_empty() => return Ok(Some(rows)),
+                Some(rows) => self.inputs[at].rows = rows.into(),
+                None => drop(self.inputs.remove(at)),
+            }
+        }
+        let mut merged = Vec::new();
+        while let Some(first) = self.inputs.iter_mut().min_by(|a, b| compare_rows(&a.rows[0], &b.rows[0], &scan.order))
+        {
+            merged.extend(first.rows.pop_front());
+            // The next row of that partition may come before those of all others.
+            if first.rows.is_empty() || merged.len() >= demand.min(BATCH_ROWS) {
+                break;
+            }
+        }
+        Ok((!merged.is_empty()).then_some(merged))
+    }
+}

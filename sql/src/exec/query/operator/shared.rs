@@ -1,0 +1,61 @@
+//! Reading the rows of equal plans once per statement.
+
+use std::sync::Arc;
+
+use super::materialize::MaterializedInput;
+use super::row_table::RowTable;
+use super::{Output, Pulled};
+use crate::exec::query::{Frame, Reader, SelectStream};
+use crate::exec::rows::memory;
+use crate::exec::spill::Reservation;
+use crate::physical::operator::Shared;
+
+pub(crate) enum State {
+    Unstarted,
+    /// The rows do not fit in memory, so each plan reads its own.
+    Direct(Box<SelectStream>),
+    /// With the number of rows returned so far.
+    InMemory(Arc<RowTable>, usize),
+}
+
+impl State {
+    pub(super) async fn next(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+        match self {
+            State::Unstarted => self.start(plan, frame, reader).await,
+            State::Direct(stream) => stream.pull(&plan.input, frame, reader, usize::MAX).await,
+            State::InMemory(table, given) if *given == table.rows.len() => Ok(None),
+            State::InMemory(table, given) => {
+                let mut output = Output::default();
+                while let Some(row) = table.rows.get(*given).filter(|_| !output.is_full()) {
+                    output.push(row.clone());
+                    *given += 1;
+                }
+                output.finish().await
+            }
+        }
+    }
+
+    /// Moves to one of the other states. Returns the rows that it has read and could not keep.
+    async fn start(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+        let kept = frame.materialized.entry(plan.id);
+        let mut kept = kept.lock().await;
+        if let MaterializedInput::Table { rows, .. } = &*kept {
+            *self = State::InMemory(rows.clone(), 0);
+            return Ok(Some(Vec::new()));
+        }
+        let (mut stream, mut rows, mut held) = (SelectStream::start(&plan.input, frame, None)?, Vec::new(), 0);
+        let mut reservation = Reservation::for_hash_table();
+        while let Some(batch) = stream.pull(&plan.input, frame, reader, usize::MAX).await? {
+            held += memory(&batch);
+            rows.extend(batch);
+            if matches!(*kept, MaterializedInput::TooLarge) || !reservation.fits(held, frame) {
+                (*kept, *self) = (MaterializedInput::TooLarge, State::Direct(Box::new(stream)));
+                return Ok(Some(rows));
+            }
+        }
+        let table = Arc::new(RowTable::new(rows, &[], &frame.scope())?);
+        (*kept, *self) =
+            (MaterializedInput::Table { rows: table.clone(), _reservation: reservation }, State::InMemory(table, 0));
+        Ok(Some(Vec::new()))
+    }
+}

@@ -1,0 +1,152 @@
+//! The part of a query that is done where its rows are read: the program for it, and what comes back.
+
+use bytes::Bytes;
+
+use super::Frame;
+use crate::context::EvalContext as _;
+use crate::corrections::Correction;
+use crate::error::Error;
+use crate::logical::expression::Expr;
+use crate::physical::access::Access;
+use crate::physical::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree};
+use crate::physical::pushdown_expr::{self, SessionInputs};
+use crate::physical::select::{SelectPlan, Source};
+use crate::pushdown_plan::{self, KeyFilter, OutputSpec, PushdownSpec};
+use crate::value::{Row, TimeZone};
+
+/// With a higher limit, sorting a page drops too few of its rows to pay.
+const TOP_N_MAX: u64 = 1000;
+
+/// What one execution of a query has the replicas do.
+pub(crate) struct ScanPushdown {
+    /// The program.
+    pub(crate) encoded: Bytes,
+    /// The program without key filters.
+    unfiltered: Bytes,
+    spec: Pushdown,
+    keyed: bool,
+    width: usize,
+}
+
+impl ScanPushdown {
+    /// For a query with this LIMIT and OFFSET together; `None` if all of it is done here.
+    pub(crate) fn new(plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
+        let scope = run.scope();
+        let spec = pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
+        ScanPushdown::of(spec, plan, run, limit)
+    }
+
+    /// For a query that is to get key filters, which are worth a program by themselves.
+    pub(super) fn for_key_filters(plan: &SelectPlan, run: &Frame<'_>) -> Option<ScanPushdown> {
+        let scope = run.scope();
+        let spec = possible_pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
+        ScanPushdown::of(spec, plan, run, None)
+    }
+
+    fn of(spec: Pushdown, plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
+        let Source::Table(access) = &plan.source else { return None };
+        let encoded = encode(plan, access, &spec, run, limit)?;
+        Some(ScanPushdown {
+            unfiltered: encoded.clone(),
+            encoded,
+            spec,
+            keyed: is_keyed(access),
+            width: access.columns.len(),
+        })
+    }
+
+    pub(super) fn has_key_filter(&self) -> bool {
+        self.encoded.len() > self.unfiltered.len()
+    }
+
+    /// Has the replicas drop the rows whose column at `place` is not in `filter`.
+    pub(super) fn add_key_filter(&mut self, place: usize, filter: &KeyFilter) -> Result<(), Error> {
+        self.encoded = filter.add_to(&self.encoded, place)?;
+        Ok(())
+    }
+
+    /// See [`crate::storage::Scan::condition`].
+    pub(crate) fn condition(&self) -> Option<Bytes> {
+        (self.spec.conditions > 0).then(|| self.unfiltered.clone())
+    }
+
+    /// Whether what comes back are groups.
+    pub(super) fn returns_groups(&self) -> bool {
+        self.spec.groups
+    }
+
+    /// The conditions that rows which come back have not met yet.
+    pub(super) fn remaining_conditions<'p>(&self, plan: &'p SelectPlan) -> &'p [Expr] {
+        &conditions(&plan.filter)[self.spec.conditions..]
+    }
+
+    /// The rows that came back, as expressions see them.
+    pub(crate) fn rows(&self, output: &[u8]) -> Result<Vec<Row>, Error> {
+        pushdown_plan::rows(output, self.width, &self.spec.projection, self.keyed)
+    }
+}
+
+/// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered here: as much of the filter as can travel.
+pub(crate) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>) -> Option<Bytes> {
+    let all = conditions(filter);
+    let (scope, replicas) = (run.scope(), run.context.grid_semantics());
+    let mut fixed = |expr: &Expr| expr.eval(&scope, &[]).ok();
+    let zone = &run.context.format.time_zone;
+    let has_other_rules =
+        !replicas.includes(Correction::TimeZoneRules) && matches!(zone, TimeZone::Named(zone) if zone.has_changed());
+    let takes = if has_other_rules { SessionInputs::Nothing } else { SessionInputs::TimeZone };
+    let is_pushed =
+        |part: &&Expr| pushdown_expr::can_push_down(part, takes) && replicas_agree(part, access, replicas, &mut fixed);
+    let filter = &all[..all.iter().take_while(is_pushed).count()];
+    if filter.is_empty() {
+        return None;
+    }
+    let output = OutputSpec::Rows { projection: &[], keyed: false };
+    let time_zone = (!has_other_rules).then_some(zone);
+    let parts = PushdownSpec {
+        codec: &access.codec,
+        stored_ordinals: &access.stored_ordinals,
+        filter,
+        output,
+        limit: None,
+        time_zone,
+        ctype: run.context.ctype(),
+        stemmers: run.context.stemmers(),
+    };
+    pushdown_plan::encode(&parts, &mut fixed)
+}
+
+/// Whether rows may have to be put in order before they are decoded.
+fn is_keyed(access: &Access) -> bool {
+    access.ordered || access.reverse
+}
+
+fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, run: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
+    let all = conditions(&plan.filter);
+    let scope = run.scope();
+    // Under LIMIT NULL, `limit` is only an estimate.
+    let has_limit = || plan.limit.as_ref().is_some_and(|it| it.eval(&scope, &[]).is_ok_and(|rows| !rows.is_null()));
+    let output = match (&plan.grouping, limit) {
+        (Some(grouping), _) if spec.groups => OutputSpec::Groups { keys: &grouping.keys, calls: &grouping.aggregates },
+        (_, Some(count @ ..=TOP_N_MAX)) if spec.top_n && has_limit() => OutputSpec::TopN {
+            projection: &spec.projection,
+            output: &plan.output,
+            order: &plan.order_by,
+            count: count as usize,
+        },
+        _ => OutputSpec::Rows { projection: &spec.projection, keyed: is_keyed(access) },
+    };
+    // Every row that comes is a row of the answer only if nothing is asked of it any more.
+    let limit = limit.filter(|_| plan.is_streaming() && spec.conditions == all.len());
+    let parts = PushdownSpec {
+        codec: &access.codec,
+        stored_ordinals: &access.stored_ordinals,
+        filter: &all[..spec.conditions],
+        output,
+        limit,
+        time_zone: None,
+        ctype: run.context.ctype(),
+        stemmers: run.context.stemmers(),
+    };
+    pushdown_plan::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
+}

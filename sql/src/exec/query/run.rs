@@ -1,0 +1,98 @@
+//! One execution of a plan: its context, parameters and shared intermediate results.
+
+use std::sync::Arc;
+
+use super::operator::Materialized;
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::profile::Profile;
+use crate::exec::spill::SpoolSpace;
+use crate::logical::expression::{ExecParam, Scope};
+use crate::physical::statement::Body;
+use crate::plan::Plan;
+use crate::storage::Transaction;
+use crate::value::Value;
+
+/// One execution of a plan.
+pub struct Run {
+    /// The plan.
+    pub plan: Arc<Plan>,
+    /// The session and the statement.
+    pub context: StatementContext,
+    /// Values of the parameters, of the plan's types.
+    pub parameters: Vec<Value>,
+    /// What was worked out first.
+    pub init_plan_results: Vec<ExecParam>,
+    /// Bytes that each stage may hold.
+    pub work_memory: usize,
+    /// Whether it can be left to the commit to find keys that are taken: that is part of the statement, and is repeated if it loses.
+    pub commits: bool,
+    /// The CTEs, and the inputs of correlated plans, that are read once and kept.
+    pub materialized: Materialized,
+    /// Set by EXPLAIN ANALYZE.
+    pub profile: Option<Profile>,
+}
+
+impl Run {
+    /// An execution inside another statement, whose context it continues.
+    pub(crate) fn within(plan: Arc<Plan>, context: StatementContext, parameters: Vec<Value>) -> Run {
+        Run {
+            plan,
+            parameters,
+            init_plan_results: Vec::new(),
+            work_memory: context.session_state.work_memory,
+            commits: false,
+            materialized: Materialized::default(),
+            profile: None,
+            context,
+        }
+    }
+
+    /// Hides from this execution whatever routines write from now on.
+    pub(crate) fn ensure_read_point(&mut self, transaction: &mut dyn Transaction) {
+        let nesting = &mut self.context.nesting;
+        if nesting.read_point.is_none() && !nesting.has_no_tables {
+            nesting.read_point = Some(self.context.session_state.routines.read_point(&self.plan, transaction));
+        }
+    }
+
+    /// Whether it must go through [`run_parts`], which checks constraints only after its mark is dropped.
+    pub(crate) fn has_parts(&self) -> bool {
+        let Plan { shared_storage, effects, body, .. } = &*self.plan;
+        shared_storage.is_some() || (effects.calls_routines && effects.writers > 0 && !matches!(body, Body::CopyIn(_)))
+    }
+
+    /// What expressions are evaluated with.
+    pub fn scope(&self) -> Scope<'_> {
+        Scope {
+            context: &self.context,
+            parameters: &self.parameters,
+            init_plan_results: &self.init_plan_results,
+            arguments: &[],
+        }
+    }
+
+    /// The bytes that an operator may hold before it spills, unless it can borrow more.
+    pub(crate) fn spill_threshold(&self) -> usize {
+        self.context.settings.work_memory().map_or(self.work_memory, |bytes| bytes.min(self.work_memory))
+    }
+
+    pub(crate) fn spool_space(&self) -> &Arc<SpoolSpace> {
+        let scratch = &self.context.session_state.scratch;
+        self.materialized.space.get_or_init(|| SpoolSpace::new(scratch.clone(), self.spill_threshold()))
+    }
+
+    /// Limits an intermediate result that cannot spill.
+    ///
+    /// # Errors
+    /// 53200.
+    pub fn check_memory(&self, held: usize) -> Result<(), Error> {
+        if held <= self.work_memory {
+            return Ok(());
+        }
+        let detail = format!("The statement holds more than {} bytes of rows that cannot spill.", self.work_memory);
+        Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
+            .with_detail(detail)
+            .with_hint("Select fewer rows or columns."))
+    }
+}

@@ -1,0 +1,621 @@
+//! The stages of a query over the rows of its source.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+
+use bytes::Bytes;
+
+use super::aggregate::Groups;
+use super::blocking::{BlockingStage, OutputSink};
+use super::pushdown::ScanPushdown;
+use super::source::{FoundRow, PushdownPage, SourceState, TableReader, lock};
+use super::{Frame, Reader, Run};
+use crate::error::{Error, SqlState};
+use crate::exec::profile::{Meter, Part, Stopwatch};
+use crate::exec::rows::BATCH_BYTES;
+use crate::exec::spill::{SortedRows, compare_rows};
+use crate::exec::stack::with_stack;
+use crate::logical::expression::Expr;
+use crate::logical::query::Grouping;
+use crate::physical::access::{Access, Path};
+use crate::physical::join_filter::{Origin, origin};
+use crate::physical::measurements::Stage;
+use crate::physical::pushdown::conditions;
+use crate::physical::select::{SelectPlan, Source};
+use crate::pushdown_plan::KeyFilter;
+use crate::storage::Transaction;
+use crate::value::{Row, row_memory};
+
+/// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
+const TOP_SLACK: usize = 2;
+/// Below so many rows dropping is not worth it, unless they are large.
+const TOP_ROWS_MIN: usize = 4096;
+
+/// Rows that are kept beyond a LIMIT, in case the first ones cannot be locked.
+const SPARE_ROWS_MIN: usize = 8;
+
+/// Whether a sorted result that is held should be cut to its first rows now.
+fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Frame<'_>) -> bool {
+    rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_ROWS_MIN || held > run.work_memory)
+}
+
+/// A piece of what a query reads.
+enum Batch {
+    /// Rows for which WHERE holds.
+    Rows(Vec<Row>),
+    /// Groups of such rows, as a program gives them.
+    Groups(Bytes),
+}
+
+/// A query under way.
+pub struct SelectStream {
+    source: SourceState,
+    /// What is done where the rows are read.
+    pushdown: Option<ScanPushdown>,
+    /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
+    is_pushdown_deferred: bool,
+    /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages
+    /// stream.
+    buffered: Option<Box<BlockingStage>>,
+    /// Rows for which WHERE holds, whose output did not fit into the last batch.
+    unprojected: std::vec::IntoIter<Row>,
+    /// Rows that a volatile WHERE has not been evaluated for yet, with the number of its conditions that remain.
+    unfiltered: (Vec<Row>, usize),
+    /// Rows that have passed WHERE and are to be locked, but were not needed yet.
+    unlocked: std::vec::IntoIter<FoundRow>,
+    skip: u64,
+    left: Option<u64>,
+    /// Without a LIMIT of its own: the number of rows that its consumer expects to need.
+    hint: Option<u64>,
+    done: bool,
+    /// For EXPLAIN ANALYZE.
+    meter: Option<Meter>,
+}
+
+impl SelectStream {
+    /// A query at its beginning.
+    ///
+    /// # Errors
+    /// 2201W and 2201X for negative limits; what evaluating key values reports.
+    pub fn new(plan: &SelectPlan, run: &Run) -> Result<SelectStream, Error> {
+        SelectStream::start(plan, &Frame::new(run), None)
+    }
+
+    /// A query of which `hint` rows are expected to be read, if not all. That sizes the first requests to storage.
+    ///
+    /// # Errors
+    /// As [`SelectStream::new`].
+    pub fn start(plan: &SelectPlan, run: &Frame<'_>, hint: Option<u64>) -> Result<SelectStream, Error> {
+        let meter = run.profile.as_ref().map(|profile| profile.start(plan.estimates.id));
+        let _stopwatches = meter.as_ref().map(|meter| [Part::Source, Part::Whole].map(|part| meter.time(part)));
+        let left = row_count(plan.limit.as_ref(), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", run)?;
+        let skip = row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", run)?.unwrap_or(0);
+        let hint = hint.filter(|_| left.is_none());
+        let limit = left.or(hint).map(|rows| rows.saturating_add(skip));
+        let is_pushdown_deferred = !run.arguments.is_empty()
+            && matches!(&plan.source, Source::Table(access)
+                if matches!(access.path, Path::Range(_)) && access.as_of.is_none());
+        let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, run, limit) };
+        // A table needs the limit to decide when to lock its rows.
+        let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
+        Ok(SelectStream {
+            source: SourceState::new(plan, run, limit, pushdown.as_ref())?,
+            pushdown,
+            is_pushdown_deferred,
+            buffered: None,
+            unprojected: Vec::new().into_iter(),
+            unfiltered: (Vec::new(), 0),
+            unlocked: Vec::new().into_iter(),
+            skip,
+            left,
+            hint,
+            done: left == Some(0),
+            meter,
+        })
+    }
+
+    /// The next rows; `None` at the end. Never an empty batch.
+    ///
+    /// # Errors
+    /// What evaluation and reading report; 53200.
+    pub async fn next(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        self.pull(plan, &Frame::new(run), &mut Reader::Direct(transaction), usize::MAX).await
+    }
+
+    /// As [`SelectStream::next`]. It locks rows and evaluates its output for no more than `demand` rows at a time.
+    ///
+    /// # Errors
+    /// As [`SelectStream::next`].
+    pub async fn pull(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let _stopwatch = self.time(Part::Whole);
+        let storage = &mut storage.metered(self.meter.as_ref().filter(|_| matches!(plan.source, Source::Table(_))));
+        while !self.done {
+            let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
+            let mut batch = if plan.is_streaming() || self.sorts_before_locking(plan) {
+                if self.unprojected.len() == 0 {
+                    let Some(mut rows) = self.filtered(plan, run, storage, demand).await? else { break };
+                    // Functions may lock or notify: none is called for a row that LIMIT leaves out.
+                    rows.truncate(self.wanted());
+                    self.unprojected = rows.into_iter();
+                } else if demand == usize::MAX {
+                    crate::cancel::yield_now().await;
+                }
+                project_some(plan, run, &mut self.unprojected, demand)?
+            } else {
+                let Some(rows) = Box::pin(self.next_buffered(plan, run, storage, demand)).await? else { break };
+                rows
+            };
+            if plan.output.len() > plan.columns.len() {
+                batch.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
+            }
+            self.count(Stage::Sort, batch.len().min(self.wanted()));
+            self.limit(&mut batch);
+            self.count(Stage::Limit, batch.len());
+            if !batch.is_empty() {
+                return Ok(Some(batch));
+            }
+        }
+        self.done = true;
+        Ok(None)
+    }
+
+    /// Lets the stream leave out rows whose column at `place` is not in `filter`. It must not have been pulled yet.
+    pub(super) fn add_key_filter(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        place: usize,
+        filter: &KeyFilter,
+    ) -> Result<(), Error> {
+        match (origin(plan, place), &mut self.source) {
+            (Some(Origin::Input(input, place)), source) => source
+                .first_input()
+                .map_or(Ok(()), |stream| with_stack(|| stream.add_key_filter(input, run, place, filter))),
+            (Some(Origin::Scan(place)), SourceState::Table(reader)) => {
+                let known = self.pushdown.take_if(|pushdown| pushdown.has_key_filter());
+                let Some(mut pushdown) = known.or_else(|| ScanPushdown::for_key_filters(plan, run)) else {
+                    return Ok(());
+                };
+                pushdown.add_key_filter(place, filter)?;
+                reader.push_down(&pushdown);
+                (self.pushdown, self.is_pushdown_deferred, self.hint) = (Some(pushdown), false, None);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn time(&self, part: Part) -> Option<Stopwatch> {
+        self.meter.as_ref().map(|meter| meter.time(part))
+    }
+
+    fn count(&self, stage: Stage, rows: usize) {
+        if let Some(meter) = &self.meter {
+            meter.returned(stage, rows);
+        }
+    }
+
+    /// Whether it is certain that no more rows come.
+    pub fn is_done(&self) -> bool {
+        let is_read = || match &self.buffered {
+            Some(buffered) => buffered.is_done(),
+            None => self.source.is_done() && self.unlocked.len() + self.unfiltered.0.len() == 0,
+        };
+        self.done || (self.unprojected.len() == 0 && is_read())
+    }
+
+    /// Whether it sorts rows that it locks one by one as its consumer, which has a LIMIT, asks for them.
+    fn sorts_before_locking(&self, plan: &SelectPlan) -> bool {
+        matches!((&self.source, &plan.source), (SourceState::Table(reader), Source::Table(access))
+            if self.hint.is_some() && reader.needs_locking(access))
+    }
+
+    /// How many rows LIMIT still lets through, with those that OFFSET will take off.
+    fn wanted(&self) -> usize {
+        self.left.map_or(usize::MAX, |left| usize::try_from(left.saturating_add(self.skip)).unwrap_or(usize::MAX))
+    }
+
+    /// OFFSET and LIMIT.
+    fn limit(&mut self, batch: &mut Vec<Row>) {
+        if self.skip > 0 {
+            let skipped = usize::try_from(self.skip).unwrap_or(usize::MAX).min(batch.len());
+            batch.drain(..skipped);
+            self.skip -= skipped as u64;
+        }
+        if let Some(left) = &mut self.left {
+            batch.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
+            *left -= batch.len() as u64;
+            self.done = *left == 0;
+        }
+    }
+
+    /// The next rows of the source for which WHERE holds; locked, if the plan says so, and then looked at again.
+    async fn filtered(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let _stopwatch = self.time(Part::Source);
+        if let (SourceState::Table(reader), Source::Table(access)) = (&mut self.source, &plan.source)
+            && reader.needs_locking(access)
+        {
+            if self.unlocked.len() == 0 {
+                let found = match self.hint {
+                    Some(_) if !plan.order_by.is_empty() => {
+                        let all =
+                            Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage))
+                                .await?;
+                        (!all.is_empty()).then_some(all)
+                    }
+                    _ => Box::pin(next_unlocked(reader, plan, access, run, storage)).await?,
+                };
+                let Some(found) = found else { return Ok(None) };
+                self.unlocked = found.into_iter();
+            }
+            let rows = Box::pin(first_locked(&mut self.unlocked, demand, plan, access, run, storage)).await?;
+            self.count(Stage::Source, rows.len());
+            return Ok(Some(rows));
+        }
+        match self.next_source_batch(plan, run, storage, demand).await? {
+            None => Ok(None),
+            Some(Batch::Rows(rows)) => Ok(Some(rows)),
+            Some(Batch::Groups(_)) => Err(Error::internal("groups came where rows were wanted")),
+        }
+    }
+
+    /// The next rows for which WHERE holds, or groups of them.
+    async fn next_source_batch(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Batch>, Error> {
+        let _stopwatch = self.time(Part::Source);
+        if let (true, SourceState::Table(reader)) = (self.is_pushdown_deferred, &mut self.source)
+            && !reader.is_done()
+            && !reader.is_batched(storage)
+        {
+            let limit = self.left.or(self.hint).map(|rows| rows.saturating_add(self.skip));
+            (self.pushdown, self.is_pushdown_deferred) = (ScanPushdown::new(plan, run, limit), false);
+            self.pushdown.iter().for_each(|pushdown| reader.push_down(pushdown));
+        }
+        let whole = conditions(&plan.filter);
+        let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushdown) {
+            _ if !self.unfiltered.0.is_empty() => {
+                (std::mem::take(&mut self.unfiltered.0), &whole[whole.len() - self.unfiltered.1..])
+            }
+            (SourceState::Table(reader), Source::Table(access), Some(pushdown)) => {
+                let page = Box::pin(reader.next_page(access, run, storage)).await?;
+                if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
+                    // The hint was too low, and the replicas must not stop at it again.
+                    *hint = hint.saturating_mul(4);
+                    reader.set_pushdown(ScanPushdown::new(plan, run, Some(*hint)).map(|pushdown| pushdown.encoded));
+                }
+                match page {
+                    None => return Ok(None),
+                    Some(PushdownPage::Output(output)) if pushdown.returns_groups() => {
+                        return Ok(Some(Batch::Groups(output)));
+                    }
+                    Some(PushdownPage::Output(output)) => {
+                        (pushdown.rows(&output)?, pushdown.remaining_conditions(plan))
+                    }
+                    Some(PushdownPage::Stored(rows)) => (rows, whole),
+                }
+            }
+            (source, plan, _) => match source.next(plan, run, storage, demand).await? {
+                Some(rows) => (rows, whole),
+                None => return Ok(None),
+            },
+        };
+        let filter = match (&plan.filter, left.len()) {
+            (_, 0) | (None, _) => {
+                self.count(Stage::Source, rows.len());
+                return Ok(Some(Batch::Rows(rows)));
+            }
+            (Some(filter), all) if all == whole.len() => Cow::Borrowed(filter),
+            _ => Cow::Owned(Expr::And(left.to_vec())),
+        };
+        let scope = run.scope();
+        if demand < self.wanted() && filter.is_volatile() {
+            let (mut rest, mut passed) = (rows.into_iter(), Vec::new());
+            while let Some(row) = (passed.len() < demand).then(|| rest.next()).flatten() {
+                passed.extend(filter.holds(&scope, &row)?.then_some(row));
+            }
+            self.unfiltered = (rest.collect(), left.len());
+            self.count(Stage::Source, passed.len());
+            return Ok(Some(Batch::Rows(passed)));
+        }
+        let (mut result, mut wanted) = (Ok(()), if plan.is_streaming() { self.wanted() } else { usize::MAX });
+        rows.retain(|row| {
+            let holds = wanted > 0
+                && filter.holds(&scope, row).unwrap_or_else(|error| {
+                    (result, wanted) = (Err(error), 0);
+                    false
+                });
+            wanted -= usize::from(holds);
+            holds
+        });
+        self.count(Stage::Source, rows.len());
+        result.map(|()| Some(Batch::Rows(rows)))
+    }
+
+    /// The next rows of a query with grouping, DISTINCT or ORDER BY; perhaps none.
+    async fn next_buffered(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let mut buffered = match self.buffered.take() {
+            Some(buffered) if buffered.is_done() && self.unprojected.len() == 0 => return Ok(None),
+            Some(buffered) => {
+                crate::cancel::yield_now().await;
+                buffered
+            }
+            None => Box::new(self.collect(plan, run, storage).await?),
+        };
+        let rows = match (&mut *buffered, &plan.grouping) {
+            (BlockingStage::Sorted(sorted), _) => sorted.next_batch()?,
+            (BlockingStage::Distinct(distinct), _) => {
+                distinct.next_batch(&[], run)?.inspect(|rows| self.count(Stage::Distinct, rows.len()))
+            }
+            (BlockingStage::Groups(groups), Some(grouping)) => {
+                if self.unprojected.len() == 0 {
+                    let mut rows = self.next_groups(groups, grouping, run)?.unwrap_or_default();
+                    rows.truncate(self.wanted());
+                    self.unprojected = rows.into_iter();
+                }
+                Some(project_some(plan, run, &mut self.unprojected, demand)?)
+            }
+            (BlockingStage::Groups(_), None) => return Err(Error::internal("a query without grouping has groups")),
+        };
+        self.buffered = Some(buffered);
+        Ok(rows)
+    }
+
+    fn next_groups(
+        &self,
+        groups: &mut Groups,
+        grouping: &Grouping,
+        run: &Frame<'_>,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let Some(rows) = groups.next_batch(grouping, run)? else { return Ok(None) };
+        if groups.is_merged {
+            // The scan has returned groups instead of rows.
+            self.count(Stage::Source, rows.len());
+        }
+        self.count(Stage::Group, rows.len());
+        Ok(Some(rows))
+    }
+
+    /// Reads the source to its end, and runs all stages that need all rows, up to the last of them.
+    async fn collect(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+    ) -> Result<BlockingStage, Error> {
+        let wanted = self.wanted();
+        if let (Some(_), SourceState::Table(reader), Source::Table(access)) = (self.left, &self.source, &plan.source)
+            && reader.needs_locking(access)
+        {
+            let _stopwatch = self.time(Part::Source);
+            let rows = Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await?;
+            self.count(Stage::Source, rows.len());
+            return Ok(BlockingStage::Sorted(SortedRows::of(rows)));
+        }
+        let mut sink = OutputSink::new(plan, wanted);
+        let mut project = |rows: Vec<Row>| {
+            let mut rows = rows.into_iter();
+            while rows.len() > 0 {
+                sink.add(project_some(plan, run, &mut rows, usize::MAX)?, run)?;
+            }
+            Ok::<(), Error>(())
+        };
+        let Some(grouping) = &plan.grouping else {
+            while let Some(rows) = self.filtered(plan, run, storage, usize::MAX).await? {
+                project(rows)?;
+                if self.source.is_done() && self.unlocked.len() == 0 {
+                    break;
+                }
+                crate::cancel::yield_now().await;
+            }
+            self.source.release();
+            return sink.finish(plan, wanted, self.meter.as_ref(), run).await;
+        };
+        let mut groups = Groups::new(grouping);
+        while let Some(batch) = self.next_source_batch(plan, run, storage, usize::MAX).await? {
+            match batch {
+                Batch::Rows(rows) => groups.add_rows(&rows, grouping, run)?,
+                Batch::Groups(output) => groups.merge(&output, grouping, run)?,
+            }
+            if self.source.is_done() {
+                break;
+            }
+            crate::cancel::yield_now().await;
+        }
+        self.source.release();
+        if !plan.distinct && plan.order_by.is_empty() {
+            return Ok(BlockingStage::Groups(groups));
+        }
+        while let Some(rows) = self.next_groups(&mut groups, grouping, run)? {
+            project(rows)?;
+            if !groups.is_done() {
+                crate::cancel::yield_now().await;
+            }
+        }
+        drop(groups);
+        sink.finish(plan, wanted, self.meter.as_ref(), run).await
+    }
+}
+
+/// The value of LIMIT or OFFSET; `None` for NULL.
+pub(crate) fn row_count(
+    expr: Option<&Expr>,
+    code: SqlState,
+    clause: &str,
+    run: &Frame<'_>,
+) -> Result<Option<u64>, Error> {
+    let Some(expr) = expr else { return Ok(None) };
+    let count = expr.eval(&run.scope(), &[])?.as_i64().map(u64::try_from).transpose();
+    count.map_err(|_| Error::new(code, format!("{clause} must not be negative")))
+}
+
+/// The next rows of a scan for which WHERE holds, not locked yet.
+async fn next_unlocked(
+    reader: &mut TableReader,
+    plan: &SelectPlan,
+    access: &Access,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
+) -> Result<Option<Vec<FoundRow>>, Error> {
+    let Some(found) = reader.next(access, run, storage).await? else { return Ok(None) };
+    match &plan.filter {
+        Some(filter) => filter_rows(found, filter, run).map(Some),
+        None => Ok(Some(found)),
+    }
+}
+
+/// Locks rows in their order until as many as are `wanted` still fulfil WHERE. The others are left to whoever wants them.
+async fn first_locked(
+    left: &mut std::vec::IntoIter<FoundRow>,
+    wanted: usize,
+    plan: &SelectPlan,
+    access: &Access,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<Row>, Error> {
+    let mut rows = Vec::new();
+    while rows.len() < wanted && left.len() > 0 {
+        let next = left.by_ref().take(wanted - rows.len()).collect();
+        let mut locked = lock(access, next, storage).await?;
+        if let Some(filter) = &plan.filter {
+            locked = filter_rows(locked, filter, run)?;
+        }
+        rows.extend(locked.into_iter().map(|found| found.into_row(access)));
+    }
+    Ok(rows)
+}
+
+/// ORDER BY and LIMIT with locks: rows are sorted as they were found, and only then are the first ones locked. If too many of them are passed
+/// over, the table is gone through again for more.
+async fn sorted_and_locked(
+    wanted: usize,
+    plan: &SelectPlan,
+    access: &Access,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<Row>, Error> {
+    let (mut locked, mut tried) = (Vec::new(), HashSet::new());
+    while locked.len() < wanted {
+        let missing = wanted - locked.len();
+        let most = missing.saturating_add(SPARE_ROWS_MIN.max(4 * tried.len()));
+        let mut reader = TableReader::new(access, run, Some(most as u64), None)?;
+        let first = first_sorted(&mut reader, most, &tried, plan, access, run, storage).await?;
+        let is_last = first.len() < most;
+        tried.extend(first.iter().map(|found| Bytes::copy_from_slice(&found.key)));
+        locked.extend(first_locked(&mut first.into_iter(), missing, plan, access, run, storage).await?);
+        if is_last {
+            break;
+        }
+    }
+    project(plan, run, locked)
+}
+
+/// The first rows by ORDER BY that were not `tried`.
+async fn first_sorted(
+    reader: &mut TableReader,
+    wanted: usize,
+    tried: &HashSet<Bytes>,
+    plan: &SelectPlan,
+    access: &Access,
+    run: &Frame<'_>,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<FoundRow>, Error> {
+    // With what is worked out of each, for its sort keys.
+    let mut first: Vec<(Row, FoundRow)> = Vec::new();
+    let memory = |first: &[(Row, FoundRow)]| -> usize {
+        first.iter().map(|(keys, found)| row_memory(keys) + row_memory(&found.row)).sum()
+    };
+    let mut held = 0;
+    let sort = |first: &mut Vec<(Row, FoundRow)>| {
+        first.sort_by(|(a, _), (b, _)| compare_rows(a, b, &plan.order_by));
+        first.truncate(wanted);
+    };
+    while let Some(mut found) = next_unlocked(reader, plan, access, run, storage).await? {
+        found.retain(|found| !tried.contains(&found.key));
+        let keys = project(plan, run, found.iter().map(|found| found.clone().into_row(access)).collect())?;
+        let known = first.len();
+        first.extend(keys.into_iter().zip(found));
+        held += memory(&first[known..]);
+        if is_surplus(first.len(), wanted, held, run) {
+            sort(&mut first);
+            held = memory(&first);
+        }
+        quorate_budget::check()?;
+        crate::cancel::yield_now().await;
+    }
+    sort(&mut first);
+    Ok(first.into_iter().map(|(_, found)| found).collect())
+}
+
+/// Those rows for which a condition holds.
+pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, run: &Frame<'_>) -> Result<Vec<FoundRow>, Error> {
+    let scope = run.scope();
+    let mut kept = Vec::with_capacity(found.len());
+    for found in found {
+        if filter.holds(&scope, &found.row)? {
+            kept.push(found);
+        }
+    }
+    Ok(kept)
+}
+
+/// The output of rows: the visible columns, then hidden sort keys.
+fn project(plan: &SelectPlan, run: &Frame<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+    let (mut rows, mut output) = (rows.into_iter(), Vec::new());
+    while rows.len() > 0 {
+        output.extend(project_some(plan, run, &mut rows, usize::MAX)?);
+    }
+    Ok(output)
+}
+
+/// The same for as many of them as make a batch. It evaluates no more than `demand`.
+fn project_some(
+    plan: &SelectPlan,
+    run: &Frame<'_>,
+    rows: &mut std::vec::IntoIter<Row>,
+    demand: usize,
+) -> Result<Vec<Row>, Error> {
+    let as_they_are =
+        plan.output.iter().enumerate().all(|(n, expr)| matches!(expr, Expr::Column(place) if *place == n));
+    if as_they_are && rows.as_slice().first().is_none_or(|row| row.len() == plan.output.len()) {
+        return Ok(std::mem::take(rows).collect());
+    }
+    let most = if demand < rows.len() && plan.output.iter().any(Expr::is_volatile) { demand } else { rows.len() };
+    let (scope, mut output, mut bytes) = (run.scope(), Vec::with_capacity(most), 0);
+    while bytes < BATCH_BYTES
+        && output.len() < most
+        && let Some(row) = rows.next()
+    {
+        let projected: Row = plan.output.iter().map(|expr| expr.eval(&scope, &row)).collect::<Result<_, _>>()?;
+        bytes += row_memory(&projected);
+        output.push(projected);
+    }
+    Ok(output)
+}

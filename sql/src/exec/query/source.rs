@@ -1,0 +1,582 @@
+//! Where rows come from: pieces of tables, series, lists.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_sql_types::extended::xid::Xid;
+
+use super::cte::CteReader;
+use super::index_reader::IndexReader;
+use super::locking::RowLocker;
+use super::operator::OperatorState;
+use super::pushdown::ScanPushdown;
+use super::reader::{KEYS_AT_ONCE, RangeReader};
+use super::{Frame, Reader, SelectStream};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::rows::BATCH_ROWS;
+use crate::exec::stack::{poll_with_stack, with_stack};
+use crate::functions::row_address;
+use crate::key;
+use crate::logical::conditions::KeyValues;
+use crate::logical::expression::Expr;
+use crate::logical::series::Series;
+use crate::physical::access::{Access, Path, RangePath};
+use crate::physical::select::{SelectPlan, Source};
+use crate::physical::statement::Body;
+use crate::physical::system_lookup::SystemLookup;
+use crate::row::xmin_of;
+use crate::statistics::TableCounters;
+use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
+use crate::value::{Row, Value};
+use crate::virtual_tables::Selection;
+
+/// Most keys that IN lists may multiply to.
+pub(crate) const KEYS_MAX: usize = 100_000;
+
+/// A row found in a table, decoded, with its key.
+#[derive(Clone)]
+pub(crate) struct FoundRow {
+    pub(crate) placement: Placement,
+    pub(crate) key: Bytes,
+    pub(crate) row: Row,
+    /// Its version, if it comes from a stored row.
+    pub(crate) xmin: Xid,
+}
+
+impl FoundRow {
+    /// A row whose version is not needed.
+    pub(crate) fn of_row(placement: Placement, key: Bytes, row: Row) -> FoundRow {
+        FoundRow { placement, key, row, xmin: Xid::FROZEN }
+    }
+
+    pub(crate) fn of_stored(
+        access: &Access,
+        placement: Placement,
+        key: Bytes,
+        value: &[u8],
+    ) -> Result<FoundRow, Error> {
+        Ok(FoundRow { placement, key, row: decode(access, value)?, xmin: xmin_of(value) })
+    }
+
+    pub(crate) fn new(access: &Access, stored: StoredRow) -> Result<FoundRow, Error> {
+        FoundRow::of_stored(access, Placement::of_key(&access.table, &stored.key)?, stored.key, &stored.value)
+    }
+
+    /// The row as a query sees it.
+    pub(super) fn into_row(mut self, access: &Access) -> Row {
+        if access.with_key {
+            self.row.push(if access.with_xmin {
+                row_address(&self.key, self.xmin)
+            } else {
+                Value::Bytes(self.key[..].into())
+            });
+        }
+        self.row
+    }
+}
+
+/// All rows of a table, for those who have no plan.
+pub(crate) struct TableRows {
+    access: Access,
+    pages: Pages,
+}
+
+impl TableRows {
+    pub(crate) fn new(access: Access) -> TableRows {
+        TableRows { pages: Scan::of_all(&access.table, access.table.storage_id).pages(), access }
+    }
+
+    pub(crate) async fn next(&mut self, transaction: &mut dyn Transaction) -> Result<Option<Vec<FoundRow>>, Error> {
+        let page = self.pages.next(transaction).await?;
+        page.map(|page| page.into_iter().map(|stored| FoundRow::new(&self.access, stored)).collect()).transpose()
+    }
+}
+
+/// The place in a source.
+pub(crate) enum SourceState {
+    OneRow(bool),
+    Values(usize),
+    Series(Option<Series>),
+    Rows(std::vec::IntoIter<Row>),
+    /// A system table whose rows have not been computed yet.
+    Virtual(Option<Box<Selection>>),
+    /// Kept rows, and how many have been given.
+    Materialized(Arc<Vec<Row>>, usize),
+    Cte(CteReader),
+    Table(TableReader),
+    Subquery(Box<SelectStream>),
+    Locked(Box<RowLocker>),
+    Operator(Box<OperatorState>),
+}
+
+impl SourceState {
+    pub(crate) fn new(
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        limit: Option<u64>,
+        pushdown: Option<&ScanPushdown>,
+    ) -> Result<SourceState, Error> {
+        Ok(match &plan.source {
+            Source::OneRow => SourceState::OneRow(true),
+            Source::Values(_) => SourceState::Values(0),
+            Source::Series(plan) => SourceState::Series(plan.start(&run.scope(), &[])?),
+            Source::Unnest(array, _) => {
+                let rows = match array.eval(&run.scope(), &[])? {
+                    Value::Array(array) => array.values().iter().map(|value| vec![value.clone()]).collect(),
+                    _ => Vec::new(),
+                };
+                SourceState::Rows(rows.into_iter())
+            }
+            Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, pushdown)?),
+            Source::Virtual(table, wanted) => {
+                let lookup = plan.filter.as_ref().and_then(|filter| SystemLookup::of(*table, wanted, filter));
+                let selection = lookup.and_then(|lookup| lookup.select(&run.context.catalog, &run.scope()));
+                SourceState::Virtual(selection.map(Box::new))
+            }
+            Source::InitPlanRows(slot) => SourceState::Materialized(run.init_plan_results[*slot].rows()?, 0),
+            Source::Cte(_) => SourceState::Cte(CteReader::new(limit)),
+            Source::Subquery(plan, _) => {
+                SourceState::Subquery(Box::new(with_stack(|| SelectStream::start(plan, run, limit))?))
+            }
+            Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run, limit)?)),
+            Source::Operator(operator) => {
+                SourceState::Operator(Box::new(with_stack(|| OperatorState::new(operator, run, limit))?))
+            }
+        })
+    }
+
+    /// The stream that a key filter [goes to](crate::physical::join_filter::Origin::Input).
+    pub(super) fn first_input(&mut self) -> Option<&mut SelectStream> {
+        match self {
+            SourceState::Subquery(stream) => Some(stream),
+            SourceState::Operator(state) => state.outer(),
+            _ => None,
+        }
+    }
+
+    /// Frees the memory and the files of the operators below, after the last row.
+    pub(crate) fn release(&mut self) {
+        if matches!(self, SourceState::Subquery(_) | SourceState::Operator(_)) {
+            with_stack(|| *self = SourceState::OneRow(false));
+        }
+    }
+
+    /// Whether it is certain that nothing is left.
+    pub(crate) fn is_done(&self) -> bool {
+        match self {
+            SourceState::OneRow(left) => !left,
+            SourceState::Table(reader) => reader.is_done(),
+            SourceState::Subquery(stream) => stream.is_done(),
+            SourceState::Cte(reader) => reader.is_done(),
+            SourceState::Series(series) => series.is_none(),
+            SourceState::Rows(rows) => rows.len() == 0,
+            SourceState::Materialized(rows, given) => rows.len() == *given,
+            SourceState::Values(_) | SourceState::Virtual(_) | SourceState::Operator(_) | SourceState::Locked(_) => {
+                false
+            }
+        }
+    }
+
+    /// The next rows; `None` at the end. Perhaps none although there are more.
+    pub(crate) async fn next(
+        &mut self,
+        source: &Source,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        if let (SourceState::Virtual(selection), Source::Virtual(table, wanted)) = (&*self, source) {
+            let rows = |context: &StatementContext| context.virtual_rows(table, wanted, selection.as_deref());
+            *self = SourceState::Rows(Box::pin(run.context.attempt(Some(storage), rows)).await?.into_iter());
+        }
+        match (self, source) {
+            (SourceState::OneRow(left), _) => Ok(std::mem::take(left).then(|| vec![Vec::new()])),
+            (SourceState::Values(place), Source::Values(rows)) => {
+                let scope = run.scope();
+                let mut end = (*place + BATCH_ROWS).min(rows.len());
+                if *place == end {
+                    return Ok(None);
+                }
+                // A row with calls is a batch of its own, and is evaluated only when it is needed.
+                match rows[*place..end].iter().position(|row| row.iter().any(Expr::must_await)) {
+                    Some(0) => {
+                        *place += 1;
+                        let row = Box::pin(super::evaluate::all(&rows[*place - 1], &[], run, storage)).await?;
+                        return Ok(Some(vec![row]));
+                    }
+                    Some(plain) => end = *place + plain,
+                    None => {}
+                }
+                let batch = rows[*place..end]
+                    .iter()
+                    .map(|row| row.iter().map(|value| value.eval(&scope, &[])).collect())
+                    .collect::<Result<_, _>>()?;
+                *place = end;
+                Ok(Some(batch))
+            }
+            (SourceState::Series(series), Source::Series(plan)) => match series {
+                Some(running) => {
+                    let mut values = Vec::with_capacity(BATCH_ROWS);
+                    if !running.take(plan, &run.context, BATCH_ROWS, &mut values)? {
+                        *series = None;
+                    }
+                    if values.len() == BATCH_ROWS {
+                        // It waits for nothing, and may have thousands of millions of values.
+                        crate::cancel::yield_now().await;
+                    }
+                    Ok(Some(values.into_iter().map(|value| vec![value]).collect()))
+                }
+                None => Ok(None),
+            },
+            (SourceState::Rows(rows), _) => {
+                let batch: Vec<Row> = rows.take(BATCH_ROWS).collect();
+                Ok((!batch.is_empty()).then_some(batch))
+            }
+            (SourceState::Materialized(rows, given), _) => {
+                let end = (*given + BATCH_ROWS).min(rows.len());
+                let batch = rows[*given..end].to_vec();
+                *given = end;
+                Ok((!batch.is_empty()).then_some(batch))
+            }
+            (SourceState::Cte(reader), Source::Cte(scan)) => {
+                poll_with_stack(reader.next(scan, run, storage, demand)).await
+            }
+            (SourceState::Table(reader), Source::Table(access)) => {
+                let found = reader.next(access, run, storage).await?;
+                Ok(found.map(|found| found.into_iter().map(|found| found.into_row(access)).collect()))
+            }
+            (SourceState::Subquery(stream), Source::Subquery(plan, wanted)) => {
+                let batch = poll_with_stack(Box::pin(stream.pull(plan, run, storage, demand))).await?;
+                if wanted.iter().copied().eq(0..plan.columns.len()) {
+                    return Ok(batch);
+                }
+                let pick = |row: Row| wanted.iter().map(|column| row[*column].clone()).collect();
+                Ok(batch.map(|rows| rows.into_iter().map(pick).collect()))
+            }
+            (SourceState::Locked(locker), Source::Locked(plan)) => {
+                Box::pin(locker.next(demand, plan, run, storage)).await
+            }
+            (SourceState::Operator(state), Source::Operator(operator)) => {
+                poll_with_stack(state.next(operator, run, storage, demand)).await
+            }
+            _ => Err(Error::internal("a source and its state differ")),
+        }
+    }
+}
+
+/// A piece of a scan with a program.
+pub(crate) enum PushdownPage {
+    /// Rows as they are stored: the program was not run.
+    Stored(Vec<Row>),
+    /// What the program gave.
+    Output(Bytes),
+}
+
+/// Reads a table by the way that the plan chose.
+pub(crate) enum TableReader {
+    Keys(std::vec::IntoIter<(Placement, Bytes)>, ReadMode),
+    Scan(RangeReader),
+    Index(Box<IndexReader>),
+}
+
+impl TableReader {
+    pub(crate) fn new(
+        access: &Access,
+        run: &Frame<'_>,
+        limit: Option<u64>,
+        pushdown: Option<&ScanPushdown>,
+    ) -> Result<TableReader, Error> {
+        if access.lock.is_some() && access.as_of.is_some() {
+            return Err(Error::unsupported(
+                "FOR UPDATE with AS OF SYSTEM TIME",
+                "Historical rows are read-only and cannot be locked.",
+            ));
+        }
+        if access.table.is_partitioned() {
+            return Err(Error::internal("the partitions of a table were not planned"));
+        }
+        let is_whole = access.path.is_full_scan();
+        let used = TableCounters { scans: is_whole.into(), lookups: (!is_whole).into(), ..TableCounters::default() };
+        run.context.count(&access.table, used);
+        super::tracing::trace_read(access, run);
+        // Reads by primary key are the rest of the table's lookups.
+        for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
+            run.context.count_index_scan(&access.table, path.bound.index.id);
+        }
+        let is_retryable = !matches!(run.plan.body, Body::CopyOut(..));
+        match &access.path {
+            Path::Index(_) | Path::Union(_) => {
+                Ok(TableReader::Index(Box::new(IndexReader::new(access, run, limit, is_retryable)?)))
+            }
+            Path::Keys(values) => {
+                let keys = keys(access, values, run)?;
+                // Under a LIMIT most may not be wanted.
+                let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
+                Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
+            }
+            Path::Range(path) => Ok(match key_range(access, path, run)? {
+                Some((placement, range)) => {
+                    let limit = limit.filter(|_| access.limited);
+                    let (ordered, reverse) = (access.ordered, access.reverse);
+                    let scan = Scan {
+                        placement,
+                        range,
+                        ordered,
+                        reverse,
+                        limit,
+                        pushdown: pushdown.map(|pushdown| pushdown.encoded.clone()),
+                        condition: pushdown.and_then(ScanPushdown::condition),
+                        short: path.short && is_retryable && limit.is_none_or(|rows| rows <= KEYS_AT_ONCE as u64),
+                        client: true,
+                    };
+                    let mut range = RangeReader::new(scan, !is_whole || limit.is_some());
+                    range.is_short_in_batch = is_retryable;
+                    TableReader::Scan(range)
+                }
+                // A comparison with NULL: no rows.
+                None => TableReader::Keys(Vec::new().into_iter(), ReadMode::Client),
+            }),
+        }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        match self {
+            TableReader::Keys(keys, _) => keys.len() == 0,
+            TableReader::Scan(range) => range.is_done(),
+            TableReader::Index(reader) => reader.is_done(),
+        }
+    }
+
+    /// Whether its next rows are read without a pushdown plan, together with those of other runs.
+    pub(super) fn is_batched(&self, storage: &Reader<'_>) -> bool {
+        matches!(self, TableReader::Scan(range) if range.is_batched(storage))
+    }
+
+    /// Sets the pushdown plan and the condition for the following pages of a scan.
+    pub(super) fn push_down(&mut self, pushdown: &ScanPushdown) {
+        if let TableReader::Scan(range) = self {
+            (range.scan.pushdown, range.scan.condition) = (Some(pushdown.encoded.clone()), pushdown.condition());
+        }
+    }
+
+    /// Replaces the pushdown plan for the following pages of a scan.
+    pub(super) fn set_pushdown(&mut self, pushdown_plan: Option<Bytes>) {
+        if let TableReader::Scan(range) = self {
+            range.scan.pushdown = pushdown_plan;
+        }
+    }
+
+    /// The next rows, not yet filtered; `None` at the end. Rows found by key are locked if the plan says so; those of a scan are not.
+    pub(crate) async fn next(
+        &mut self,
+        access: &Access,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+    ) -> Result<Option<Vec<FoundRow>>, Error> {
+        let mut past = access.as_of.as_ref().map(|past| past.begin());
+        let storage = &mut storage.or_historical(&mut past);
+        match self {
+            TableReader::Keys(keys, mode) => {
+                let wanted: Vec<(Placement, Bytes)> = keys.take(KEYS_AT_ONCE).collect();
+                if wanted.is_empty() {
+                    return Ok(None);
+                }
+                read_rows(access, &wanted, *mode, storage).await.map(Some)
+            }
+            TableReader::Index(reader) => Box::pin(reader.next(access, storage)).await,
+            TableReader::Scan(range) => {
+                let Some(page) = Box::pin(range.next(storage)).await? else { return Ok(None) };
+                let mut found = Vec::with_capacity(page.rows.len());
+                for stored in page.rows {
+                    let placement = if access.lock.is_some() {
+                        Placement::of_key(&access.table, &stored.key)?
+                    } else {
+                        Placement::AllSlots
+                    };
+                    found.push(FoundRow::of_stored(access, placement, stored.key, &stored.value)?);
+                }
+                if run.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
+                    // Pages may come from memory without a wait; let interrupts be seen.
+                    crate::cancel::yield_now().await;
+                }
+                Ok(Some(found))
+            }
+        }
+    }
+
+    /// The next rows, or what the scan's program made of them; `None` at the end.
+    pub(super) async fn next_page(
+        &mut self,
+        access: &Access,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+    ) -> Result<Option<PushdownPage>, Error> {
+        let TableReader::Scan(range) = self else {
+            let found = self.next(access, run, storage).await?;
+            return Ok(found.map(|found| PushdownPage::Stored(found.into_iter().map(|found| found.row).collect())));
+        };
+        let mut past = access.as_of.as_ref().map(|past| past.begin());
+        let Some(page) = range.next(&mut storage.or_historical(&mut past)).await? else { return Ok(None) };
+        if let Some(output) = page.output {
+            return Ok(Some(PushdownPage::Output(output)));
+        }
+        page.rows
+            .iter()
+            .map(|stored| decode(access, &stored.value))
+            .collect::<Result<_, _>>()
+            .map(|rows| Some(PushdownPage::Stored(rows)))
+    }
+
+    /// Whether rows come unlocked although the plan wants locks.
+    pub(crate) fn needs_locking(&self, access: &Access) -> bool {
+        access.lock.is_some()
+            && match self {
+                TableReader::Keys(_, mode) => *mode == ReadMode::Client,
+                TableReader::Scan(_) => true,
+                TableReader::Index(reader) => reader.mode == ReadMode::Client,
+            }
+    }
+}
+
+/// Locks rows that a scan found, and reads their newest versions. Rows that are gone are left out.
+pub(crate) async fn lock(
+    access: &Access,
+    found: Vec<FoundRow>,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<FoundRow>, Error> {
+    let wanted: Vec<(Placement, Bytes)> = found.into_iter().map(|found| (found.placement, found.key)).collect();
+    read_rows(access, &wanted, access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock), storage).await
+}
+
+/// [`read_rows`] in a transaction.
+pub(crate) async fn fetch(
+    access: &Access,
+    keys: &[(Placement, Bytes)],
+    mode: ReadMode,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<FoundRow>, Error> {
+    read_rows(access, keys, mode, &mut Reader::Direct(transaction)).await
+}
+
+/// Reads rows by their keys, and leaves out the missing ones.
+pub(crate) async fn read_rows(
+    access: &Access,
+    keys: &[(Placement, Bytes)],
+    mode: ReadMode,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<FoundRow>, Error> {
+    let mut found = Vec::with_capacity(keys.len());
+    for chunk in keys.chunks(KEYS_AT_ONCE) {
+        let values = storage.get(chunk, mode).await?;
+        for ((placement, key), value) in chunk.iter().zip(values) {
+            if let Some(value) = value {
+                found.push(FoundRow::of_stored(access, *placement, key.clone(), &value)?);
+            }
+        }
+    }
+    Ok(found)
+}
+
+pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
+    let mut row = Vec::with_capacity(access.stored_ordinals.len());
+    access.codec.decode_columns(value, &access.stored_ordinals, &mut row)?;
+    Ok(row)
+}
+
+/// All keys that the values of the key columns make, without repetition, in order.
+fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
+    let scope = run.scope();
+    let table = &access.table;
+    // The common case: one key.
+    if let Some(values) = columns
+        .iter()
+        .map(|column| if let KeyValues::One(value) = column { Some(value) } else { None })
+        .collect::<Option<Vec<_>>>()
+    {
+        let mut key = Vec::with_capacity(values.len());
+        for value in values {
+            let value = value.value(&scope, &[])?;
+            if value.is_null() {
+                return Ok(Vec::new());
+            }
+            key.push(value);
+        }
+        let row = key.iter().map(|value| &**value);
+        let encoded = key::encode_key(table.storage_id, row)?;
+        return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)]);
+    }
+    let mut made: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
+    for column in columns {
+        let values = column.eval(&scope)?;
+        let mut encoded: Vec<Vec<u8>> = Vec::with_capacity(values.len());
+        for value in &values {
+            let mut bytes = Vec::new();
+            key::encode_value(value, &mut bytes)?;
+            encoded.push(bytes);
+        }
+        encoded.sort_unstable();
+        encoded.dedup();
+        if made.len().saturating_mul(encoded.len()) > KEYS_MAX {
+            let message = format!("a statement can look up at most {KEYS_MAX} rows by key");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        made = made
+            .iter()
+            .flat_map(|prefix| encoded.iter().map(move |value| [prefix.as_slice(), value.as_slice()].concat()))
+            .collect();
+    }
+    made.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into()))).collect()
+}
+
+/// The range of keys and where to look; `None` if a bound is NULL.
+fn key_range(
+    access: &Access,
+    range: &RangePath,
+    run: &Frame<'_>,
+) -> Result<Option<(Placement, std::ops::Range<Bytes>)>, Error> {
+    let scope = run.scope();
+    let table = &access.table;
+    let mut prefix = key::storage_prefix(table.storage_id).to_vec();
+    for value in &range.prefix {
+        let value = value.value(&scope, &[])?;
+        if value.is_null() {
+            return Ok(None);
+        }
+        key::encode_value(&value, &mut prefix)?;
+    }
+    let whole = key::prefix_range(prefix.clone().into());
+    let bound = |expr: &Expr| -> Result<Option<Vec<u8>>, Error> {
+        let value = expr.value(&scope, &[])?;
+        if value.is_null() {
+            return Ok(None);
+        }
+        let mut bytes = prefix.clone();
+        key::encode_value(&value, &mut bytes)?;
+        Ok(Some(bytes))
+    };
+    let after = |bytes: &[u8]| key::prefix_end(bytes).ok_or_else(|| Error::internal("a key has no end"));
+    let (mut start, mut end) = (whole.start, whole.end);
+    if let Some((lower, inclusive)) = &range.lower {
+        let Some(bytes) = bound(lower)? else { return Ok(None) };
+        start = if *inclusive { bytes.into() } else { after(&bytes)? };
+    }
+    if let Some((upper, inclusive)) = &range.upper {
+        let Some(bytes) = bound(upper)? else { return Ok(None) };
+        end = if *inclusive { after(&bytes)? } else { bytes.into() };
+    }
+    if start >= end {
+        return Ok(None);
+    }
+    let placement = match (Placement::of_all(table), &range.slot) {
+        (Placement::AllSlots, Some(values)) => {
+            let values = values.iter().map(|value| value.eval(&scope, &[])).collect::<Result<Vec<_>, _>>()?;
+            if values.iter().any(Value::is_null) {
+                return Ok(None);
+            }
+            Placement::Slot(key::slot(&values)?)
+        }
+        (whole, _) => whole,
+    };
+    Ok(Some((placement, start..end)))
+}
