@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
-
 use super::Interpreter;
 use super::call_stack::statement_line;
 use super::compile::{Declared, is_transaction_command, refuse_statement};
@@ -17,7 +15,7 @@ use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::routines::{Executed, NestedRows, NestedStatement};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
-use crate::parse::{Statement, fold, parse_in};
+use crate::parse::{Statement, parse_in};
 use crate::plan::Plan;
 use crate::session_registry::locked;
 use crate::types::Type;
@@ -104,33 +102,6 @@ fn wrong_row_count(count: u64, is_strict: bool, needs_single: bool) -> Option<Er
         2.. if needs_single => Some(Error::new(TOO_MANY_ROWS, "query returned more than one row")),
         _ => None,
     }
-}
-
-/// The parts of the name that an argument consists of.
-fn name_in(argument: &ast::Expr) -> Option<Vec<String>> {
-    match argument {
-        ast::Expr::Identifier(name) => Some(vec![fold(name)]),
-        ast::Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => {
-            Some(vec![number.clone()])
-        }
-        ast::Expr::Nested(inner) => name_in(inner),
-        _ => None,
-    }
-}
-
-/// The argument of CALL for a parameter.
-fn argument_for<'a>(call: &'a ast::Function, ordinal: usize, parameter: Option<&str>) -> Option<&'a ast::Expr> {
-    let FunctionArguments::List(list) = &call.args else { return None };
-    list.args.iter().enumerate().find_map(|(at, argument)| {
-        let (name, value) = match argument {
-            FunctionArg::Unnamed(value) => (None, value),
-            FunctionArg::Named { name, arg, .. } => (Some(fold(name)), arg),
-            FunctionArg::ExprNamed { name, arg, .. } => (name_in(name)?.pop(), arg),
-        };
-        let is_meant = name.map_or(at == ordinal, |name| Some(name.as_str()) == parameter);
-        if let (true, FunctionArgExpr::Expr(value)) = (is_meant, value) { Some(value) } else { None }
-    })
 }
 
 impl Interpreter<'_, '_> {
@@ -344,7 +315,7 @@ impl Interpreter<'_, '_> {
     pub(super) async fn call(&mut self, id: SqlId) -> Result<(), Error> {
         let compiled = self.compiled;
         let (embedded, mut targets) = (&compiled.embedded[id], Vec::new());
-        if let Statement::Call(call) = &*embedded.statement.parsed.statement {
+        if let call @ Statement::Call(_) = &*embedded.statement.parsed.statement {
             let visible = self.state.visible(compiled, id);
             let plan = self.invocation.plan(&embedded.statement, scope_of(&visible)).await;
             if let Some((procedure, _)) = &plan.map_err(|error| in_statement(error, &embedded.text))?.call {
@@ -367,13 +338,13 @@ impl Interpreter<'_, '_> {
 
     fn output_targets(
         &self,
-        call: &ast::Function,
+        call: &Statement,
         procedure: &Routine,
         visible: &dyn Variables,
     ) -> Result<Vec<Target>, Error> {
         let mut targets = Vec::new();
         for (ordinal, parameter) in procedure.parameters.iter().enumerate().filter(|(_, it)| it.mode.is_output()) {
-            let parts = argument_for(call, ordinal, parameter.name.as_deref()).and_then(name_in).unwrap_or_default();
+            let parts = call.call_argument_name(ordinal, parameter.name.as_deref()).unwrap_or_default();
             let Some((slot, used)) = visible.resolve(&parts) else {
                 let name = parameter.name.as_ref().map_or_else(|| (ordinal + 1).to_string(), |it| format!("\"{it}\""));
                 return Err(Error::syntax(format!(
