@@ -7,26 +7,26 @@ use crate::error::Error;
 use crate::storage::system_rows::{BUILDS_PLACEMENT, INDEX_BUILDS, decode};
 use crate::storage::{Database, Scan, Transaction, TransactionOptions};
 
-/// How far the build of an index has come. Stored as long as it lasts.
+/// The progress of an index build. It is stored until the build ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
     pub(crate) table: u32,
-    /// The index's id, or the successor's storage id.
+    /// The id of the index, or the storage id of the shadow table.
     pub(crate) index: u32,
-    /// Of the session that began it; 0 once a deputy has gone on, and [`ABANDONED`] if only the rollback remains.
+    /// The session that began the build; 0 after an instance has resumed it, and negative if only its rollback remains.
     pub(crate) process_id: i32,
     pub(crate) rows_done: u64,
-    /// Where the scan of the table goes on.
+    /// The key at which the scan of the table resumes.
     pub(crate) from: Option<Bytes>,
 }
 
-/// The youngest of all, so that it is the builder who gives way when locks are waited for.
+/// Begins a transaction that counts as the youngest, so that the builder is the one to abort in a lock conflict.
 pub(crate) fn begin_builder(database: &dyn Database) -> Result<Box<dyn Transaction>, Error> {
     database.begin(&TransactionOptions { retry_age: Some(u64::MAX), ..Default::default() })
 }
 
 impl Build {
-    /// All that are under way.
+    /// All builds in progress.
     pub(crate) async fn all(database: &dyn Database) -> Result<Vec<Build>, Error> {
         let (mut transaction, mut builds) = (begin_builder(database)?, Vec::new());
         let mut pages = Scan::of_prefix(BUILDS_PLACEMENT, crate::key::storage_prefix(INDEX_BUILDS).to_vec()).pages();

@@ -1,4 +1,7 @@
-//! What functions may ask of the session while a statement runs.
+//! The state of a session, a transaction and a statement, as the executor and SQL functions see it.
+//!
+//! A [`StatementContext`] is created for each statement. It shares the [`SessionState`], which lasts as long as the
+//! session, and the [`TopLevel`], which lasts for one attempt of the client's statement.
 
 mod cursor_rows;
 pub(crate) mod cursors;
@@ -56,7 +59,7 @@ use crate::types::{EnumLabel, Type};
 use crate::value::Value;
 use crate::virtual_tables::{self, IndexBuildProgress, Resolved, Selection, VirtualTable};
 
-/// The session as one statement sees it. Cheap to make: it shares what it can.
+/// The session as one statement sees it. Cloning is cheap, because most fields are shared.
 #[derive(Clone)]
 pub struct StatementContext {
     /// When the transaction began.
@@ -67,11 +70,11 @@ pub struct StatementContext {
     pub format: FormatSettings,
     /// All settings.
     pub settings: SettingsSnapshot,
-    /// Who and where.
+    /// The session's user and database.
     pub identity: Arc<Identity>,
-    /// The tables, for `regclass`.
+    /// The catalog that the statement uses.
     pub catalog: Arc<Catalog>,
-    /// The database, which knows of others.
+    /// The session's database.
     pub database: Arc<dyn Database>,
     pub(crate) read_only: bool,
     pub(crate) cancel: CancelHandle,
@@ -82,7 +85,7 @@ pub struct StatementContext {
     pub(crate) waits: Option<Arc<Mutex<Waits>>>,
 }
 
-/// What statements leave to the later ones of their session.
+/// The state that persists between the statements of a session.
 pub(crate) struct SessionState {
     pub sequences: SessionSequences,
     pub coordination: Coordination,
@@ -97,7 +100,7 @@ pub(crate) struct SessionState {
     pub work_memory: usize,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
-    /// An earlier statement of the transaction has written, or one takes locks that DDL waits for.
+    /// Whether an earlier statement of the transaction has written, or has taken locks that DDL waits for.
     pub holds_tables: AtomicBool,
     /// The version of the rows that the transaction writes; zero until it needs one.
     xmin: AtomicU32,
@@ -138,12 +141,13 @@ impl SessionState {
         }
     }
 
-    /// A spool for the unread rows of a cursor or portal. All of the session share one work memory.
+    /// A spool for the unread rows of a cursor or portal. All such spools of the session share one work memory.
     pub(crate) fn cursor_spool(&self) -> Spool {
         Spool::new(self.cursor_space.get_or_init(|| SpoolSpace::new(self.scratch.clone(), self.work_memory)))
     }
 
-    /// Whether the session has tried to create a temporary object, so that all its transactions are wrapped.
+    /// Whether the session has tried to create a temporary object. Its transactions are then wrapped for temporary
+    /// tables.
     pub(crate) fn has_temporary(&self) -> bool {
         self.has_temporary.load(Ordering::Relaxed)
     }
@@ -167,7 +171,7 @@ impl SessionState {
         self.has_transaction_state.load(Ordering::Relaxed) && self.deferred().has_pending_checks()
     }
 
-    /// Forgets what holds for one transaction.
+    /// Clears the state that lasts for one transaction.
     pub(crate) fn reset_transaction_state(&self) {
         self.sequences.invalidate_epochs();
         self.coordination.restore(Mark::default());
@@ -188,19 +192,19 @@ impl SessionState {
     }
 }
 
-/// What does not change during a session.
+/// The properties of a session that never change.
 pub struct Identity {
-    /// The user.
+    /// The name of the user who logged in.
     pub user: String,
-    /// The database.
+    /// The name of the database.
     pub database: String,
     /// `pg_backend_pid()`.
     pub process_id: i32,
-    /// The OID of the role that its client has proved to be.
+    /// The OID of the role that the client authenticated as.
     pub(crate) authenticated_role: OnceLock<u32>,
     pub(crate) system_user: OnceLock<String>,
     pub(crate) endpoints: OnceLock<Endpoints>,
-    /// Those that were asked for last, with the role that was set.
+    /// The result of the last lookup of rights.
     rights: Mutex<Option<CachedRights>>,
 }
 
@@ -220,12 +224,12 @@ impl Identity {
         }
     }
 
-    /// What it may do now, as `role` if one is set. Errors: see [`Rights::of_session`].
+    /// The session's current rights, as `role` if one is set. Errors: see [`Rights::of_session`].
     pub(crate) fn rights(&self, database: &dyn Database, role: Option<&str>) -> Result<Arc<Rights>, Error> {
         self.rights_as(database, None, role)
     }
 
-    /// The same under the session authorization and role in `settings`.
+    /// The rights under the session authorization and the role in `settings`.
     pub(crate) fn current_rights(
         &self,
         database: &dyn Database,
@@ -256,7 +260,7 @@ impl Identity {
         Ok(rights)
     }
 
-    /// Those that its last statement ran with: a failure may have taken a SET ROLE back since.
+    /// The rights that the last statement ran with. A failure may have rolled back a SET ROLE since.
     pub(crate) fn last_rights(&self) -> Option<Arc<Rights>> {
         self.rights.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, rights)| rights.clone())
     }
@@ -427,7 +431,7 @@ impl SideEffects for StatementContext {
             }
             SequenceCall::Next(oid) => {
                 let sequence = find(oid)?;
-                // A repeated attempt has its number already, or has asked for it.
+                // A repeated attempt must not take a second value: it has requested one already.
                 if !self.is_retry()
                     && let Some(number) = numbers.try_next(database, sequence)?
                 {
@@ -665,7 +669,7 @@ impl StatementContext {
         })
     }
 
-    /// 42501 within a SECURITY DEFINER routine for a setting that chooses the user, even if it keeps its value.
+    /// Fails with 42501 if a SECURITY DEFINER routine sets the role or the session user, even to its current value.
     pub(super) fn refuse_identity_change(&self, name: &str) -> Result<(), Error> {
         if self.nesting.definer.is_some() && matches!(name, "role" | "session_authorization") {
             return Err(permission_denied(format!("cannot set parameter \"{name}\" within security-definer function")));
@@ -673,7 +677,7 @@ impl StatementContext {
         Ok(())
     }
 
-    /// Counts what the statement does with a table.
+    /// Adds to the usage counters of a table.
     pub(super) fn count(&self, table: &Table, used: TableCounters) {
         if table.is_temporary() {
             return;
@@ -688,7 +692,7 @@ impl StatementContext {
         }
     }
 
-    /// 42501 unless the user may do this with a sequence.
+    /// Fails with 42501 unless the user has the privileges for this sequence function.
     fn check_sequence_privilege(&self, call: &SequenceCall) -> Result<(), Error> {
         let (oid, privileges) = match *call {
             SequenceCall::Next(oid) => (oid, Privileges::USAGE | Privileges::UPDATE),
@@ -704,9 +708,9 @@ impl StatementContext {
         };
         let rights = self.rights()?;
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };
-        // An identity is a part of its table.
+        // The right to write a table includes the use of its identity sequences.
         let fills = |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
-        // A block that reads the past has an old catalog, and has just renewed the gateway's.
+        // A historical transaction has an old catalog, but current privileges apply. It has just refreshed the cache.
         let newer = Some(self.database.cached_catalog())
             .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
@@ -717,7 +721,7 @@ impl StatementContext {
         })
     }
 
-    /// 3D000 or 0A000 for any other database than the session's: what is said of one lies in it.
+    /// Fails with 3D000 or 0A000 unless `name` is the session's database. Each database stores its own properties.
     pub(crate) fn require_own_database(&self, name: &str) -> Result<(), Error> {
         if name == self.identity.database {
             Ok(())
@@ -731,7 +735,7 @@ impl StatementContext {
         }
     }
 
-    /// For what is bound while a statement runs.
+    /// A binder for expressions that are bound during execution, such as defaults and checks.
     pub(super) fn binder(&self) -> Binder<'_> {
         Binder::new(&self.catalog, self, Positions::NONE, &[])
     }

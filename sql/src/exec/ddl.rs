@@ -1,7 +1,8 @@
-//! Statements that change the catalog. Each edits a copy, which replaces the transaction's catalog.
+//! Runs statements that change the catalog. Each edits a copy, which then replaces the transaction's catalog.
 //!
-//! What has to go through the rows of a table first holds its writers ([`crate::storage::TableLocks::block_writers`]). A statement that is a transaction by itself
-//! spares them that where it can: it builds indexes and converts columns afterwards ([`Build`]), and validates and analyzes at a snapshot of its own.
+//! A statement that must read a table's rows first [blocks its writers](crate::storage::TableLocks::block_writers). A
+//! statement that is its whole transaction avoids that where it can. It builds indexes and converts columns after its
+//! commit (see [`Build`]), and it validates and analyzes at a separate snapshot.
 //!
 //! After an error the transaction has to be rolled back, at least to a savepoint.
 
@@ -57,7 +58,8 @@ use crate::physical::access::Access;
 use crate::response::Notice;
 use crate::storage::{Declarations, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
-/// Runs a statement, which is `single_statement` if it is all of its transaction. What it gives back is to be done after the commit.
+/// Runs a DDL statement, which is `single_statement` if it is its whole transaction. Returns the build that has to run
+/// after the commit, if any.
 pub(crate) async fn run(
     ddl: &Ddl,
     single_statement: bool,
@@ -68,7 +70,7 @@ pub(crate) async fn run(
     if context.session_state.has_deferred_work() {
         Box::pin(super::dml::deferred::narrow_checks(context, transaction)).await?;
     }
-    // Whether a table exists is no matter for a catalog that may be outdated.
+    // An outdated catalog must not decide whether a table exists.
     let is_read_only = context.read_only;
     let catalog =
         if is_read_only { current_catalog(transaction).await? } else { locked_catalog(transaction, &[]).await? };
@@ -148,7 +150,7 @@ pub(crate) async fn run(
 }
 
 struct Editor<'a> {
-    /// With the catalog as far as it is edited.
+    /// Its catalog includes the edits so far.
     context: StatementContext,
     rights: Arc<Rights>,
     /// The semantics that new objects record.
@@ -157,9 +159,9 @@ struct Editor<'a> {
     notices: &'a mut Vec<Notice>,
     /// The stamp of the catalog that the transaction has.
     published: u64,
-    /// What is being done is all that the transaction does.
+    /// The statement is its whole transaction.
     single_statement: bool,
-    /// The table that this statement makes, which has no rows.
+    /// The table that this statement creates, and that therefore has no rows.
     created: Option<u32>,
     build: Option<Build>,
 }
@@ -169,7 +171,7 @@ impl Editor<'_> {
         self.context.catalog.clone()
     }
 
-    /// A copy to edit, of a table or of the shape of a type.
+    /// An editable copy of a table, or of the shape of a type.
     fn table(&self, id: u32) -> Table {
         self.context.catalog.object(id).and_then(Object::shape).expect("ids come from this catalog").clone()
     }
@@ -260,7 +262,7 @@ impl Editor<'_> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }
 
-    /// Hands the catalog to the transaction.
+    /// Replaces the transaction's catalog with the edited one.
     async fn publish(&mut self) -> Result<(), Error> {
         if std::mem::replace(&mut self.published, self.context.catalog.stamp()) == self.published {
             return Ok(());
@@ -269,20 +271,22 @@ impl Editor<'_> {
         self.transaction.catalog().alter(catalog).await
     }
 
-    /// All rows of a table, which nobody else changes any more.
+    /// Blocks the writers of a table, and starts to read all its rows.
     async fn rows_with_writers_blocked(&mut self, table: &Table) -> Result<TableRows, Error> {
         self.block_writers(table).await?;
         Ok(TableRows::new(Access::whole_rows(Arc::new(table.clone()))))
     }
 
-    /// Keeps others from changing the rows of a table.
+    /// Keeps other transactions from changing the rows of a table.
     async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
-        // First, so that the transaction can name a duplicate among new keys, and refuse early what the grid cannot store.
+        // The transaction needs the new catalog to name duplicate keys. Publishing also refuses early any definition
+        // that the grid cannot store.
         self.publish().await?;
         self.transaction.table_locks().block_writers(table).await
     }
 
-    /// A transaction that sees what is committed and that no writer spoils, if that is as good as the own one.
+    /// A read-only transaction that cannot conflict with writers. `None` unless the statement is its whole transaction,
+    /// because it sees only committed data.
     fn snapshot(&self) -> Result<Option<Box<dyn Transaction>>, Error> {
         let mut snapshot =
             self.single_statement.then(|| self.context.database.begin(&TransactionOptions::default())).transpose()?;
@@ -310,7 +314,7 @@ impl Editor<'_> {
         self.notice("00000", format!("{feature} has no effect, and is not kept"));
     }
 
-    /// IF EXISTS, if it was `written`: what is missing is a notice.
+    /// Turns the error for a missing object into a notice, if IF EXISTS was `written`.
     fn if_exists<T>(&mut self, written: bool, found: Result<T, Error>) -> Result<Option<T>, Error> {
         match found {
             Err(error) if written && error.code != SqlState::INSUFFICIENT_PRIVILEGE => {

@@ -33,7 +33,7 @@ pub(crate) enum Part {
     Whole,
 }
 
-/// Runs while any loop of a plan is at work. The loops of a batch wait for storage together, which must count once.
+/// Runs while any loop of a plan is active. The loops of a batch wait for storage together, which must count once.
 #[derive(Default)]
 struct Clock {
     timing: Timing,

@@ -67,7 +67,7 @@ impl RoutineRunner for Interpreters {
         if let Poll::Ready(result) = poll() {
             return result;
         }
-        // It runs long, or it is wrongly declared IMMUTABLE and waits for a sequence or a lock.
+        // The routine runs long, or is wrongly declared IMMUTABLE and waits for a sequence or a lock.
         let began = Instant::now();
         quorate_budget::run_blocking(|| {
             loop {

@@ -5,12 +5,12 @@ use std::task::{Context, Poll};
 
 use crate::parse::depth::with_statement_stack;
 
-/// Runs a step into an input with enough stack: plans are as deep as their queries.
+/// Calls into an input of a plan with enough stack. Plans are as deep as their queries.
 pub(super) fn with_stack<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }
 
-/// Polls and drops a future with enough stack. A cancelled statement drops all its nested futures at once.
+/// Polls and drops the future of a plan's input with enough stack. Cancellation drops all nested futures at once.
 pub(super) fn poll_with_stack<F: Future + Unpin>(input: F) -> impl Future<Output = F::Output> {
     WithStack(Some(input))
 }
@@ -32,7 +32,7 @@ impl<F> Drop for WithStack<F> {
     }
 }
 
-/// Polls and drops a future with enough stack. Nested futures recurse in both.
+/// Polls and drops the future of a routine with enough stack for a whole statement. Both operations recurse.
 pub(crate) fn on_growing_stack<F: Future + Unpin>(future: F) -> impl Future<Output = F::Output> {
     OnGrowingStack(Some(future))
 }

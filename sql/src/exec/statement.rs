@@ -36,7 +36,7 @@ use crate::value::{Row, Value};
 pub(crate) struct Mode {
     /// The statement is its whole transaction.
     pub single_statement: bool,
-    /// It has lost a race before.
+    /// An earlier attempt hit a serialization conflict.
     pub is_retry: bool,
     pub start: Start,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Mode {
 pub(crate) enum Start {
     /// Until its rows take more than this many bytes.
     Buffered(usize),
-    /// Only its prerequisites. The caller expects to read this many rows, if not all.
+    /// Only its init plans. The caller expects to read this many rows, if not all.
     Lazy(Option<u64>),
 }
 
@@ -57,14 +57,14 @@ pub(crate) enum Outcome {
     /// All rows of a row change, with its tag.
     Written(Vec<Row>, CommandTag),
     Done(CommandTag),
-    /// Complete but for an index, which is built after the commit.
+    /// Complete except for an index, which is built after the commit.
     Building(CommandTag, Build),
     CopyIn(Box<CopyInState>),
     CopyOut(Box<CopyOutState>),
 }
 
 impl Outcome {
-    /// Whether nothing of the statement is left to do.
+    /// Whether the statement has finished.
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
     }
@@ -79,7 +79,7 @@ pub(crate) async fn latest_catalog(database: &dyn Database) -> Result<Arc<Catalo
     .await
 }
 
-/// 42501 unless a plan may run. For a statement that `is_historical`, the present privileges count.
+/// Fails with 42501 unless `rights` allow the plan. Current privileges apply even if the statement `is_historical`.
 pub(crate) async fn authorize(
     plan: &Plan,
     rights: &Rights,
@@ -95,7 +95,8 @@ pub(crate) async fn authorize(
     plan.require_current_policies(rights, &context.catalog, &present, context.nesting.is_historical)
 }
 
-/// Whether the result of planning stands. If not, the statement must be planned with the transaction's new catalog.
+/// Whether the result of planning is still valid. If not, the statement must be planned with the transaction's new
+/// catalog.
 pub(crate) async fn confirm_catalog(
     planned: &Result<Arc<Plan>, Error>,
     transaction: &mut dyn Transaction,
@@ -107,7 +108,7 @@ pub(crate) async fn confirm_catalog(
         return Ok(false);
     }
     match planned {
-        // Its data come once, so it cannot be repeated with another catalog.
+        // COPY receives its data only once, so it cannot be retried with another catalog.
         Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(confirm_catalog_for_copy(plan, transaction)).await,
         Ok(plan) if !plan.shows_catalog => Ok(true),
         // Errors, and answers about tables, must not come from an outdated catalog.
@@ -137,7 +138,7 @@ async fn confirm_catalog_for_copy(plan: &Plan, transaction: &mut dyn Transaction
         && transaction.catalog().is_newest().await?)
 }
 
-/// Has the transaction validate the parts of the catalog that a plan rests on.
+/// Makes the transaction validate the parts of the catalog that a plan depends on.
 pub(crate) fn declare_dependencies(plan: &Plan, transaction: &mut dyn Transaction) {
     for table in &plan.tables {
         transaction.catalog().uses_table(table);
@@ -158,7 +159,8 @@ pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<
     }
 }
 
-/// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
+/// Validates the reads behind an error that may depend on data. If they are stale, returns the serialization failure
+/// instead, because the error might not arise on current data.
 pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transaction) -> Error {
     // Transaction, system and limit errors do not depend on the data read, so they need no validation. A corruption
     // error does: a row that is newer than the plan's table definition looks damaged.
@@ -181,7 +183,7 @@ pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transacti
 /// Removes the values from a violated constraint's error, if they are of a table that the user may not read.
 pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<&Rights>) {
     let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
-    // One that is not known yet is of the user's own transaction.
+    // A table that this catalog lacks was created by the user's own transaction.
     let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
     let keys =
         table.iter().flat_map(|table| &table.foreign_keys).filter(|key| error.constraint.as_ref() == Some(&key.name));
@@ -193,7 +195,7 @@ pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<
     }
 }
 
-/// Before a statement that may draw from sequences.
+/// Prepares the sequences that a statement may use.
 async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let (plan, numbers, database) = (&run.plan, &run.context.session_state.sequences, &*run.context.database);
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
@@ -212,7 +214,7 @@ async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transact
         if only_inserts && mode.single_statement && !mode.is_retry && !plan.effects.calls_routines {
             numbers.assume_epoch(database, sequence, transaction);
         }
-        // That it has run out is for a row to say that needs a number.
+        // An exhausted sequence is reported only when a row needs a value.
         if !run.context.read_only
             && let Err(error) = numbers.prepare(database, sequence).await
             && error.code != SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
@@ -363,7 +365,7 @@ async fn set_default(
             rights.require_owner(&catalog.acl().database, "database", &context.identity.database)?;
         }
     }
-    // It would choose the role of all, or keep them out.
+    // Such a default would choose the role of every user, or lock them out.
     if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
         return Err(permission_denied(
             "must be superuser to set a default for parameter \"role\" that applies to all roles",

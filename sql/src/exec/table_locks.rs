@@ -37,15 +37,18 @@ pub(crate) async fn lock_tables(
     Ok(())
 }
 
-/// Waits for those who have locked a table in SHARE UPDATE EXCLUSIVE or a stronger mode.
+/// Waits for the transactions that have locked a table in SHARE UPDATE EXCLUSIVE or a stronger mode.
 pub(crate) async fn await_maintenance_gate(table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let SystemRow { placement, key } = SystemRow::gate(table.id, 2);
     transaction.get(&[(placement, key)], ReadMode::EXCLUSIVE).await.map(drop)
 }
 
-/// PostgreSQL's table of conflicts comes of three gates, each a key that is shared or not, and of the table's rows as a range: the strong modes share
-/// that, and ROW EXCLUSIVE locks a key of its own in it, as any writer does. Writers below SERIALIZABLE are waited for
-/// before the range is locked, because one replica set after the other could deadlock with them.
+/// Reproduces PostgreSQL's lock conflict table with three *gates* and a range lock on the table's rows. A gate is a key
+/// that is locked in shared or exclusive mode. SHARE and stronger modes lock the range in shared mode. ROW EXCLUSIVE
+/// locks a random key in the range, as any writer does.
+///
+/// Writers below SERIALIZABLE are waited for before the range is locked, because locking one replica set after another
+/// could deadlock with them.
 async fn lock_table(
     table: &Table,
     &LockTables { mode, waits, .. }: &LockTables,
@@ -75,7 +78,7 @@ async fn lock_table(
     }
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
     let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
-    // A dump reads one snapshot, which stays right without the lock.
+    // A dump reads one snapshot, which stays consistent without the lock.
     let lock = RowLock { strength, if_locked, is_explicit: !only_reads, ..RowLock::EXCLUSIVE };
     transaction.get(&keys, ReadMode::Lock(lock)).await?;
     // Where queries take no table locks, a dump does not hold up DDL either. It reads one snapshot.

@@ -37,7 +37,7 @@ impl CursorRows {
         }
     }
 
-    /// The running statement updates or deletes this row.
+    /// Records that the running statement updates or deletes this row.
     pub(crate) fn note_change(&self, key: &[u8]) {
         if self.is_watching()
             && let Some(statements) = self.changes().get_mut(key)

@@ -39,7 +39,7 @@ pub(crate) enum Position {
     NoRow,
     /// The keys of the stored rows that the current row was made of.
     Row(Vec<Value>),
-    /// Another row has got the key of the current one.
+    /// Another row now has the key of the current one.
     Replaced,
     /// The cursor has outlived its transaction.
     Held,
@@ -68,7 +68,7 @@ pub(crate) struct Cursors {
 #[derive(Clone)]
 struct Cursor {
     columns: Arc<[Column]>,
-    /// The keys of their stored rows follow the columns.
+    /// Each row has its columns, followed by the keys of the stored rows that it was made of.
     rows: Arc<Vec<Row>>,
     /// Set if its rows are computed on demand. Checkpoints share it, since a query cannot be rewound.
     lazy: Option<Arc<Mutex<LazyRows>>>,
@@ -135,7 +135,7 @@ impl Cursor {
 }
 
 impl Cursors {
-    /// Closes those that were opened after a savepoint.
+    /// Closes the cursors that were opened after a savepoint.
     pub(super) fn close_since(&mut self, savepoint: u64) {
         self.open.retain(|_, cursor| cursor.savepoints < savepoint);
     }
@@ -217,7 +217,8 @@ impl RoutineState {
         }
     }
 
-    /// The transaction gives a row this key. A cursor that is on the key must not take that row for its own.
+    /// Records that the transaction gives a row this key. A cursor positioned on the key must not mistake that row for
+    /// its current one.
     pub(crate) fn note_new_key(&self, key: &[u8]) {
         let Some(mut state) = self.state_if_used() else { return };
         let has_key = |keys: &[Value]| keys.iter().any(|known| matches!(known, Value::Bytes(known) if **known == *key));
@@ -247,8 +248,8 @@ impl RoutineState {
         state.cursors.open.iter().filter(|(_, cursor)| can_run(cursor)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Takes a cursor's query if the movement needs more of its rows, with their number. The caller runs it, and passes
-    /// the result to [`Self::add_cursor_rows`]. Errors: 34000, 55000.
+    /// Takes a cursor's query if the movement needs more rows, and returns it with the number of those rows. The caller
+    /// runs it, and passes the result to [`Self::add_cursor_rows`]. Errors: 34000, 55000.
     pub(crate) fn take_cursor_query<Q: Any>(
         &self,
         name: &str,
@@ -295,7 +296,7 @@ impl RoutineState {
         Ok(quorate_budget::check()?)
     }
 
-    /// Errors: 42P03.
+    /// Fails with 42P03 if a cursor has this name.
     pub(crate) fn require_unused_cursor_name(&self, name: &str) -> Result<(), Error> {
         self.state().cursors.refuse_duplicate(name)
     }
@@ -348,7 +349,7 @@ impl RoutineState {
         Ok(cursor.rows[passed].iter().map(|row| row[..cursor.columns.len()].to_vec()).collect())
     }
 
-    /// Errors: 34000.
+    /// CLOSE. Errors: 34000.
     pub(crate) fn close_cursor(&self, name: &str) -> Result<(), Error> {
         let cursors = &mut self.state().cursors;
         cursors.find(name)?;

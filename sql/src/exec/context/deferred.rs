@@ -8,10 +8,10 @@ use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Timing, TriggerEvent};
 use crate::value::Row;
 
-/// Once a transaction keeps so many values, each statement checks its own and keeps only those without a parent.
+/// Beyond this many pending values, each statement checks its own at once and queues only those without a parent.
 const UNCHECKED_MAX: usize = 65_536;
 
-/// What SET CONSTRAINTS has said; `true` is DEFERRED.
+/// The modes chosen by SET CONSTRAINTS; `true` is DEFERRED.
 #[derive(Clone, Debug, Default)]
 struct Modes {
     all: Option<bool>,
@@ -34,16 +34,16 @@ enum Pending {
 #[derive(Debug, Default)]
 pub(crate) struct Deferred {
     modes: Modes,
-    /// Cleared ones stay, since going back to a savepoint may take back what cleared them.
+    /// Completed entries stay, because a rollback to a savepoint can make them pending again.
     pending: Vec<Pending>,
-    /// The number of its events and of the values in its doubts.
+    /// The number of events plus the number of values in checks.
     size: usize,
-    /// Places in `pending`: each is either open, or among those that were cleared, in that order.
+    /// Indexes into `pending`. Each is either here or in `cleared`, which is in the order of completion.
     open: BTreeSet<usize>,
     cleared: Vec<usize>,
 }
 
-/// What a savepoint brings back.
+/// The state that a rollback to a savepoint restores.
 pub(crate) struct DeferredMark {
     modes: Modes,
     pending: usize,
@@ -68,7 +68,7 @@ impl Deferred {
         self.modes.defers(constraint_check.constraint, timing)
     }
 
-    /// Whether a doubt may wait, and can be kept whole.
+    /// Whether a check is deferred, and small enough to be queued without being tried first.
     pub(crate) fn can_queue_unchecked(&self, constraint_check: &ConstraintCheck, catalog: &Catalog) -> bool {
         self.defers(constraint_check, catalog) && self.size + constraint_check.values.len() <= UNCHECKED_MAX
     }
@@ -100,7 +100,7 @@ impl Deferred {
             .filter_map(|at| if let Pending::Check(it) = &self.pending[*at] { Some((*at, it)) } else { None })
     }
 
-    /// The open events from a place on.
+    /// The open events from index `from` on.
     fn open_events(&self, from: usize) -> impl Iterator<Item = (usize, &DeferredEvent)> {
         let places = self.open.range(from..);
         places.filter_map(|at| if let Pending::Event(it) = &self.pending[*at] { Some((*at, it)) } else { None })
@@ -111,8 +111,8 @@ impl Deferred {
         self.open_events(0).map(|(_, event)| event.table).collect()
     }
 
-    /// Clears and returns the first event from a place on, among `all` or those that may not wait. It is cleared before
-    /// it fires, because its trigger may run SET CONSTRAINTS.
+    /// Takes the first open event from index `from` on. Deferred events count only if `all` is set. The event is
+    /// cleared before it fires, because its trigger may run SET CONSTRAINTS.
     pub(crate) fn take_event(&mut self, from: usize, all: bool) -> Option<(usize, DeferredEvent)> {
         let due = self.open_events(from).find(|(_, event)| all || !self.modes.defers(event.trigger, event.timing));
         let (at, event) = due.map(|(at, event)| (at, event.clone()))?;
@@ -159,7 +159,7 @@ impl Deferred {
     }
 }
 
-/// Most keys that a statement or a transaction keeps to look at later; about 100 bytes each.
+/// The limit on the keys that a statement or a transaction keeps for later checks. Each takes about 100 bytes.
 const PENDING_KEYS_MAX: usize = 5_000_000;
 
 pub(crate) fn check_pending_limit(keys: usize) -> Result<(), Error> {
@@ -170,25 +170,25 @@ pub(crate) fn check_pending_limit(keys: usize) -> Result<(), Error> {
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Change the rows in several transactions."))
 }
 
-/// Values for which a constraint may not hold.
+/// Values for which a constraint may be violated.
 #[derive(Clone, Debug)]
 pub(crate) struct ConstraintCheck {
     pub table: u32,
     pub constraint: u32,
     pub values: Vec<Row>,
-    /// A parent with these values has gone; else a row has got them.
+    /// True if a parent row with these values was removed; false if a row was written with them.
     pub of_parent: bool,
 }
 
 impl ConstraintCheck {
-    /// `None` if it has been dropped.
+    /// The constraint and its table; `None` if it has been dropped.
     pub(crate) fn constraint<'c>(&self, catalog: &'c Catalog) -> Option<(&'c Table, Constraint<'c>)> {
         let table = catalog.table_by_id(self.table)?;
         Some((table, table.constraints().find(|constraint| constraint.id() == self.constraint)?))
     }
 }
 
-/// One postponed firing. DDL cannot change the columns of its table while it is pending, so its rows stay valid.
+/// A deferred trigger event. DDL cannot change the table's columns while it is pending, so its rows stay valid.
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredEvent {
     pub table: u32,

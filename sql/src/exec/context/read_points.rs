@@ -1,8 +1,9 @@
 //! Hides the writes of routines from the statements that are in progress around them.
 //!
-//! Each statement that calls routines, and each suspended query, has a read point. A mark keeps writes from being
-//! staged, so a point takes one only when a routine is about to write a table that its statement reads. A statement
-//! whose routines may read its own writes takes the mark at once instead.
+//! Each statement that calls routines, and each suspended query, has a read point. It reads as of a [`WriteMark`],
+//! which hides the transaction's later writes. A mark keeps writes from being staged, so a point takes one only when a
+//! routine is about to write a table that its statement reads. A statement whose routines may read its own writes takes
+//! the mark at once instead.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,11 +27,11 @@ enum Watch {
     Unmarked,
     /// With the number of savepoints made before the mark.
     Marked(WriteMark, u64),
-    /// It needs no mark of this kind, and only keeps its tables in use.
+    /// The statement needs no such mark. The point only records that its tables are in use.
     Off,
 }
 
-/// The read points of a transaction. One that has no other owner belongs to a finished statement.
+/// The read points of a transaction. A point with no other reference belongs to a finished statement.
 #[derive(Default)]
 pub(crate) struct ReadPoints(Vec<Arc<ReadPoint>>);
 
@@ -156,7 +157,7 @@ impl RoutineState {
         }
     }
 
-    /// Before a statement inside a routine writes: marks the points of those that could see it.
+    /// Marks the read points that could see the writes of `plan`. Call it before a statement in a routine writes.
     pub(crate) fn before_write(&self, plan: &Plan, catalog: &Catalog, transaction: &mut dyn Transaction) {
         let (written, state) = (written_tables(plan, catalog), &mut *self.state());
         state.writes += 1;
@@ -172,7 +173,7 @@ impl RoutineState {
         }
     }
 
-    /// Before a statement of the client writes: marks the points of the queries that stay suspended meanwhile.
+    /// Marks the read points of suspended queries. Call it before a top-level statement writes.
     pub(crate) fn mark_suspended(&self, transaction: &mut dyn Transaction) {
         let Some(mut state) = self.state_if_used() else { return };
         state.points.sweep(transaction);

@@ -67,5 +67,5 @@ pub(crate) trait RoutineRunner: Sync {
     fn validate_plpgsql(&self, routine: &Routine, context: &StatementContext) -> Result<(), Error>;
 }
 
-/// The error of a call beyond its [`Nesting::call_time_limit`]. Neither a retry nor another row would cure it.
+/// The error of a call that exceeds [`super::Nesting::call_time_limit`]. A retry or another row would fail likewise.
 pub(crate) const CALL_TIMED_OUT: SqlState = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;

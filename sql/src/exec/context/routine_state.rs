@@ -25,7 +25,7 @@ const COMPILED_MAX: usize = 256;
 /// A statement's position among nested routines.
 #[derive(Clone, Default)]
 pub(crate) struct Nesting {
-    /// The number of routines around it.
+    /// The number of routines around the statement.
     pub depth: u32,
     /// The number of trigger functions among those.
     pub trigger_depth: u32,
@@ -35,25 +35,25 @@ pub(crate) struct Nesting {
     pub definer: Option<Arc<Rights>>,
     /// Set while a materialized view is filled.
     pub restricted: Option<Arc<Restricted>>,
-    /// Set if routines may write while it reads.
+    /// Set if routines may write while the statement reads.
     pub read_point: Option<Arc<ReadPoint>>,
-    /// The rows of its named relations, by slot.
+    /// The rows of the statement's named relations, such as transition tables, by init plan number.
     pub relations: Vec<(usize, Arc<Vec<Row>>)>,
-    /// It belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
+    /// The statement belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
     pub shares_snapshot: bool,
-    /// A STABLE or IMMUTABLE routine is in progress around it, whose caller was planned not to expect writes.
+    /// An enclosing routine is STABLE or IMMUTABLE, so its caller's plan does not expect writes.
     pub below_non_volatile: bool,
-    /// The transaction reads the past.
+    /// The transaction reads a historical snapshot.
     pub is_historical: bool,
-    /// A DDL statement around it is incomplete.
+    /// An enclosing DDL statement is still in progress.
     pub within_ddl: bool,
-    /// Its errors may be caught, so it cannot leave duplicate keys for the commit to find.
+    /// A handler may catch the statement's errors, so it must not leave duplicate keys for the commit to find.
     pub in_subtransaction: bool,
-    /// The client has a savepoint to recover from its errors.
+    /// The client has a savepoint with which it can recover from the statement's errors.
     pub below_savepoint: bool,
-    /// Set if it may end the transaction.
+    /// Set if the statement may end the transaction.
     pub chain: Option<Arc<TransactionChain>>,
-    /// It runs synchronously, without a transaction.
+    /// The statement runs synchronously, without a transaction.
     pub has_no_tables: bool,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct Checkpoint(Option<Box<(Cursors, usize)>>);
 
 #[derive(Default)]
 struct CompiledRoutines {
-    /// Of the catalog that they were compiled with.
+    /// The stamp of the catalog that the entries were compiled with.
     stamp: u64,
     count: usize,
     /// By the type of the compiled form, the routine's id and the variant.
@@ -153,7 +153,7 @@ impl RoutineState {
         self.state_if_used().map(|mut state| std::mem::take(&mut state.notices)).unwrap_or_default()
     }
 
-    /// Before the first attempt of a statement.
+    /// Saves the state before the first attempt of a statement.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
         Checkpoint(self.state_if_used().map(|state| Box::new((state.cursors.clone(), state.notices.len()))))
     }
@@ -167,7 +167,7 @@ impl RoutineState {
         }
     }
 
-    /// After a rollback to a savepoint.
+    /// Drops the marks and cursors that were created after a savepoint.
     pub(crate) fn roll_back_to(&self, savepoint: u64, transaction: &mut dyn Transaction) {
         if let Some(mut state) = self.state_if_used() {
             state.points.roll_back_to(savepoint, transaction);
@@ -175,7 +175,7 @@ impl RoutineState {
         }
     }
 
-    /// At the start and the end of a transaction.
+    /// Drops all read points and the cursors of routines, at the start and the end of a transaction.
     pub(crate) fn reset_transaction_state(&self) {
         if let Some(mut state) = self.state_if_used() {
             state.points = ReadPoints::default();

@@ -29,7 +29,7 @@ impl StatementContext {
 }
 
 impl StatementContext {
-    /// 42501 while a materialized view is filled.
+    /// Fails with 42501 while a materialized view is filled.
     pub(crate) fn refuse_if_restricted(&self, action: &str) -> Result<(), Error> {
         match self.nesting.restricted {
             Some(_) => Err(permission_denied(format!("cannot {action} within security-restricted operation"))),

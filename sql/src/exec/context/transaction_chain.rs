@@ -8,7 +8,7 @@ use crate::settings::Mark;
 
 /// The transactions of one top-level CALL or DO that may end them.
 pub(crate) struct TransactionChain {
-    /// Where the session shows the id of its transaction.
+    /// The cell through which the session publishes the id of its transaction.
     pub id: Arc<AtomicU64>,
     /// The savepoint that the session may hold around the statement.
     pub savepoint: u64,
@@ -19,9 +19,9 @@ pub(crate) struct TransactionChain {
 pub(crate) struct ChainState {
     /// The number of transactions that have been replaced.
     pub ended: u64,
-    /// `now()` of the present one, unless that is the first.
+    /// `now()` of the current transaction; `None` in the first.
     pub began: Option<i64>,
-    /// The settings at the start of the present one.
+    /// The settings at the start of the current transaction.
     pub settings: Mark,
 }
 

@@ -23,7 +23,7 @@ use crate::session_registry::locked;
 /// Identifies a request within one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Request {
-    /// The one call of the attempt that draws, locks or signals.
+    /// The attempt's only call with an effect, such as `nextval()`, an advisory lock or a signal.
     Call,
     SequencePosition(u32),
     TableSample(u32),

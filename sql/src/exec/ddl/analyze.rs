@@ -56,7 +56,7 @@ impl Editor<'_> {
                 true => self.context.session_state.temporary.store_statistics(old, estimates),
                 false => sampling::store(&*self.context.database, old, estimates, origin),
             }
-            // Its version stays.
+            // New statistics do not change the table's version.
             if table != **old {
                 self.context.catalog = Arc::new(self.context.catalog.with(ObjectDescriptor::Table(table)));
             }

@@ -14,7 +14,7 @@ use crate::types::Type;
 
 /// The deepest nesting of composite types.
 const MAX_DEPTH: usize = 16;
-/// The most attributes of a composite type, counting those of nested ones. Every use of the type stores a copy.
+/// The limit on the attributes of a composite type, including nested ones. Every use of the type stores a copy.
 const MAX_ATTRIBUTES: usize = 10_000;
 
 /// The depth of a type and the number of its attributes, with those of nested types.

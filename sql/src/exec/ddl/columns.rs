@@ -1,4 +1,4 @@
-//! Adding and changing columns.
+//! Adds and changes columns.
 
 use super::Editor;
 use super::names::expand_whole_row_references;
@@ -16,7 +16,7 @@ fn column_error(code: SqlState, table: &Table, column: &str, what: &str) -> Erro
 }
 
 impl Editor<'_> {
-    /// To be followed by [`Editor::check_column_expressions`].
+    /// Sets a column's default or generation expression. Call [`Editor::check_column_expressions`] afterwards.
     pub(super) async fn set_default_or_generated(
         &mut self,
         table: &mut Table,
@@ -45,7 +45,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Whether all defaults and generation expressions make sense.
+    /// Checks that all defaults and generation expressions can be bound.
     pub(super) fn check_column_expressions(&self, table: &Table) -> Result<(), Error> {
         for (position, column) in table.columns.iter().enumerate() {
             self.context.binder().default_of(table, position)?;
@@ -66,7 +66,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Whether it was added. Rows are rewritten only if they get different values, or a domain must check them.
+    /// Returns whether the column was added. Rows are rewritten only if they get different values, or a domain must
+    /// check them.
     pub(super) async fn add_column(
         &mut self,
         id: u32,

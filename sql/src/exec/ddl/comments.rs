@@ -1,4 +1,4 @@
-//! COMMENT ON. A comment is stored in the descriptor of its object, and goes when its target is dropped.
+//! COMMENT ON. A comment is stored in the descriptor of its object, and is removed when its target is dropped.
 
 use quorate_levels::Feature;
 

@@ -1,4 +1,4 @@
-//! Adding constraints, and looking whether the rows that are there keep them.
+//! Adds constraints, and validates the existing rows against them.
 
 use std::sync::Arc;
 
@@ -138,7 +138,7 @@ impl Editor<'_> {
                     Index { timing: definition.timing, ..self.new_index(&table, name, Role::Unique, unique).await? };
                 let essence =
                     |index: &Index| (index.keys.clone(), index.include.clone(), index.timing, index.nulls_not_distinct);
-                // CREATE TABLE makes one of what it says twice.
+                // CREATE TABLE merges duplicate constraints.
                 if self.created == Some(id)
                     && name.is_none()
                     && table.visible_indexes().any(|other| essence(&other) == essence(&index))
@@ -174,7 +174,7 @@ impl Editor<'_> {
                 if definition.is_no_inherit && !table.is_partitioned() && self.allows(Feature::Inheritance) {
                     table.inheritance.private_checks.push(check.id);
                 }
-                // A row that fails several is refused in the name of the first.
+                // A row that violates several checks is reported under the first name.
                 table.checks.sort_by(|a, b| a.name.cmp(&b.name));
                 self.save(table.clone())?;
                 self.check_rows(&table, &Constraint::Check(&check)).await
@@ -283,7 +283,8 @@ impl Editor<'_> {
             is_unenforced,
         };
         self.edit(child.id, |child| child.foreign_keys.push(key))?;
-        // Only now, so that both tables are locked at once. A writer of the child may need the parent next.
+        // The anchor is added only now, so that both tables are locked at once. A writer of the child may need the
+        // parent next.
         if let Some(anchor) = anchor {
             self.add_index(self.table(parent.id), anchor).await?;
         }
@@ -291,8 +292,8 @@ impl Editor<'_> {
         self.check_foreign_key(child.id, id).await
     }
 
-    /// The id of the index whose entries stand for the values of these columns. The key of the rows needs an anchor
-    /// when it is first referred to, which the caller must add.
+    /// The id of the unique index on the referenced columns. The first reference to a table's row key needs an
+    /// [anchor](Role::Anchor) index, which is returned too and which the caller must add.
     pub(super) async fn referenced_index(
         &mut self,
         parent: &Table,
@@ -326,13 +327,13 @@ impl Editor<'_> {
         if let Some(anchor) = parent.indexes.iter().find(|index| index.role == Role::Anchor) {
             return Ok((anchor.id, None));
         }
-        // The foreign key needs it at once.
+        // The foreign key needs the anchor at once, so it cannot be built online.
         self.single_statement = false;
         let id = self.transaction.catalog().new_storage_id().await?;
         Ok((id, Some(Index { id, storage_id: id, role: Role::Anchor, ..of_rows })))
     }
 
-    /// Whether the types of a foreign key go together, and the rows keep it.
+    /// Checks that the column types of a foreign key are compatible, and that the existing rows satisfy it.
     pub(super) async fn check_foreign_key(&mut self, child: u32, id: u32) -> Result<(), Error> {
         let catalog = self.catalog();
         let link = catalog.link(child, id)?;
@@ -351,7 +352,7 @@ impl Editor<'_> {
         self.check_rows(link.child, &Constraint::Foreign(link.key)).await
     }
 
-    /// Whether the rows keep a constraint that is said to be valid.
+    /// Checks the existing rows against a constraint, unless it is NOT VALID.
     pub(super) async fn check_rows(&mut self, table: &Table, constraint: &Constraint<'_>) -> Result<(), Error> {
         if !constraint.is_valid() || self.created == Some(table.id) {
             return Ok(());
@@ -388,7 +389,7 @@ impl Editor<'_> {
         table.checks.iter_mut().for_each(|check| check.valid |= check.name == name);
         table.foreign_keys.iter_mut().for_each(|key| key.valid |= key.name == name);
         let constraint = table.find_constraint(name)?;
-        // Writers keep it already, so what holds at any moment holds from then on.
+        // Writers enforce the constraint already, so if it holds at any snapshot, it holds from then on.
         if let Some(mut snapshot) = self.snapshot_of(id).await? {
             current_catalog(&mut *snapshot).await?;
             let rows = TableRows::new(Access::whole_rows(Arc::new(table.clone())));

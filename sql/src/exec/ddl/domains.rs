@@ -10,7 +10,7 @@ use crate::logical::expression::Expr;
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Rule, ValueSource};
 use crate::types::Type;
 
-/// The most domains that can be based on one another.
+/// The maximum length of a chain of domains that are based on one another.
 const MAX_DEPTH: usize = 16;
 
 fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {

@@ -1,4 +1,5 @@
-//! Drops schemas, relations, types, columns and constraints. Parts go with their object; other dependents need CASCADE.
+//! Drops schemas, relations, types, columns and constraints. An object's own parts are dropped with it; other
+//! dependents need CASCADE.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Before something is dropped because it depends on what the statement drops.
+    /// Refuses to drop a dependent object without CASCADE, and otherwise sends the notice about it.
     pub(super) fn cascade_to(&mut self, dependent: Address, dropped: &str, cascade: bool) -> Result<(), Error> {
         let dependent = self.describe(dependent);
         if cascade {
@@ -131,7 +132,7 @@ impl Editor<'_> {
         for edge in Vec::from_iter(edges.filter(|edge| !dropped.contains(&edge.dependent.object))) {
             let Address { object, part: Part::Column(id) } = edge.dependent else { continue };
             let table = self.table(object);
-            // A generated column may have gone with an earlier one.
+            // A generated column may have been dropped with an earlier column.
             let Some(column) = table.columns.iter().find(|column| column.id == id) else { continue };
             self.cascade_to(edge.dependent, &self.describe(edge.referenced), cascade)?;
             if catalog.type_definition(object).is_some() {
@@ -201,7 +202,7 @@ impl Editor<'_> {
             }
         }
         for edge in cascades {
-            // An object that goes with its owner needs no CASCADE of its own.
+            // An object that is dropped with its owner needs no CASCADE of its own.
             if owner_of(edge.dependent.object).is_none_or(|owner| !dropped.contains(&owner.referenced.object)) {
                 self.cascade_to(edge.dependent, &self.describe(edge.referenced), cascade)?;
             }
@@ -327,7 +328,7 @@ impl Editor<'_> {
         let column = table.columns[position].id;
         let dropped = self.describe(Address { object: id, part: Part::Column(column) });
         for user in self.users_of_column(Address { object: id, part: Part::Column(column) }) {
-            // It may have gone with an earlier one.
+            // The object may have been dropped with an earlier one.
             if self.context.catalog.object(user.object).is_none() {
                 continue;
             }

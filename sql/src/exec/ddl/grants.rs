@@ -1,7 +1,7 @@
 //! GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
 //!
-//! An owner, a member of it and a superuser act as the owner. Any other role passes on, and takes back, only the
-//! privileges for which it has a grant option.
+//! An owner, a member of it and a superuser act as the owner. Any other role can grant and revoke only the privileges
+//! for which it has a grant option.
 
 use quorate_levels::Feature;
 
@@ -75,7 +75,7 @@ impl Editor<'_> {
         Ok(all)
     }
 
-    /// Cuts `changes` down to the grant options of a user who does not own the object, and warns of the rest.
+    /// Restricts `changes` to the grant options of a user who does not own the object, and warns about the rest.
     fn restrict_to_options(
         &mut self,
         grant: &Grant,

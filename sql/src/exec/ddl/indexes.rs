@@ -1,4 +1,4 @@
-//! Making indexes and filling them.
+//! Creates indexes and fills them.
 
 use super::Editor;
 use crate::bind::name_scope::Clause;
@@ -14,7 +14,8 @@ use crate::storage::Scan;
 use crate::types::Type;
 use crate::virtual_tables::operator_class_name;
 
-/// Up to so many rows are indexed within the statement: that holds writers for less time than a second change of the catalog.
+/// A table with fewer rows is indexed within the statement. That blocks writers for less time than the second catalog
+/// change of an online build would.
 const SMALL_TABLE: usize = 500;
 
 /// The notice for an index whose access method is served by another structure.
@@ -126,7 +127,7 @@ impl Editor<'_> {
         self.typed_index(table, Index { name: name.map_or_else(made_up, str::to_owned), ..index })
     }
 
-    /// With the types that its parts have in `table`, if it makes sense there.
+    /// Checks an index against `table`, and returns it with the types of its keys.
     pub(super) fn typed_index(&self, table: &Table, mut index: Index) -> Result<Index, Error> {
         let mut binder = self.context.binder().for_table(table, Clause::Index);
         for part in &mut index.keys {
@@ -181,7 +182,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Saves a table with one more index, and sees to it that its rows get their entries.
+    /// Saves a table with a new index, and fills the index or schedules its build.
     pub(super) async fn add_index(&mut self, mut table: Table, mut index: Index) -> Result<(), Error> {
         index.building =
             !index.is_checked_by_scan() && !index.stores_nothing() && self.should_build_online(&table).await?;
@@ -193,7 +194,8 @@ impl Editor<'_> {
         self.begin_build(table.id, index.id).await
     }
 
-    /// Whether a table may be gone through after the commit, and has enough rows for that. They are counted apart, since nothing rests on it.
+    /// Whether an online build is possible, and the table is large enough for one. The rows are counted at a separate
+    /// snapshot, because correctness does not depend on the count.
     pub(super) async fn should_build_online(&mut self, table: &Table) -> Result<bool, Error> {
         let Some(mut apart) = self.snapshot()? else { return Ok(false) };
         let mut pages = Scan { limit: Some(SMALL_TABLE as u64), ..Scan::of_all(table, table.storage_id) }.pages();
@@ -210,7 +212,7 @@ impl Editor<'_> {
         Ok(true)
     }
 
-    /// Writes all entries of an index that has none.
+    /// Writes all entries of an empty index.
     async fn fill(&mut self, table: &Table, index: &Index) -> Result<(), Error> {
         if self.created == Some(table.id) || index.stores_nothing() {
             return Ok(());

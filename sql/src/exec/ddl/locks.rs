@@ -1,4 +1,4 @@
-//! Locks the objects that a statement names, before it looks at their definitions.
+//! Locks the objects that a statement names, before it reads their definitions.
 //!
 //! The statement then acts on the result of earlier DDL on them, even where it would fail or do nothing without that.
 //! Everything else that it changes is locked when it publishes the change.

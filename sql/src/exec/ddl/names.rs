@@ -1,4 +1,4 @@
-//! Names of relations and constraints: finding them, making them up as PostgreSQL does, and changing them.
+//! Resolves, generates and changes the names of relations and constraints. Generated names are PostgreSQL's.
 
 mod stored_expressions;
 
@@ -80,7 +80,8 @@ impl Editor<'_> {
         self.find(name).map_or(Ok(()), |found| of_kind(kind, name, found).map(drop))
     }
 
-    /// Whether no relation in the schema has this name; if one has, that is 42P07 but for IF NOT EXISTS.
+    /// Whether no relation in the schema has this name. If one has, this fails with 42P07 unless IF NOT EXISTS is
+    /// given.
     pub(super) fn is_name_available(
         &mut self,
         schema: &SchemaName,
@@ -109,7 +110,7 @@ impl Editor<'_> {
         Ok(self.is_name_available(&schema, &name.name, if_not_exists)?.then_some(schema))
     }
 
-    /// `table_columns_label`, cut to fit, with the first number that makes it new.
+    /// The name `table_columns_label`, truncated to fit, with the lowest number that makes it unique.
     pub(super) fn choose_name(&self, table: &Table, columns: &[String], label: &str) -> String {
         let (catalog, schema) = (&self.context.catalog, table.schema.id);
         let mut number = 0;

@@ -1,7 +1,7 @@
 //! Chooses where the rows of a table and the entries of an index lie, and changes that.
 //!
-//! A storage id never changes its placement. Rows move by being written again under new storage ids, so backups, reads
-//! of the past and the slot mover need not know of a change.
+//! A storage id never changes its placement. Rows move by being written again under new storage ids, so backups,
+//! historical reads and the slot mover need not know of a change.
 
 use quorate_levels::Feature;
 
@@ -104,7 +104,8 @@ impl Editor<'_> {
         }
         let may_have_twins = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
         if self.is_automatic() {
-            // Since the advisor chose it, a user may have pinned it, or added an index that prevents an online move.
+            // Since the advisor chose the table, a user may have pinned it, or added an index that prevents an online
+            // move.
             if old.is_pinned || !may_have_twins {
                 return Ok(());
             }

@@ -25,7 +25,8 @@ pub(super) fn edit_default(
 }
 
 impl Editor<'_> {
-    /// Before anything is done. What is missing is left to the statement to complain of; what it reaches by way of others is checked there.
+    /// Checks privileges before the statement changes anything. Missing objects are left for the statement to report,
+    /// and objects that it reaches indirectly are checked when it reaches them.
     pub(super) fn authorize(&self, change: &Change) -> Result<(), Error> {
         let owns = |name: &TableName| self.find(name).map_or(Ok(()), |found| self.require_owner(found, &name.name));
         let maintains = |name: &TableName| {
@@ -204,7 +205,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// OWNER TO and REASSIGN OWNED. The sequences of a table's columns go with it.
+    /// OWNER TO and REASSIGN OWNED. The sequences of a table's columns change their owner too.
     pub(super) fn change_owner(&mut self, owned: &OwnerTarget, to: &RoleName) -> Result<(), Error> {
         let catalog = self.catalog();
         let owner = match (to, &catalog.acl().database.owner) {
@@ -270,7 +271,7 @@ impl Editor<'_> {
         owned.filter(|id| *id != Schema::INITIAL || !self.database_owns_initial_schema()).collect()
     }
 
-    /// DROP OWNED: their objects, and all that they were granted.
+    /// DROP OWNED: drops the objects of these roles, and revokes their privileges.
     pub(super) async fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
         let roles = roles.iter().map(|role| self.rights.existing_role(role)).collect::<Result<Vec<_>, _>>()?;
         self.remove_from_policies(&roles)?;

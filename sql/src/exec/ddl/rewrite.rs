@@ -1,4 +1,4 @@
-//! Writing all rows of a table anew, under new storage ids: when their keys or the stored form of a column change.
+//! Rewrites all rows of a table under new storage ids, when their keys or the on-disk format of a column change.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn only_gains_key(old: &Table, new: &Table) -> bool {
 }
 
 impl Editor<'_> {
-    /// Leaves a table without rows, and so all its indexes complete.
+    /// Gives a table and its indexes new, empty storage. The indexes then count as complete.
     pub(super) async fn renew_storage(&mut self, table: &mut Table) -> Result<(), Error> {
         table.storage_id = self.transaction.catalog().new_storage_id().await?;
         table.columns.iter_mut().for_each(|column| column.missing = None);
@@ -49,7 +49,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Saves `table`, with the rows of what it was. Columns that are `changed` come with their positions and their values over the old row.
+    /// Saves `table`, and copies the rows of its previous version. `changed` has the position of each column that gets
+    /// a new value, and the expression that computes it from the old row.
     pub(super) async fn rewrite(&mut self, mut table: Table, changed: &[(usize, Expr)]) -> Result<(), Error> {
         if self.created == Some(table.id) {
             return self.save(table);
@@ -57,7 +58,7 @@ impl Editor<'_> {
         let old = self.table(table.id);
         self.renew_storage(&mut table).await?;
         self.save(table.clone())?;
-        // All checks have to make sense, but rows that were let off stay so; foreign keys are the caller's.
+        // All checks must bind, but NOT VALID ones are not applied to existing rows. The caller validates foreign keys.
         self.context.binder().target(Arc::new(table.clone()))?;
         table.checks.retain(|check| check.valid);
         table.foreign_keys.clear();
@@ -76,7 +77,7 @@ impl Editor<'_> {
         new.indexes.iter_mut().for_each(|index| index.building = true);
         let (ty, using, semantics) = (new.columns[column].ty.clone(), using.to_owned(), self.semantics);
         self.edit(new.id, |table| {
-            // It means the same under both types.
+            // The new default is valid under both types.
             table.columns[column].default.clone_from(&new.columns[column].default);
             table.shadow_table = Some(ShadowTable {
                 storage_id: new.storage_id,

@@ -218,7 +218,7 @@ impl RoleEditor<'_> {
         Ok(())
     }
 
-    /// `admin`: `None` for no member.
+    /// Adds a member with or without the `admin` option. `None` removes it.
     fn set_member(&mut self, role: &str, member: &str, admin: Option<bool>) -> Result<(), Error> {
         let is_superuser = self.roles.find(role)?.superuser;
         refuse_predefined(member)?;

@@ -1,5 +1,5 @@
-//! The entry to DDL. It finds out whether a statement concerns temporary objects, and tells the transaction, which
-//! then takes ids from the session and leaves the stored catalog alone.
+//! The entry point of DDL. It determines whether a statement concerns temporary objects. If so, the transaction takes
+//! ids from the session and leaves the stored catalog unchanged.
 
 use super::create_as;
 use super::views::is_promoted_to_temporary;
@@ -32,7 +32,7 @@ fn is_background_work(change: &Change) -> bool {
     }
 }
 
-/// Runs a statement as [`ddl::run`] does, and also gives its tag.
+/// Runs a DDL statement. Returns its command tag, and the build that has to run after the commit, if any.
 pub(crate) async fn run_statement(
     statement: &Ddl,
     single_statement: bool,

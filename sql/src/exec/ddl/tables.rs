@@ -1,4 +1,4 @@
-//! CREATE TABLE, ALTER TABLE and TRUNCATE: in which order their parts are done.
+//! CREATE TABLE, ALTER TABLE and TRUNCATE, and the order in which their clauses are applied.
 
 mod like;
 mod storage_options;
@@ -17,7 +17,7 @@ use crate::parse::ddl::{
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::storage::changes::{self, Entry};
 
-/// Keys come before what may refer to them.
+/// Keys are created before the foreign keys that may reference them.
 fn constraint_order(constraint: &ConstraintDefinition) -> u8 {
     match constraint.rule {
         Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) | Rule::TemporalKey { .. } => 1,
@@ -155,8 +155,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// DISTRIBUTE BY REFERENCE: the columns whose hash is the parent's. They become part of the rows' key; a primary key that lacks them is a global
-    /// index from then on. Also returns the parent's home.
+    /// DISTRIBUTE BY REFERENCE. Returns the columns that hash like the parent's, and the parent's home. The columns
+    /// become part of the row key, and a primary key that lacks them becomes a global index.
     pub(super) async fn distribute_by_reference(
         &mut self,
         table: &mut Table,
@@ -251,7 +251,7 @@ impl Editor<'_> {
                     | AlterOperation::ValidateConstraint(_)]
             );
         let retypes = operations.iter().any(|operation| matches!(operation, AlterOperation::AlterType(_)));
-        // As PostgreSQL orders them: what is dropped, all types together, columns, all new constraints, and what is done to constraints.
+        // PostgreSQL's order: drops, all type changes together, columns, new constraints, and changes of constraints.
         let pass_of = |operation: &AlterOperation| match operation {
             AlterOperation::DropConstraint { .. } | AlterOperation::AlterType(_) => 0,
             AlterOperation::AlterColumn(
@@ -286,7 +286,8 @@ impl Editor<'_> {
         let partitions = catalog.descendants_of(&old);
         let require_owner =
             |editor: &Self, partition: &Table| editor.rights.require_owner(&partition.acl, "table", &partition.name);
-        // Columns go from the partitions first, because their defaults may use a sequence that goes with the parent's.
+        // The partitions drop their columns first, because their defaults may use a sequence that is dropped with the
+        // parent's column.
         for operation in &operations {
             if let AlterOperation::DropColumn { name, cascade, .. } = operation
                 && let Some(position) = old.column(name)

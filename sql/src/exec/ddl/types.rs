@@ -1,4 +1,4 @@
-//! Changing the types of columns: all of one statement together, each new value from the old row.
+//! Changes the types of columns. All changes of a statement are applied together, each computed from the old row.
 
 use super::Editor;
 use crate::bind::name_scope::Clause;
@@ -11,7 +11,7 @@ use crate::parse::stored;
 use crate::parse::type_references::stored_name;
 use crate::types::Type;
 
-/// Whether every value of one type is, as it is stored, a value of the other.
+/// Whether every stored value of type `from` is also a valid stored value of type `to`.
 fn widens(from: &Type, to: &Type) -> bool {
     match (from, to) {
         (Type::Text | Type::Varchar(_), Type::Text | Type::Varchar(None)) | (Type::Numeric(_), Type::Numeric(None)) => {
@@ -23,7 +23,8 @@ fn widens(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// Whether rows can be converted one by one: nothing that names other rows or counts changes with the column, unless its `keys_stay` as they are.
+/// Whether rows can be converted one by one while the table is written. The column must not be an identity or part of a
+/// primary or foreign key, unless its encoded keys stay the same (`keys_stay`).
 fn may_use_shadow_table(table: &Table, position: usize, keys_stay: bool) -> bool {
     let column = &table.columns[position];
     let mut linked =
@@ -33,7 +34,7 @@ fn may_use_shadow_table(table: &Table, position: usize, keys_stay: bool) -> bool
     (keys_stay || !is_tied) && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
 }
 
-/// Whether `value` is the column itself, converted at most.
+/// Whether `value` is the column itself, or a cast of it to `ty`.
 fn is_cast(value: &Expr, position: usize, ty: &Type) -> bool {
     let bare = match value {
         Expr::Cast(cast) if cast.0.to == *ty => &cast.1,
@@ -71,11 +72,11 @@ impl Editor<'_> {
         });
         if let ([change], [(position, value)]) = (changes, &converted[..]) {
             let (from, to) = (&old.columns[*position].ty, &table.columns[*position].ty);
-            // A successor records neither a domain nor a collation.
+            // A shadow table records neither a domain nor a collation.
             let has_domain = old.columns[*position].domain.or(table.columns[*position].domain).is_some();
             let keeps_collation =
                 keeps_orders && old.columns[*position].collation == table.columns[*position].collation;
-            // All integers are alike in keys.
+            // All integer types have the same key encoding.
             let keys_stay =
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
             let is_convertible = value.is_immutable()
@@ -106,7 +107,7 @@ impl Editor<'_> {
         let touched = |ids: &[usize]| converted.iter().any(|(position, _)| ids.contains(&old.columns[*position].id));
         let keys = foreign_keys_over(&old, &touched);
         let indexes = old.indexes.iter().filter(|index| converted.iter().any(|(at, _)| index.uses(&old, *at)));
-        // Doubts name values of the old types.
+        // Deferred checks hold values of the old types.
         if keys
             .iter()
             .map(|(_, key)| *key)
@@ -125,7 +126,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Gives a column of `table` its new type. Its position, and its value over a row of `old`.
+    /// Gives a column of `table` its new type. Returns its position, and the expression that converts a row of `old`.
     fn retype(&self, old: &Table, table: &mut Table, change: &TypeChange) -> Result<(usize, Expr), Error> {
         let TypeChange { column: name, ty, collation, using } = change;
         let position = old.find_column(name)?;
@@ -185,7 +186,7 @@ impl Editor<'_> {
         }
     }
 
-    /// A default stays a value of the type that it was read as, and is cast like any other.
+    /// Converts a column's default. It keeps its old type, and is cast to the new one like any other value.
     fn retype_default(&self, was: &Column, column: &mut Column) -> Result<(), Error> {
         let Some(text) = was.default.as_ref().filter(|_| was.generated.is_none() && !was.ty.same_base(&column.ty))
         else {
@@ -209,7 +210,7 @@ impl Editor<'_> {
     }
 }
 
-/// The foreign keys from and to a table whose columns there are `touched`, each as its table's id and its own.
+/// The foreign keys from and to a table that use a `touched` column of it, as pairs of table id and constraint id.
 pub(super) fn foreign_keys_over(old: &Table, touched: &dyn Fn(&[usize]) -> bool) -> Vec<(u32, u32)> {
     let as_child = old.foreign_keys.iter().filter(|key| touched(&key.columns)).map(|key| (old.id, key.id));
     let as_parent =

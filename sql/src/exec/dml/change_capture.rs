@@ -1,7 +1,8 @@
 //! Logs a statement's changes of one table in its transaction's change record.
 //!
-//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. From the
-//! first change that takes a key on, changes are therefore held, and then logged in an [`order`] that is valid there.
+//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. So from the
+//! first change that takes a key, changes are buffered. They are then logged in an [`order`] that is valid for the
+//! consumer.
 
 mod order;
 

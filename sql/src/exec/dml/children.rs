@@ -1,8 +1,8 @@
-//! Finds the rows that refer to parents which have gone.
+//! Finds the child rows that reference deleted or updated parent keys.
 //!
-//! No child may be missed, also none that commits later. Usually the range that was searched is validated with the
-//! transaction. Without an index on exactly the foreign key, that range holds the children of other parents too. At
-//! READ COMMITTED the parents' entries are then guarded instead (rule 31, guards), and the search runs in a view.
+//! No child may be missed, not even one that commits later. Usually the scanned range is validated with the
+//! transaction. Without an index on exactly the foreign key, that range also holds the children of other parents. At
+//! READ COMMITTED the parents' entries are then guarded instead (rule 31, guards), and the scan uses a new read view.
 
 use std::collections::HashMap;
 
@@ -23,22 +23,23 @@ use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::Row;
 
-/// The children of more parents are found by one validated scan, not by a range or a guard for each.
+/// For more parents than this, one validated scan replaces the range or guard for each.
 const RANGES_MAX: usize = 20_000;
 
-/// Why children are looked for.
+/// The reason for finding children.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
     /// All of them are about to be deleted or updated.
     Change { deletes: bool },
-    /// So many are an error. `of_parent`: the transaction has removed the parents; otherwise there never were any.
+    /// Finding `enough` children is an error. `of_parent` is true if the transaction has removed the parents, and false
+    /// if they never existed.
     Restrict { enough: usize, of_parent: bool },
 }
 
 /// A child's key, and the position of its parent.
 type Child = (Bytes, usize);
 
-/// The keys of the rows that refer to any of `parents`, each with the position of that one.
+/// The keys of the rows that reference any of `parents`, each with the index of its parent.
 pub(crate) async fn children(
     link: Link<'_>,
     parents: &[Row],
@@ -71,7 +72,8 @@ pub(crate) async fn children(
         Box::pin(search.search_in_read_view(transaction)).await?
     } else {
         let mode = match purpose {
-            // A child that is read and then waited for would end the transaction by having changed.
+            // Lock at once: a child that is read first may change during the lock wait, which would abort the
+            // transaction.
             Purpose::Change { deletes } if is_exact || isolation != Isolation::Serializable => {
                 ReadMode::Lock(RowLock { only_existing_rows: false, ..RowLock::for_change(deletes) })
             }
@@ -90,7 +92,7 @@ pub(crate) async fn children(
     Ok(found)
 }
 
-/// The row may have got another key, under which the statement's retry will find it.
+/// The row's key may have changed, in which case the statement's retry finds it under the new key.
 fn concurrent_delete() -> Error {
     Error::serialization_failure("could not serialize access due to concurrent delete")
 }
@@ -104,12 +106,13 @@ struct ChildSearch<'a> {
     index: Option<&'a Index>,
     /// Reads the columns of the foreign key.
     access: Access,
-    /// By the parents' values encoded as keys, in which the types of both sides are alike.
+    /// The index of each parent, by its values in key encoding, which is the same for the types of both sides.
     positions: HashMap<Bytes, usize>,
 }
 
 impl ChildSearch<'_> {
-    /// Whether no further child can commit from now on, without the search being validated.
+    /// Guards the parents' entries. Returns whether that keeps new children from committing, so that the scan needs no
+    /// validation.
     async fn guard(&self, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         // Others cannot add children to parents that do not exist.
         let has_entries = !matches!(self.purpose, Purpose::Restrict { of_parent: false, .. });
@@ -119,7 +122,7 @@ impl ChildSearch<'_> {
             .await
     }
 
-    /// Searches in a new view, and then locks the children that are to change.
+    /// Scans in a new read view, and then locks the children that are to change.
     async fn search_in_read_view(&self, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
         let mut outer =
             transaction.statement().renew_read_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
@@ -170,7 +173,7 @@ impl ChildSearch<'_> {
         Ok(found)
     }
 
-    /// Adds those of the rows that refer to one of the parents.
+    /// Adds the rows that reference one of the parents to `found`.
     fn add_children(&self, rows: Vec<FoundRow>, found: &mut Vec<Child>) -> Result<(), Error> {
         for row in rows {
             let position = self.positions.get(&key::encode_key(0, &row.row)?);

@@ -1,4 +1,4 @@
-//! COPY: lines to rows and rows to lines.
+//! COPY FROM and COPY TO: converts between lines of data and rows.
 
 mod input;
 
@@ -24,7 +24,7 @@ use crate::response::Column;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// COPY FROM under way.
+/// A COPY FROM in progress.
 pub struct CopyInState {
     input: CopyInput,
     writer: Box<RowWriter>,
@@ -34,17 +34,17 @@ pub struct CopyInState {
     /// Whether a default, a check or a trigger may run a VOLATILE routine, which must see the earlier rows.
     has_effects: bool,
     triggers: Option<Box<Triggers>>,
-    /// Takes the place of `writer` and `triggers` if the table is partitioned.
+    /// Replaces `writer` and `triggers` if the table is partitioned.
     partitions: Option<Box<PartitionWriter>>,
     rows: u64,
     since_yield: usize,
 }
 
 impl CopyInState {
-    /// At the beginning of the data.
+    /// Starts a COPY FROM.
     ///
     /// # Errors
-    /// What evaluating defaults reports.
+    /// The errors of evaluating defaults.
     pub fn new(plan: &CopyInPlan, run: &Run) -> Result<CopyInState, Error> {
         let once = |default: &Expr| {
             if default.is_volatile() || default.must_await() {
@@ -85,10 +85,10 @@ impl CopyInState {
         })
     }
 
-    /// Takes a piece of the data, of any length.
+    /// Consumes a chunk of the data, of any length.
     ///
     /// # Errors
-    /// 22P04 and others with the line as their context.
+    /// 22P04 and others, with the line as their context.
     pub async fn data(
         &mut self,
         plan: &CopyInPlan,
@@ -109,7 +109,7 @@ impl CopyInState {
         Ok(())
     }
 
-    /// Ends the data; the number of rows.
+    /// Ends the data, and returns the number of rows.
     ///
     /// # Errors
     /// As [`CopyInState::data`].
@@ -239,7 +239,7 @@ impl CopyLines {
     }
 }
 
-/// COPY TO under way.
+/// A COPY TO in progress.
 pub struct CopyOutState {
     stream: SelectStream,
     header_due: bool,
@@ -250,7 +250,7 @@ pub struct CopyOutState {
 }
 
 impl CopyOutState {
-    /// At the beginning.
+    /// Starts a COPY TO.
     ///
     /// # Errors
     /// As [`SelectStream::new`].
@@ -265,7 +265,7 @@ impl CopyOutState {
         })
     }
 
-    /// Rows given out so far.
+    /// The number of rows returned so far.
     pub fn rows(&self) -> u64 {
         self.rows
     }

@@ -13,7 +13,8 @@ use crate::parse::TableName;
 use crate::parse::ddl::Timing;
 use crate::storage::Transaction;
 
-/// SET CONSTRAINTS; no names are ALL. Errors: 42704, 42809, and what does not hold of the constraints that may not wait any more.
+/// SET CONSTRAINTS; an empty `names` means ALL. Errors: 42704, 42809, and violations of the constraints that become
+/// immediate.
 pub(crate) async fn set_constraints(
     names: &[TableName],
     deferred: bool,
@@ -42,7 +43,8 @@ pub(crate) async fn set_constraints(
     run_deferred(false, context, transaction).await
 }
 
-/// Checks the pending values of children, and keeps those without a parent. DDL may change what they refer to.
+/// Checks the pending values of child rows, and keeps only those without a parent. It runs before DDL, which may change
+/// the referenced tables.
 pub(crate) async fn narrow_checks(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let open: Vec<(usize, ConstraintCheck)> =
         context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(at, it)| (at, it.clone())).collect();
@@ -66,7 +68,7 @@ pub(crate) async fn narrow_checks(context: &StatementContext, transaction: &mut 
     left.into_iter().try_for_each(|constraint_check| deferred.queue_check(constraint_check))
 }
 
-/// Fires `all` pending triggers or those that may not wait, including the ones that they queue in turn.
+/// Fires the pending triggers, including those that they queue in turn. Deferred ones fire only if `all` is set.
 async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let mut next = context.deferred().take_event(0, all);
     if next.is_none() {
@@ -86,14 +88,15 @@ async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dy
     Ok(())
 }
 
-/// Clears `all` events and doubts, or those that may not wait. Errors: 23503, 23505, and those of triggers.
+/// Runs the pending triggers and checks. Deferred ones run only if `all` is set. Errors: 23503, 23505, and those of
+/// triggers.
 pub(crate) async fn run_deferred(
     all: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     Box::pin(fire_events(all, context, transaction)).await?;
-    // Those about one constraint together, since looking for children may take a scan.
+    // The checks of one constraint are merged, because finding children may take a scan.
     let mut due: BTreeMap<(u32, bool), ConstraintCheck> = BTreeMap::new();
     let mut places = Vec::new();
     {

@@ -98,7 +98,7 @@ impl<'a> Exclusion<'a> {
         Ok(())
     }
 
-    /// The values that are part of a conflict, among those that rows have got.
+    /// Those of the written values that are part of a conflict.
     pub(super) async fn conflicting(
         &self,
         all: Vec<Row>,

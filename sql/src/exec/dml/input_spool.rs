@@ -13,7 +13,7 @@ use crate::value::{Row, row_memory};
 pub(crate) struct InputSpool {
     parts: Vec<Part>,
     rows: Vec<Row>,
-    /// The memory of `rows`.
+    /// The memory that `rows` takes.
     held: usize,
 }
 
@@ -43,7 +43,7 @@ impl InputSpool {
         Ok(self.parts)
     }
 
-    /// For reading the rows once, in their order.
+    /// Converts the spool for reading its rows once, in their order.
     pub(super) fn into_batches(self) -> Batches {
         Batches { parts: self.parts.into_iter(), last: Some(self.rows) }
     }
@@ -63,7 +63,7 @@ impl Part {
     }
 }
 
-/// Collected rows that are being read.
+/// Spooled rows that are being read.
 pub(crate) struct Batches {
     parts: std::vec::IntoIter<Part>,
     last: Option<Vec<Row>>,

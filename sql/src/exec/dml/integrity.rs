@@ -1,11 +1,14 @@
-//! Constraints that are about several rows: foreign keys, exclusions, and unique ones that are DEFERRABLE.
+//! Enforces constraints that span several rows: foreign keys, exclusion constraints and DEFERRABLE unique constraints.
 //!
-//! While a statement writes, it notes its [`PendingConstraintChecks`]; at its end it carries out the
-//! [actions](super::referential_actions) and looks whether all is well. A child holds its parent's row against removal,
-//! and reads the parent's entry in a unique index, which only deleting the parent or changing its key writes. That read
-//! is validated with the transaction. A parent looks for its [`super::children`].
+//! While a statement writes, it records [`PendingConstraintChecks`]. At its end it runs the [referential
+//! actions](super::referential_actions), and then the checks.
 //!
-//! What is not well and may wait becomes a [`ConstraintCheck`] of the transaction. A doubt names values, not rows, so it stays right whatever is done next.
+//! The check of a child row locks its parent against removal, and reads the parent's entry in a unique index. That read
+//! is validated with the transaction. Only deleting the parent or changing its key writes the entry, so other updates
+//! do not conflict. The check of a removed parent searches for its [`super::children`].
+//!
+//! A deferred check that does not pass yet is queued in the transaction as a [`ConstraintCheck`]. It holds values, not
+//! rows, so it stays correct whatever later statements do.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -31,22 +34,22 @@ use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
-/// A referenced key that has gone, and the one that its row has instead.
+/// A referenced key that was removed, and the new key of its row if that was updated.
 pub(crate) type RemovedKey = (Row, Option<Row>);
 
-/// What follows from the changes of one table. Constraints are named by their ids.
+/// The checks and referential actions that the changes of one table require. Constraints are named by their ids.
 #[derive(Default)]
 pub(crate) struct PendingConstraintChecks {
-    /// Values that rows have got.
+    /// The values that were written, by constraint.
     added: BTreeMap<u32, Vec<Row>>,
-    /// By foreign key and its table.
+    /// The referenced keys that were removed, by foreign key and child table.
     removed: BTreeMap<(u32, u32), Vec<RemovedKey>>,
-    /// Values of `added` that were still in doubt when they were last looked at.
+    /// The number of values in `added` that failed their last check.
     unresolved: usize,
 }
 
 impl PendingConstraintChecks {
-    /// Notes what a change of a whole row means for foreign keys. Returns whether a referenced key has gone.
+    /// Records the foreign key checks that a row change requires. Returns whether it removes a referenced key.
     pub(crate) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
         let mut has_gone = false;
         let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.column_values(columns, row)));
@@ -109,7 +112,7 @@ impl PendingConstraintChecks {
         self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
     }
 
-    /// Forgets the values that are fine already, so that a load of any size takes little memory.
+    /// Drops the values that pass their check already, so that a load of any size takes little memory.
     pub(super) async fn prune(
         &mut self,
         table: u32,
@@ -144,8 +147,9 @@ impl PendingConstraintChecks {
         }
     }
 
-    /// Ends a statement that has written all its rows. Each of its parts comes with its table. Referential actions fire
-    /// triggers only with `firing`. Errors: 23503, 23505, and whatever changing children reports.
+    /// Runs the referential actions and checks of a statement that has written all its rows. `changed` has the pending
+    /// work by table id. Actions fire triggers only with `firing`. Errors: 23503, 23505, and those of changing child
+    /// rows.
     pub(super) async fn enforce_constraints(
         mut changed: Vec<(u32, PendingConstraintChecks)>,
         mut firing: Option<Firing<'_>>,
@@ -171,7 +175,7 @@ impl PendingConstraintChecks {
                     let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
                     for (action, gone) in steps.into_iter().filter(|(_, gone)| !gone.is_empty()) {
                         let (old, new): (Vec<Row>, _) = gone.into_iter().unzip();
-                        // The default may be the very key that has gone.
+                        // The default may be the very key that was removed.
                         if matches!(action, Action::NoAction | Action::SetDefault) {
                             constraint_checks.push(ConstraintCheck {
                                 table: child,
@@ -229,7 +233,7 @@ impl ConstraintCheck {
             && context.deferred().can_queue_unchecked(self, &context.catalog)
     }
 
-    /// Keeps the values that no parent has, or that several rows have.
+    /// Keeps only the values that have no parent, or that occur in several rows.
     pub(crate) async fn narrow(
         &mut self,
         context: &StatementContext,
@@ -251,7 +255,8 @@ impl ConstraintCheck {
         Ok(())
     }
 
-    /// After [`ConstraintCheck::narrow`]: the error, if there is one. `has_rows` where it is certain that rows have the values.
+    /// Fails if the values left by [`ConstraintCheck::narrow`] violate the constraint. Set `has_rows` if rows with
+    /// these values certainly exist, which saves the search for them.
     pub(super) async fn report_violation(
         &self,
         has_rows: bool,
@@ -297,7 +302,7 @@ async fn duplicated(
     Ok(found)
 }
 
-/// Whether a child with these values refers to anything; 23503 for what MATCH FULL forbids.
+/// Whether a child with these values needs a parent. Fails with 23503 for a partly NULL key under MATCH FULL.
 pub(crate) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) -> Result<bool, Error> {
     let nulls = values.iter().filter(|value| value.is_null()).count();
     if key.match_full && (1..values.len()).contains(&nulls) {
@@ -307,7 +312,7 @@ pub(crate) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) ->
     Ok(nulls == 0)
 }
 
-/// The `values` of `columns` for as many of an index's first parts as there are among them.
+/// The `values` of `columns` in the order of an index, for its longest key prefix that consists of those columns.
 pub(super) fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
     index
         .keys
@@ -347,7 +352,7 @@ pub(crate) async fn without_parent(
     find_parents(catalog, link, all, false, transaction).await
 }
 
-/// As [`without_parent`]. If it `holds` the parents, it waits for those who are removing them.
+/// As [`without_parent`]. With `holds`, it locks the parents, and so waits for transactions that are removing them.
 async fn find_parents(
     catalog: &Catalog,
     link: Link<'_>,
@@ -385,7 +390,7 @@ async fn find_stored_parents(
             Some(of_rows) => transaction.row_locks().lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
             None => transaction.get(&keys, ReadMode::Validated).await?,
         };
-        // Only the entries say where these rows are.
+        // The parents' row keys are known only from their index entries.
         if holds && of_rows.is_none() {
             let entries = keys.into_iter().zip(&found);
             let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));

@@ -201,7 +201,7 @@ impl PartitionWriter {
         Ok(true)
     }
 
-    /// Writes what the leaves hold back, and leaves their constraint checks and all AFTER triggers in `end`.
+    /// Writes the buffered rows of all leaves, and adds their constraint checks and all AFTER triggers to `end`.
     pub(crate) async fn finish(
         mut self,
         end: &mut StatementEnd,

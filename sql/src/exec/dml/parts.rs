@@ -1,7 +1,7 @@
 //! Runs a statement that has data-modifying CTEs.
 //!
 //! ```text
-//! mark → prerequisites and the CTEs that are read → main statement → the other CTEs → drop the mark → constraints
+//! mark → init plans and the CTEs that are read → main statement → the other CTEs → drop the mark → constraints
 //! ```
 //!
 //! Every part runs once and to completion, and reads as of the mark. A locking read skips rows that another part has
@@ -42,7 +42,7 @@ impl Drop for MarkGuard<'_> {
     }
 }
 
-/// Runs the prerequisites and all parts of a plan. The body of COPY or a utility is left to the caller.
+/// Runs the init plans and all parts of a plan. The body of COPY or a utility is left to the caller.
 ///
 /// # Errors
 /// The error of the first part that fails.

@@ -30,7 +30,7 @@ impl LeafKeys<'_> {
     }
 }
 
-/// Groups referenced keys by their leaves. Those that belong in none come second.
+/// Groups referenced keys by their leaves. Also returns the keys that belong in no leaf.
 pub(super) fn by_leaf<'c>(
     catalog: &'c Catalog,
     link: Link<'c>,

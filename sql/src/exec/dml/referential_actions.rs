@@ -1,11 +1,11 @@
-//! What foreign keys do to the children of keys that have gone: CASCADE, SET NULL, SET DEFAULT and RESTRICT.
+//! Referential actions on the children of removed keys: CASCADE, SET NULL, SET DEFAULT and RESTRICT.
 //!
-//! Cascades go in rounds. In each, the children of all foreign keys are found before any is changed, and a row is
-//! written once. Foreign keys may share columns, and one would take the value that another has written there for a
+//! Cascades run in rounds. Each round finds the children of all foreign keys before it changes any, and writes each row
+//! once. Foreign keys may share columns, so one action could otherwise mistake a value that another has written for a
 //! reference to a different parent.
 //!
-//! The children's [`triggers`] fire as for an UPDATE or DELETE by each foreign key, and share the statement's queue. A
-//! BEFORE trigger cannot keep a child whose parent has gone: that is 23503.
+//! The children's [`triggers`] fire as for an UPDATE or DELETE by each foreign key, and share the statement's queue. If
+//! a BEFORE trigger keeps a child whose parent was removed, the statement fails with 23503.
 
 mod moves;
 mod triggers;
@@ -37,13 +37,13 @@ use crate::parse::ddl::{Action, TriggerEvent};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
 use crate::value::{Row, Value};
 
-/// Cascades of fewer rounds are not looked at for circles, which would take memory for every key.
+/// Shorter cascades are not checked for cycles, because the check takes memory for every key.
 const ROUNDS_BEFORE_CYCLE_CHECK: u32 = 64;
 
 /// The statement whose referential actions fire triggers, and its queue.
 pub(crate) type Firing<'a> = (&'a Run, &'a mut TriggerQueue);
 
-/// Finds updates that cascade for ever, as when two keys that refer to themselves change places.
+/// Detects updates that cascade forever, as when two self-referencing rows swap their keys.
 #[derive(Default)]
 pub(crate) struct CycleDetector {
     rounds: u32,
@@ -73,15 +73,15 @@ impl CycleDetector {
 pub(crate) struct Step<'c> {
     pub link: Link<'c>,
     pub action: Action,
-    /// The keys that have gone.
+    /// The keys that were removed.
     pub old: Vec<Row>,
-    /// Those that their rows have instead.
+    /// The new keys of the same parents; `None` for a deleted one.
     pub new: Vec<Option<Row>>,
 }
 
 /// A column that a step sets.
 struct ColumnAssignment {
-    /// Its place in the foreign key.
+    /// The column's ordinal in the foreign key.
     part: usize,
     position: usize,
     cast: Cast,
@@ -94,7 +94,7 @@ impl<'c> Step<'c> {
         moves::declaring_ancestor(self.link, catalog).map_or(self.link.child, |ancestor| &**ancestor)
     }
 
-    /// The change that it makes to children.
+    /// The kind of change that the step makes to children.
     fn event(&self) -> Option<TriggerEvent> {
         match (self.action, &self.new[0]) {
             (Action::NoAction | Action::Restrict, _) => None,
@@ -137,11 +137,11 @@ impl<'c> Step<'c> {
 struct Child {
     key: Bytes,
     step: usize,
-    /// The place of its parent among those of the step.
+    /// The index of its parent among those of the step.
     parent: usize,
 }
 
-/// What is to be done to the rows of one table.
+/// The steps of one round for one child table, with the rows that they apply to.
 #[derive(Default)]
 pub(crate) struct Actions<'c> {
     steps: Vec<Step<'c>>,
@@ -156,7 +156,7 @@ impl<'c> Actions<'c> {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // Earlier steps may take so many out of its way.
+        // Earlier steps may delete or change up to this many of the children, less one.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
             Some(enough) => Purpose::Restrict { enough, of_parent: true },
@@ -176,8 +176,8 @@ impl<'c> Actions<'c> {
         check_pending_limit(self.children.len())
     }
 
-    /// Deletes or changes the children. Gives what follows from that; `None` if there are none. Those that leave their
-    /// partition are added to `moved`.
+    /// Deletes or updates the children, and returns the checks that this requires; `None` if there is no step. Rows
+    /// that leave their partition are added to `moved`.
     pub(crate) async fn execute(
         mut self,
         moved: &mut Vec<MovedRows>,
@@ -327,7 +327,7 @@ impl ChildChanges<'_, '_> {
             }
             versions.push((child.step, before));
         }
-        // A trigger may keep the reference, and the child's type may round the new key to the one that has gone.
+        // A trigger may keep the reference, and the child's type may round the new key to the removed one.
         let is_changed = if self.triggers.is_some() { !versions.is_empty() } else { !applied.is_empty() };
         let ancestor = applied.iter().find_map(|(step, _)| moves::declaring_ancestor(step.link, &context.catalog));
         for (step, reference) in applied {

@@ -9,7 +9,7 @@ use crate::value::Value;
 
 /// The longest encoded row, its key included. The storage takes no longer ones.
 pub const ROW_BYTES_MAX: usize = 16 << 20;
-/// The same below [`Feature::LargeRows`].
+/// The same limit below [`Feature::LargeRows`].
 const EARLIER_ROW_BYTES_MAX: usize = 1 << 20;
 
 const FINALIZE: &str = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";

@@ -1,12 +1,16 @@
-//! The one way by which rows change. INSERT, UPDATE, DELETE, COPY and rewrites hand the old and the new row to [`RowWriter::change`], both whole, so
-//! that whatever has to hold for a table's rows is seen to here: generated columns, checks, entries of indexes, and what [`super::integrity`] has
-//! to know. Where a row goes follows from its key alone ([`Placement::of_key`]).
+//! The single path by which rows change.
 //!
-//! Uniqueness: in a block, the first rows of an INSERT are looked up before they are written, so that a duplicate is reported by the
-//! statement that makes it. A statement with many rows then writes without looking, as does one that commits by itself; the leaders refuse
-//! an existing key when the writes reach them, at the latest on commit ([`Transaction::put`]).
+//! INSERT, UPDATE, DELETE, COPY and table rewrites pass the whole old and new row to [`RowWriter::change`]. It computes
+//! generated columns, evaluates checks, maintains index entries, and records the work for [`super::integrity`]. A row's
+//! placement follows from its key alone ([`Placement::of_key`]).
 //!
-//! After an error some of the statement's rows may be written: the transaction is rolled back, at least to a savepoint.
+//! In a transaction block, the keys of the first rows of an INSERT are looked up before they are written, so that the
+//! statement that causes a duplicate also reports it. Later rows are written without a lookup, as are all rows of a
+//! statement that commits by itself. The leaders then refuse an existing key when the write reaches them, at the latest
+//! on commit ([`Transaction::put`]).
+//!
+//! After an error, some of the statement's rows may have been written. The transaction must be rolled back, at least to
+//! a savepoint.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -34,23 +38,23 @@ use crate::statistics::TableCounters;
 use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
-/// Rows that are looked up and written in one go.
+/// The number of rows that are looked up and written together.
 const CHUNK_ROWS: u64 = 500;
-/// Rows of a statement that are looked up before they are written.
+/// The number of a statement's rows that are looked up before they are written.
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
-/// Beyond so many bytes, changed unique values do not wait for the end of their statement.
+/// Changed unique entries are buffered until the end of their statement, or until they take this many bytes.
 const REKEYED_BYTES_MAX: usize = 16 << 20;
 
-/// Who finds out that the key of an inserted row is taken.
+/// The component that detects a duplicate key of an inserted row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyCheck {
-    /// The statement for its first rows, the storage for the others.
+    /// The statement for its first rows, and storage for the others.
     Statement,
-    /// The storage, which costs no read.
+    /// Storage, which saves a read.
     Storage,
 }
 
-/// Rows and entries that are written later.
+/// Rows and index entries whose writes are postponed.
 #[derive(Default)]
 struct WriteBuffer {
     records: Vec<Record>,
@@ -63,7 +67,7 @@ impl WriteBuffer {
         self.records.push(record);
     }
 
-    /// Looks the exclusive keys up, and writes all if those are free.
+    /// Writes all records, after checking that their unique keys are free. Errors: 23505.
     async fn write(&mut self, table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
         for records in std::mem::take(self).records.chunks(KEYS_AT_ONCE) {
             let keys: Vec<_> = records
@@ -91,31 +95,32 @@ impl WriteBuffer {
 /// A row's key, and the whole row.
 type KeyedRow<'a> = (&'a [u8], &'a [Value]);
 
-/// What becomes of a row.
+/// The effect of a change on a row's key.
 #[derive(Clone, Copy, PartialEq)]
 enum ChangeKind {
     Inserted,
-    /// It keeps its key.
+    /// The row keeps its key.
     Updated,
-    /// It gets another key, or goes.
+    /// The row gets another key, or is deleted.
     Moved,
 }
 
 /// Changes the rows of one table for one statement, which is complete only after [`RowWriter::finish`].
 pub(crate) struct RowWriter {
     target: Arc<Target>,
-    /// How many more inserted rows are looked up.
+    /// The number of further inserted rows to look up.
     to_check: u64,
     /// Whether `to_check` starts over when it runs out.
     checks_all: bool,
     /// Inserted rows with their entries, which wait to be looked up together.
     inserted: WriteBuffer,
-    /// Rows whose key changes, with their entries. They come when all old ones have gone, so that `SET id = id + 1` neither meets them again nor finds
-    /// duplicates of its own making.
+    /// Rows whose key changes, with their entries. They are written after all old rows were deleted, so that `SET id =
+    /// id + 1` neither reads them again nor reports false duplicates.
     moved: WriteBuffer,
-    /// Exclusive entries of updated rows, which wait for the latter reason.
+    /// Unique entries of updated rows, which are also buffered to avoid false duplicates.
     rekeyed: WriteBuffer,
-    /// Below serializable, the first exclusive entries that were removed. They are locked, so that whoever wants them waits instead of spoiling the commit.
+    /// The first unique entries that were removed, below SERIALIZABLE. They are locked, so that a transaction which
+    /// inserts the same key waits instead of making this one's commit fail.
     removed_unique_keys: Vec<(Placement, Bytes)>,
     /// Updated rows whose primary key or referenced key has changed. They need a stronger lock than the UPDATE took.
     with_new_keys: Vec<(Placement, Bytes)>,
@@ -124,18 +129,19 @@ pub(crate) struct RowWriter {
     evaluator: StoredEvaluator,
     /// Set while a replication slot may need the changes.
     capture: Option<Box<ChangeCapture>>,
-    /// The rows are stored ones. Their generated columns and checks could give other results today.
+    /// The rows are copied unchanged. Their generated columns and checks are skipped, since those could give other
+    /// results today.
     keeps_values: bool,
 }
 
 impl RowWriter {
-    /// Follows the deletion of a row that moves to another partition, where it is `new`.
+    /// Records that the row which was just deleted moves to another partition, as `new`.
     pub(super) fn note_move(&mut self, old: &[Value], new: &[Value], context: &StatementContext) -> Result<(), Error> {
         self.pending_checks.note_move(&context.catalog, &self.target.table, old, new)
     }
 
     pub(crate) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
-        // A hidden row id is new by its making.
+        // A generated row id is always unique.
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
         let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
         let (inserted, moved, rekeyed, pending_checks) = Default::default();
@@ -171,8 +177,8 @@ impl RowWriter {
         self.checks_all = true;
     }
 
-    /// Replaces `old` by `new`: without an old row it inserts, without a new one it deletes. Rows have all columns of the table, in its order and of
-    /// their types; generated ones are filled in here.
+    /// Replaces `old` by `new`. Without an old row this inserts, and without a new one it deletes. Rows have all
+    /// columns of the table, with its order and types. Generated columns are filled in here.
     ///
     /// # Errors
     /// 23502, 23514, 54000; 23505, perhaps for an earlier row.
@@ -274,7 +280,7 @@ impl RowWriter {
                 self.to_check = CHECKED_ROWS;
             }
         }
-        // What is held back could not be seen by it.
+        // Pruning cannot see buffered rows.
         if self.pending_checks.needs_pruning() && self.moved.bytes == 0 {
             self.inserted.write(table, transaction).await?;
             Box::pin(self.pending_checks.prune(table.id, context, transaction)).await?;
@@ -323,7 +329,7 @@ impl RowWriter {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // A row that cannot be converted has no twin.
+        // A row that cannot be converted has no shadow row.
         let before = old.and_then(|old| shadow_row(twins, (&old.key, &old.row), None, context).ok());
         let after = new.map(|new| shadow_row(twins, new, None, context)).transpose()?;
         if let (ChangeKind::Moved, Some((record, _))) = (change_kind, &before) {
@@ -358,7 +364,7 @@ impl RowWriter {
                 continue;
             }
             let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
-                // A row from before the index may be one that can have no entry.
+                // A row that predates the index may be one whose entry cannot be computed.
                 Some(Err(_)) if index.building => None,
                 before => before.transpose()?.flatten(),
             };
@@ -396,7 +402,7 @@ impl RowWriter {
             {
                 self.pending_checks.note_values(index.id, values);
             }
-            // The row's own key is looked at.
+            // The row's own key is checked for duplicates, so its anchor need not be.
             after.exclusive &= index.role != Role::Anchor;
             self.put(after, change_kind, transaction).await?;
         }
@@ -424,7 +430,7 @@ impl RowWriter {
         let entries =
             |row: Option<KeyedRow<'_>>| row.map_or(Ok(Vec::new()), |(key, row)| bound.entries(table, scope, key, row));
         let before = match entries(old) {
-            // A row from before the index may be one that can have no entries.
+            // A row that predates the index may be one whose entries cannot be computed.
             Err(_) if bound.index.building => Vec::new(),
             before => before?,
         };
@@ -463,7 +469,7 @@ impl RowWriter {
         Ok(())
     }
 
-    /// Bytes that are held until the end of the statement, however many they become.
+    /// The size of the only buffer that can grow without limit until the end of the statement.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.moved.bytes
     }
@@ -483,13 +489,13 @@ impl RowWriter {
         if self.with_new_keys.len() == KEYS_AT_ONCE { self.lock_changed_keys(transaction).await } else { Ok(()) }
     }
 
-    /// Waits for those who hold the rows with changed keys as FOR KEY SHARE does.
+    /// Locks the rows with changed keys, which waits for transactions that hold them FOR KEY SHARE.
     async fn lock_changed_keys(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let mode = ReadMode::Lock(RowLock { strength: LockStrength::Move, ..RowLock::EXCLUSIVE });
         transaction.get(&std::mem::take(&mut self.with_new_keys), mode).await.map(drop)
     }
 
-    /// Writes what was held back, so that a routine can see it.
+    /// Writes the buffered rows and entries, so that a routine can see them.
     pub(super) async fn write_buffered(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
         if !self.with_new_keys.is_empty() {
             Box::pin(self.lock_changed_keys(transaction)).await?;
@@ -508,7 +514,7 @@ impl RowWriter {
         Ok(())
     }
 
-    /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
+    /// Writes the buffered rows and entries, and returns the constraint checks for the caller to run.
     pub(crate) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<PendingConstraintChecks, Error> {
         self.write_buffered(transaction).await?;
         Ok(std::mem::take(&mut self.pending_checks))
@@ -524,7 +530,7 @@ impl RowWriter {
         Ok((self.target.table.id, self.flush(transaction).await?))
     }
 
-    /// Writes what was held back, and sees to foreign keys. No triggers fire.
+    /// Writes the buffered rows and entries, and enforces foreign keys. No triggers fire.
     ///
     /// # Errors
     /// 23505, 23503.
@@ -541,7 +547,10 @@ impl RowWriter {
     }
 }
 
-/// While an index is built, an exclusive entry may be that of a duplicate which came since. Removing it would let that one slip past the builder.
+/// Removes an index entry.
+///
+/// While the index is being built, the stored unique entry may belong to another row with the same key. That entry
+/// stays, since the builder would otherwise miss the duplicate.
 ///
 /// An absent entry is deleted all the same, which tells the builder that its row has changed (rule 29, bulk backfill).
 /// The lock keeps the builder from writing the entry meanwhile, which would fail this transaction.
@@ -556,7 +565,7 @@ async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut d
     transaction.put(entry.placement, entry.key, None, false).await
 }
 
-/// The twin of a row, as it is stored and whole. `xmin` is the row's version unless the transaction has written it.
+/// The shadow row of a row, both encoded and decoded. `xmin` is the row's version, unless this transaction wrote it.
 pub(crate) fn shadow_row(
     twins: &ShadowTarget,
     (key, old): KeyedRow<'_>,
@@ -582,8 +591,8 @@ pub(crate) fn shadow_row(
     ))
 }
 
-/// Storage picks an id's slot in a set that the transaction writes to. At a home that is always the same set, where
-/// the rows would stay when their table spreads, so these ids take all slots in turn.
+/// Storage picks an id whose slot is in a replica set that the transaction writes to. For a table with a home that is
+/// always the same set, where all rows would stay when the table is spread later. So these ids use all slots in turn.
 fn new_row_id(table: &Table, transaction: &mut dyn Transaction) -> [u8; 16] {
     let mut id = transaction.new_row_id();
     if table.home.is_some() {
@@ -613,7 +622,7 @@ fn new_row(
     })
 }
 
-/// Works out the generated columns of a whole row, and looks at what has to hold of it alone (23502, 23514).
+/// Computes the generated columns of a whole row, and checks the constraints on that row alone. Errors: 23502, 23514.
 pub(crate) fn complete(
     target: &Target,
     scope: &Scope<'_>,

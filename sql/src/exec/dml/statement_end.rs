@@ -34,7 +34,7 @@ impl StatementEnd {
         Ok(())
     }
 
-    /// Does the work. It sees all writes of the statement and of its triggers.
+    /// Runs the referential actions, checks and AFTER triggers. They see all writes of the statement and its triggers.
     pub(crate) async fn finish(mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         if !self.checks.is_empty() {
             let firing = Some((run, &mut self.queue));

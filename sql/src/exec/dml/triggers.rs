@@ -198,7 +198,8 @@ impl Triggers {
                 continue;
             }
             if let (Some(_), Some(new)) = (old, &mut new) {
-                // They are computed after the last trigger. A row that comes from another partition brings them along.
+                // Generated columns are computed after the last trigger. A row from another partition arrives with
+                // their values.
                 self.target.generated.iter().for_each(|(position, _)| new[*position] = Value::Null);
             }
             let given = new.as_deref().map(Vec::as_slice);
@@ -321,7 +322,7 @@ fn suppress_redundant_update(call: &TriggerCall<'_>) -> Result<Option<Row>, Erro
         let message = format!("suppress_redundant_updates_trigger: must be called {occasion}");
         return Err(Error::new(SqlState::new("39P01"), message));
     };
-    // To SQL 1.0 equals 1.00, but they are stored differently.
+    // 1.0 and 1.00 are equal in SQL, but are stored differently.
     let is_same = |at: usize| old[at] == new[at] && format!("{:?}", old[at]) == format!("{:?}", new[at]);
     let mut columns = call.table.columns.iter().enumerate();
     let is_redundant = columns.all(|(at, column)| column.generation().is_some() || is_same(at));

@@ -1,9 +1,11 @@
 //! INSERT … ON CONFLICT.
 //!
-//! The keys that decide are locked, whether or not they are there, and read as they are now. So those who race for a key take turns, and each sees
-//! what the one before has left. Below serializable they are looked at first, to lock no more than PostgreSQL does, and rows before their entries.
-//! A statement that finds a row only after locking its entry lets the entries go before it waits for that row. An
-//! optimistic statement needs no such care, because it waits for no lock.
+//! The keys of the arbiter indexes are locked, whether or not they exist, and their newest versions are read.
+//! Concurrent upserts of a key therefore take turns, and each sees the result of the previous one.
+//!
+//! Below SERIALIZABLE the keys are read first, so that no more is locked than in PostgreSQL, and rows are locked before
+//! their index entries. A statement that finds a row only after locking its entry releases the entries before it waits
+//! for that row. An optimistic statement needs no lock order, because it waits for no lock.
 
 use std::collections::HashSet;
 
@@ -28,10 +30,10 @@ use crate::physical::statement::Upsert;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
-/// A key that decides, and its index.
+/// A key of an arbiter index, with that index and the key's placement.
 type Arbiter<'a> = (&'a Index, Placement, Bytes);
 
-/// How often a statement lets its locks go to take them in the right order.
+/// The limit on how often a statement releases its locks to take them in the right order.
 const REORDERINGS_MAX: usize = 100;
 
 pub(crate) struct Upserter<'a> {
@@ -40,7 +42,7 @@ pub(crate) struct Upserter<'a> {
     indexes: &'a [BoundIndex],
     target: &'a Target,
     access: Access,
-    /// Hashes of the deciding keys of the rows that the statement has written.
+    /// Hashes of the arbiter keys of the rows that the statement has written.
     written: HashSet<u128>,
 }
 
@@ -60,7 +62,8 @@ impl<'a> Upserter<'a> {
         Ok(keys)
     }
 
-    /// Inserts whole rows, or does with those in their way what the plan says. Errors: 21000, and those of changing rows.
+    /// Inserts whole rows, or applies the conflict action to the existing ones. Errors: 21000, and those of changing
+    /// rows.
     pub(crate) async fn rows(
         &mut self,
         mut rows: Vec<Row>,
@@ -90,7 +93,7 @@ impl<'a> Upserter<'a> {
             Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
             None => transaction.get(&keys, ReadMode::EXCLUSIVE).await?,
         };
-        // It has read without the lock, whose holder may be deleting the row.
+        // The read took no lock, and the lock's holder may be deleting the row.
         if is_optimistic
             && self.plan.new_row.is_none()
             && stored.iter().any(Option::is_some)
@@ -103,7 +106,7 @@ impl<'a> Upserter<'a> {
             return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
         }
         let mut stored = stored.into_iter();
-        // Keys that were there just now, and whose rows have been updated since.
+        // Keys that existed at the read above, and whose rows this statement has updated since.
         let mut outdated = Vec::new();
         let mut rows = rows.into_iter().zip(arbiters);
         while let Some((row, arbiters)) = rows.next() {
@@ -192,8 +195,8 @@ impl<'a> Upserter<'a> {
         evaluate_for_row(new_row, both, frame, storage).await.map(Some)
     }
 
-    /// Leaves out the rows for which nothing is to be done. For DO UPDATE with an arbiter other than the primary key,
-    /// returns the rows that are in the way.
+    /// Drops the rows that DO NOTHING skips. For DO UPDATE with an arbiter other than the primary key, returns the keys
+    /// of the conflicting rows.
     async fn precheck(
         &self,
         rows: &mut Vec<Row>,
@@ -230,7 +233,7 @@ impl<'a> Upserter<'a> {
         Ok(None)
     }
 
-    /// The rows that the arbiters name if they have these values.
+    /// The keys of the rows that the arbiter entries point to, given the stored `values` of those entries.
     fn conflicting_rows(
         &self,
         arbiters: &[Vec<Arbiter<'a>>],
@@ -244,7 +247,7 @@ impl<'a> Upserter<'a> {
         Ok(rows)
     }
 
-    /// Locks the rows that are in the way as an UPDATE of them would, and then the arbiters, whose values it returns.
+    /// Locks the conflicting rows as an UPDATE would, and then the arbiter entries, whose values it returns.
     async fn lock_rows_first(
         &self,
         mut conflicting: Vec<(Placement, Bytes)>,

@@ -1,9 +1,10 @@
-//! INSERT, UPDATE and DELETE: which rows change and into what. [`RowWriter`] changes them.
+//! INSERT, UPDATE and DELETE: finds the rows to change, and computes their new values. [`RowWriter`] writes them.
 //!
-//! A statement never reads what it has written itself. Rows that it has to know first for that are [`InputSpool`]; what it holds for RETURNING counts against `work_memory` (53200).
+//! A statement never reads its own writes. Where it could, it first reads its whole input into an [`InputSpool`]. The
+//! rows of RETURNING count against `work_memory` (53200).
 //!
 //! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
-//! those writes. The statement's own reads are then isolated by its mark. The same holds for BEFORE triggers; see
+//! those writes. The statement's own reads are then isolated by its write mark. The same holds for BEFORE triggers; see
 //! [`super::triggers`].
 
 mod partitions;
@@ -44,10 +45,11 @@ use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource};
 use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
-/// A statement that scans locks so many rows at least. Further locks would cost a large change more than all the rest.
+/// A scanning statement locks at least this many rows before it may go on optimistically. In a large change, the locks
+/// would cost more than all other work.
 const LOCKED_ROWS: u64 = 4096;
 
-/// What a row change did.
+/// The result of an INSERT, UPDATE, DELETE or MERGE.
 #[derive(Debug, Default)]
 pub struct Written {
     /// Rows inserted, updated or deleted.
@@ -56,7 +58,7 @@ pub struct Written {
     pub rows: Vec<Row>,
 }
 
-/// The changes of one statement, and its answer so far.
+/// The changes of one statement, and its result so far.
 pub(crate) struct Changes<'a> {
     writer: RowWriter,
     returning: Option<&'a Returning>,
@@ -67,14 +69,14 @@ pub(crate) struct Changes<'a> {
     returning_bytes: usize,
     /// Whether the statement calls routines.
     has_calls: bool,
-    /// Whether it may run a VOLATILE one, or a trigger, between two rows.
+    /// Whether it may run a VOLATILE routine or a trigger between two rows.
     has_effects: bool,
     /// Whether a routine or a trigger may change a row before the statement does.
     may_be_self_modified: bool,
     triggers: Option<Box<Triggers>>,
     /// If the table has triggers and the statement has several parts: [`StatementEnd::changed_keys`].
     changed_keys: Option<HashSet<u128>>,
-    /// Takes the place of `writer` and `triggers` if the table is partitioned.
+    /// Replaces `writer` and `triggers` if the table is partitioned.
     partitions: Option<Box<PartitionWriter>>,
     /// The old row, while an update inserts it into another partition.
     moved_row: Option<Row>,
@@ -225,7 +227,7 @@ impl<'a> Changes<'a> {
         self.returning.is_some()
     }
 
-    /// Changes one row, unless a trigger skips it. `beside` is what RETURNING wants of other relations.
+    /// Changes one row, unless a trigger skips it. `beside` has the columns of other relations that RETURNING uses.
     pub(crate) async fn change_row(
         &mut self,
         old: Option<FoundRow>,
@@ -398,7 +400,7 @@ fn row_versions(versions: [Option<&Row>; 2]) -> Row {
 /// INSERT.
 ///
 /// # Errors
-/// 23505, 23502, 54000, and what evaluation and reading report.
+/// 23505, 23502, 54000, and the errors of evaluating and reading.
 pub async fn insert(
     plan: &InsertPlan,
     run: &Run,
@@ -411,7 +413,7 @@ pub async fn insert(
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
     let mut upserter = Upserters::of(plan);
-    // An upsert asks for many keys at once; else no more than one whole row is held.
+    // An upsert looks up many keys at once. A plain insert holds only one whole row at a time.
     let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
     match &plan.source {
         InsertSource::Rows(rows) if changes.has_calls => {
@@ -461,7 +463,8 @@ pub async fn insert(
     changes.finish(transaction, end).await
 }
 
-/// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
+/// Whether a query may still read `table` after it has returned its first row. Init plans do not count, because they
+/// run before.
 fn reads_after_first_row(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
         Source::Table(access) => access.table.id == table || !access.table.is_outside_partitioning(),
@@ -474,7 +477,7 @@ fn reads_after_first_row(query: &SelectPlan, table: u32) -> bool {
 /// UPDATE and DELETE.
 ///
 /// # Errors
-/// 23505, 23502, 54000, and what evaluation and reading report.
+/// 23505, 23502, 54000, and the errors of evaluating and reading.
 pub async fn change(
     plan: &ChangePlan,
     run: &Run,
@@ -496,7 +499,8 @@ pub async fn change(
     changes.finish(transaction, end).await
 }
 
-/// By key, rows are locked and their newest versions read; else a scan finds them, and the condition is looked at again once they are locked.
+/// Changes rows under locks. A lookup by key locks the rows and reads their newest versions. A scan finds rows first,
+/// and checks the condition again once they are locked.
 async fn change_locked(
     plan: &ChangePlan,
     changes: &mut Changes<'_>,
@@ -511,7 +515,7 @@ async fn change_locked(
     let time = || meter.as_ref().map(|meter| meter.time(Part::Source));
     let mut stopwatch = time();
     let mut reader = TableReader::new(&plan.access, run, None, None)?;
-    // All entries are read first, since a changed row's may move to where the reading has not been yet.
+    // All entries are read first, because an update may move a row's entry into the part not yet scanned.
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
         reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::of(transaction, meter.as_ref()))).await? {
@@ -526,7 +530,7 @@ async fn change_locked(
         range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
     let mut search = plan.candidate_scan.as_ref().filter(|_| reader.needs_locking(&plan.access));
-    // Rows that are written between two reads could be met again, so then all are read first.
+    // Rows that are written between two reads could be read again, so in that case all are read first.
     let (mut spool, mut count) = (changes.has_effects.then(InputSpool::default), 0);
     loop {
         if changes.may_be_self_modified
@@ -664,8 +668,8 @@ async fn change_view_rows(
     Ok(())
 }
 
-/// Rows that a query finds. All are found before the first is changed, so that the query does not see what it causes. A row that is found several
-/// times is changed once, as PostgreSQL does it.
+/// Changes the rows that a query finds. All are found before the first is changed, so that the query does not see the
+/// changes. As in PostgreSQL, a row that is found several times is changed once.
 async fn change_found(
     plan: &ChangePlan,
     query: &SelectPlan,
@@ -706,7 +710,7 @@ async fn lock_and_change(
     let (table, run) = (&plan.access.table, changes.run);
     let width = table.columns.len();
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
-    // All are locked before the first is changed, too: a foreign key's action may reach a later one.
+    // All rows are also locked before the first is changed, because a referential action may reach a later one.
     let (parts, mut are_there) = (found.into_parts()?, Vec::new());
     for part in &parts {
         let rows = part.rows()?;

@@ -1,14 +1,15 @@
-//! The steps of building an index, or the twins of a [`crate::catalog::ShadowTable`], while the table is written, each a transaction of its own.
+//! The steps of an online build of an index or a [`crate::catalog::ShadowTable`]. Each step is its own transaction.
 //!
-//! No two schemas live at once (rule 14), so from the commit that put the index into the catalog every writer maintains it. What is left are the rows
-//! from before: they are listed without validation, and then, a few at a time, locked, read as they are now, and given their entries. Every step can
-//! be repeated, also by several instances at once, so whoever finds that a [`Build`] stands still goes on with it.
+//! Every writer maintains the index from the commit that added it to the catalog (rule 14, catalog validation). The
+//! build only has to add the older rows. It lists them without validation. Then it locks a few at a time, reads their
+//! newest versions, and writes their entries. Every step can be repeated, even by several instances at once, so any
+//! instance may resume a stalled [`Build`].
 //!
 //! Where storage allows it, most rows take the [`bulk`] path instead, and only changed rows are locked.
 //!
-//! An outdated index is rebuilt the same way. A replacement with today's semantics is built beside it, so that it keeps
-//! enforcing uniqueness meanwhile and stays as it was if the build fails. At the end it takes over the new entries.
-//! A change of an index's placement uses such a replacement too.
+//! An outdated index is rebuilt the same way. A replacement with the current semantics is built beside it, so that the
+//! old index keeps enforcing uniqueness, and is unchanged if the build fails. At the end the old index takes over the
+//! new entries. A change of an index's placement uses such a replacement too.
 
 mod bulk;
 mod external_sort;
@@ -36,7 +37,7 @@ use crate::storage::{
     Database, Declarations, Placement, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
 };
 
-/// Stored from feature level 4 on.
+/// The `process_id` of a build that only has to be rolled back. Stored from feature level 4 on.
 const ABANDONED: i32 = -1;
 
 pub(crate) struct RowScan {
@@ -44,7 +45,7 @@ pub(crate) struct RowScan {
     transaction: Box<dyn Transaction>,
 }
 
-/// Keys of rows, and where the scan goes on behind them.
+/// The keys of a page of rows, and the key at which the scan resumes.
 pub(crate) type RowPage = (Vec<(Placement, Bytes)>, Option<Bytes>);
 
 /// An index to build beside the one with the id of `new`, which takes over its entries and their placement at the end.
@@ -84,7 +85,7 @@ impl Build {
         SystemRow::index_build(self.index).write(Some(encode(self)), transaction).await
     }
 
-    /// Stores the progress, unless another is stored than the one `expected`. Whether it did.
+    /// Stores the progress, unless the stored progress differs from `expected`. Returns whether it did.
     pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = begin_builder(database)?;
         if expected.is_some()
@@ -97,7 +98,7 @@ impl Build {
         transaction.commit().await.map(|()| true)
     }
 
-    /// Leaves the rollback to a deputy. Unlike the rollback, this waits for no writer.
+    /// Marks the build for a later rollback by any instance. Unlike the rollback itself, this waits for no writer.
     pub(crate) async fn abandon(&self, database: &dyn Database) -> Result<(), Error> {
         let mut transaction = begin_builder(database)?;
         if SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.is_some() {
@@ -121,7 +122,7 @@ impl Build {
             || table.shadow_table.as_ref().is_some_and(|new| new.storage_id == self.index)
     }
 
-    /// The table, unless what is built is complete or gone.
+    /// The table, unless the build has ended or its target was dropped.
     async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
         loop {
             if let Some(table) = transaction.catalog().read().await?.table_by_id(self.table)
@@ -136,21 +137,22 @@ impl Build {
         }
     }
 
-    /// A snapshot to list rows at, which no writer spoils; `None` if nothing is left to build. It shows what is built, and so every row from before.
+    /// Opens a read-only snapshot for listing rows; `None` if the build has ended. The snapshot's catalog has the new
+    /// index, so the snapshot has every row that predates it.
     pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
         let mut transaction = begin_builder(database)?;
         transaction.statement().declare(Declarations::read_only_block());
         Ok(self.unfinished(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
     }
 
-    /// The next rows.
+    /// The keys of the next rows.
     pub(crate) async fn next_rows(&self, RowScan { table, transaction }: &mut RowScan) -> Result<RowPage, Error> {
         let page = transaction.scan(&Scan::of_all(table, table.storage_id), self.from.clone().map(ScanCursor)).await?;
         let keys = page.rows.into_iter().map(|row| Ok((Placement::of_key(table, &row.key)?, row.key)));
         Ok((keys.collect::<Result<_, Error>>()?, page.next.map(|cursor| cursor.0)))
     }
 
-    /// Gives rows their entries. Errors: 23505, and what the index's expressions report.
+    /// Locks rows and writes their entries. Errors: 23505, and those of the index's expressions.
     pub(crate) async fn add(&self, rows: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
         let mut transaction = begin_builder(&*context.database)?;
         let Some(table) = self.unfinished(&mut *transaction).await? else { return Ok(()) };
@@ -160,7 +162,8 @@ impl Build {
         }
     }
 
-    /// Puts what was built to use if it is `complete`, else takes it back. Whether it is there afterwards.
+    /// Activates the index or shadow table if it is `complete`, and otherwise removes it. Returns whether it exists
+    /// afterwards.
     pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let is_there = self.prepare_end(complete, &mut *transaction).await?;
@@ -170,7 +173,7 @@ impl Build {
     /// [`Build::end`] without the commit. It may wait for the table's open writers.
     pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         let mut catalog = locked_catalog(transaction, &[]).await?;
-        // Part of what was built may have been in the lost set.
+        // Some of the new entries may have been in a lost replica set.
         let complete = complete && !transaction.index_builds().needs_repair();
         if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_in_progress(table)) {
             catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);

@@ -1,4 +1,5 @@
-//! Errors about rows that were there before a change of their table, which PostgreSQL words otherwise than those about new ones.
+//! Errors about existing rows that violate a changed table definition. PostgreSQL words them differently from errors
+//! about new rows.
 
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
@@ -13,7 +14,7 @@ pub(crate) fn violated_by_some_row(table: &Table, check: &str) -> Error {
     table.violation(SqlState::CHECK_VIOLATION, check, message)
 }
 
-/// What writing a row has reported, in the words for an old one.
+/// Rewords an error from writing a row as one about an existing row.
 pub(crate) fn reword_for_existing_row(table: &Table, mut error: Error) -> Error {
     match (&error.column, &error.constraint) {
         // The violation of a domain does not name the row.

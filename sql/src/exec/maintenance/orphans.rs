@@ -1,7 +1,7 @@
-//! Child rows whose parents were lost with a replica set: finding them, and deleting them.
+//! Finds and deletes child rows whose parents were lost with a replica set.
 //!
-//! They are found at a snapshot that no writer spoils, and deleted by small transactions that look again. Foreign keys that are NOT VALID are left
-//! alone: their old rows never had to have parents.
+//! Orphans are found at a read-only snapshot, and deleted by small transactions that check them again. Foreign keys
+//! that are NOT VALID are skipped, because their old rows never had to have parents.
 
 use std::collections::HashSet;
 
@@ -20,7 +20,7 @@ use crate::storage::{
 };
 use crate::value::{Row, Value};
 
-/// So many of each foreign key are named.
+/// The number of orphans that a report lists for one foreign key.
 const EXAMPLES_MAX: usize = 100;
 
 /// The orphans of one foreign key.
@@ -28,17 +28,18 @@ const EXAMPLES_MAX: usize = 100;
 pub struct OrphanReport {
     /// The child table's name.
     pub table: String,
-    /// The foreign key's.
+    /// The foreign key's name.
     pub constraint: String,
-    /// The parent table's.
+    /// The parent table's name.
     pub parent: String,
-    /// How many.
+    /// The number of orphans.
     pub rows: u64,
-    /// Of the first ones: the row's key, and what it refers to.
+    /// For the first orphans: the row's key, and the key that it references.
     pub examples: Vec<String>,
 }
 
-/// Of all foreign keys that have any. With `delete`, until there are none: a deleted child may be a parent too.
+/// Reports the orphans of all foreign keys. With `delete`, it repeats until none are left, because a deleted child may
+/// be a parent too.
 pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec<OrphanReport>, Error> {
     let mut reports: Vec<OrphanReport> = Vec::new();
     loop {
@@ -110,7 +111,8 @@ fn add_to_reports(link: Link<'_>, orphans: &[FoundRow], reports: &mut Vec<Orphan
     reports[at].rows += orphans.len() as u64;
 }
 
-/// Their own children fare as ON DELETE says. Where that refuses, they are left as orphans for the next round.
+/// Deletes orphans, and applies ON DELETE to their own children. If that fails, the children are left as orphans for
+/// the next round.
 async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
     let attempt = |with_actions: bool| async move {
         context.session_state.reset_transaction_state();

@@ -1,7 +1,8 @@
-//! Making indexes agree with their tables again, after some slots have lost what they had, or their last changes.
+//! Makes indexes consistent with their tables again, after some slots have lost their data or their last changes.
 //!
-//! The rows are right, whatever they are. An index is gone through at a snapshot that no writer spoils; what looks wrong there is looked at again, and
-//! mended, by a small transaction. So others may write meanwhile, and every step may be repeated.
+//! The rows are taken as correct. Each index is compared with them at a read-only snapshot. A small transaction then
+//! checks each suspect entry again, and repairs it. Other transactions may therefore write meanwhile, and every step
+//! can be repeated.
 
 mod sequences;
 
@@ -30,13 +31,13 @@ use crate::storage::{
 };
 use crate::value::Value;
 
-/// So many rows that cannot have their entry are named.
+/// The number of duplicate keys that the notes list for one index.
 const DUPLICATES_REPORTED: usize = 10;
 /// Clients wait for the repair, so a function of an index or a constraint may take only this long for one row.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Mends all indexes, and takes back what was being built. Gives what the operator has to know. Errors: those of transactions, after which it is to be
-/// done again.
+/// Rolls back all builds in progress, and repairs all indexes. Returns notes for the operator. After a transaction
+/// error, the caller must run it again.
 pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, Error> {
     let (database, mut notes) = (&*context.database, Vec::new());
     let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
@@ -56,7 +57,7 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
     Ok(notes)
 }
 
-/// Of one table, as it is now: DDL goes on.
+/// Repairs the indexes of one table. It reads the catalog again, because DDL may run during the repair.
 async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
     let catalog = current_catalog(&mut *context.database.begin(&TransactionOptions::default())?).await?;
     let Some(table) = catalog.table_by_id(id) else { return Ok(Vec::new()) };
@@ -112,7 +113,7 @@ async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, 
     Ok(notes)
 }
 
-/// Names the constraints that some rows break: a copy that lagged has them as they were before the constraint was made.
+/// Reports the constraints that some rows violate. A lagging copy may have rows from before a constraint was added.
 async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Vec<String>, Error> {
     let required = table.columns.iter().enumerate();
     let required = required.filter(|(at, column)| column.not_null && !table.key_columns().contains(at));
@@ -157,7 +158,7 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
     Ok(required.chain(checks).filter(|(_, count)| *count > 0).map(note).chain(unchecked).collect())
 }
 
-/// A transaction that fails if the table is not what it was.
+/// Begins a transaction that fails if the table's definition has changed.
 async fn begin(table: &Table, only_reads: bool, context: &StatementContext) -> Result<Box<dyn Transaction>, Error> {
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
     if only_reads {
@@ -178,9 +179,9 @@ struct IndexRepairer<'a> {
     index: &'a Index,
     bound: BoundIndex,
     context: &'a StatementContext,
-    /// What is wrong with a row that has come back although the index was made without it.
+    /// The error of a recovered row that was absent when the index was created, and whose entry cannot be computed.
     invalid_row_error: OnceLock<String>,
-    /// The error of a function that a retry would not cure. It says nothing about the row, so no entry is removed.
+    /// A function's error that a retry would not fix. It says nothing about the row, so no entry is removed.
     function_error: OnceLock<String>,
 }
 
@@ -214,7 +215,7 @@ impl IndexRepairer<'_> {
         fetch(&Access::whole_rows(self.table.clone()), &keys, ReadMode::Validated, transaction).await
     }
 
-    /// Those of the entries that their rows do not make.
+    /// The entries that do not match their rows.
     async fn surplus(
         &self,
         mut entries: Vec<StoredRow>,
@@ -272,7 +273,7 @@ impl IndexRepairer<'_> {
         transaction.commit().await
     }
 
-    /// The entries of these rows that are not stored as they should be, each with whether another has its key.
+    /// The entries of these rows that are missing or wrong, each with whether another entry has its key.
     async fn missing(
         &self,
         rows: &[FoundRow],
@@ -288,7 +289,7 @@ impl IndexRepairer<'_> {
         Ok(wrong.map(|(entry, stored)| (entry, stored.is_some())).collect())
     }
 
-    /// Gives the keys of the entries that several rows would have.
+    /// Writes the missing entries. Returns the unique keys that several rows share.
     async fn add_missing(&self) -> Result<Vec<Bytes>, Error> {
         let (mut listing, mut duplicates) = (self.begin(true).await?, Vec::new());
         let mut rows = TableRows::new(Access::whole_rows(self.table.clone()));

@@ -1,4 +1,4 @@
-//! Comparing indexes with their tables, at one snapshot and without holding anybody up.
+//! Compares indexes with their tables, at one snapshot and without blocking any transaction.
 
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ pub struct IndexReport {
     pub table: String,
     /// The index's name.
     pub index: String,
-    /// Entries that it has.
+    /// The number of entries in the index.
     pub entries: u64,
-    /// Rows whose entry is not as and where it should be.
+    /// The number of rows whose entry is missing or wrong.
     pub missing: u64,
-    /// Entries that no row accounts for.
+    /// The number of entries that belong to no row.
     pub surplus: u64,
 }
 
-/// Of all indexes that are complete.
+/// Verifies all indexes that are not being built.
 pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<IndexReport>, Error> {
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
     transaction.statement().declare(Declarations::read_only_block());

@@ -11,7 +11,7 @@ use crate::value::Row;
 
 /// The last such stage of a query, or else its grouping, once it has had all rows.
 pub(crate) enum BlockingStage {
-    /// The output has still to be evaluated for these.
+    /// Groups whose output expressions have yet to be evaluated.
     Groups(Groups),
     Distinct(Aggregation),
     Sorted(SortedRows),

@@ -1,4 +1,5 @@
-//! Evaluates expressions that call user-defined routines, or built-in functions that [wait](crate::exec::context::waits).
+//! Evaluates expressions that call user-defined routines, or built-in functions that
+//! [wait](crate::exec::context::waits).
 //!
 //! CASE, COALESCE, AND and OR evaluate only the operands that they reach. For any other form, the calls and the
 //! volatile functions below it run first, from left to right, and the synchronous evaluator does the rest.

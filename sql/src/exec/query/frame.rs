@@ -68,7 +68,7 @@ impl SpillContext for Frame<'_> {
 }
 
 impl<'a> Frame<'a> {
-    /// For a plan that is not correlated.
+    /// The frame of an uncorrelated plan.
     pub fn new(run: &'a Run) -> Frame<'a> {
         Frame { run, arguments: &[], ctes: None, work_table: None, may_spill: true }
     }
@@ -85,7 +85,7 @@ impl<'a> Frame<'a> {
         Frame { arguments, ..*self }
     }
 
-    /// Its arguments with further ones.
+    /// The frame's arguments, extended by `more`.
     pub(crate) fn bind(&self, more: impl IntoIterator<Item = (usize, ExecParam)>) -> Vec<ExecParam> {
         let mut arguments = self.arguments.to_vec();
         for (number, value) in more {

@@ -1,4 +1,4 @@
-//! Reading through an index: its entries, and the rows that they name or stand for.
+//! Reads a table through an index: scans its entries, and fetches their rows unless the index covers the query.
 
 mod term_search;
 
@@ -21,7 +21,7 @@ use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow};
 /// The entries of some spans, one span after the other. The beginnings of many spans are read with one request.
 pub(crate) struct Entries {
     spans: VecDeque<Span>,
-    /// How each is scanned.
+    /// The template for the scan of each span.
     scan: Scan,
     /// The spans that have been begun: their entries that were not returned yet, and the reader of the rest.
     begun: VecDeque<(Vec<StoredRow>, RangeReader)>,
@@ -42,7 +42,7 @@ impl Entries {
         self.spans.is_empty() && self.begun.is_empty()
     }
 
-    /// The next ones, perhaps none; `None` at the end.
+    /// The next entries, perhaps none; `None` at the end.
     pub(crate) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Option<Vec<StoredRow>>, Error> {
         if self.begun.is_empty() {
             let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
@@ -88,7 +88,7 @@ impl Entries {
     }
 }
 
-/// Where the rows of some entries are.
+/// The keys and placements of the rows that these entries point to.
 pub(crate) fn row_keys_of(
     table: &Table,
     index: &Index,
@@ -101,7 +101,7 @@ pub(crate) fn row_keys_of(
     entries.iter().map(named).collect()
 }
 
-/// Where the row is that an entry of any of the table's indexes names, or that it is itself.
+/// The key and placement of the row that an entry of any of the table's indexes points to. A row points to itself.
 fn row_key_of(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
     let key = if is_row(table, entry) { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
     Ok((Placement::of_key(table, &key)?, key))
@@ -135,18 +135,18 @@ pub(crate) struct IndexReader {
     /// The searches of inverted indexes, which come before the `entries`.
     searches: Vec<TermSearch>,
     entries: Entries,
-    /// Hits whose rows were not asked for yet.
+    /// Hits whose rows have not been fetched yet.
     waiting: std::vec::IntoIter<Hit>,
     /// For a union: the keys of the rows so far.
     seen: Option<HashSet<Bytes>>,
-    /// So many rows are fetched next.
+    /// The number of rows to fetch next.
     step: usize,
     /// How rows are fetched. Under a LIMIT they are not locked here, since most may not be wanted.
     pub(crate) mode: ReadMode,
 }
 
 impl IndexReader {
-    /// `is_retryable`: the statement can be run again unseen if what it reads changes meanwhile.
+    /// `is_retryable` is set if the statement can be retried automatically when the rows that it reads change.
     pub(crate) fn new(
         access: &Access,
         run: &Frame<'_>,
@@ -264,7 +264,7 @@ impl IndexReader {
         Ok(Some(fetched))
     }
 
-    /// Where all its rows are, in the order of their keys; `None` if there are more than `most`.
+    /// The keys and placements of all matching rows, in key order; `None` if there are more than `most`.
     pub(crate) async fn all_keys(
         &mut self,
         table: &Table,
@@ -288,7 +288,7 @@ impl IndexReader {
     }
 }
 
-/// The wanted columns from an entry alone.
+/// Builds a row from an index entry alone, for an index-only scan.
 fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<FoundRow, Error> {
     let (table, bound) = (&access.table, &path.bound);
     if bound.index.is_row_index() {

@@ -15,10 +15,10 @@ use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value};
 
 impl Run {
-    /// Works out the prerequisites, in order. What is wrong with the data there is said by whatever reads the slot, if anything does.
+    /// Computes the init plans, in order. A data error is stored in the result, and raised only if that is read.
     ///
     /// # Errors
-    /// What reading reports; 53200; 57014.
+    /// The errors of reading; 53200; 57014.
     pub async fn run_init_plans(
         &mut self,
         database: &dyn Database,
@@ -104,7 +104,7 @@ impl Run {
     }
 }
 
-/// The slot of a prerequisite that calls routines.
+/// The result of an init plan that calls routines. A lazy one is computed later, at its first use.
 fn timed_result<'a>(
     calling: &'a PlannedTimedInitPlan,
     run: &'a Run,

@@ -1,4 +1,4 @@
-//! Locks that are no part of reading one table: on rows that a query has found, and on whole tables.
+//! Locks rows that a query has already read, for FOR UPDATE and for DML over joins.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -34,10 +34,11 @@ pub(crate) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>
     }
 }
 
-/// Locks whole rows that a query has seen, and says of each whether it is still there.
+/// Locks whole rows that a query has read, and returns for each whether it still exists.
 ///
-/// What a query has made of a row cannot be made again of a newer one, so then it is 40001, and the statement is repeated with the locks that it
-/// has. With SKIP LOCKED such a row is passed over, as it would have been a moment before.
+/// The query's result cannot be recomputed for a newer version of a row. So a changed row fails with 40001, and the
+/// statement is retried with the locks that it has. SKIP LOCKED skips such a row, as it would have while the row was
+/// locked.
 pub(crate) async fn lock_seen(
     access: &Access,
     lock: RowLock,
@@ -61,9 +62,9 @@ pub(crate) async fn lock_seen(
         (key, row)
     };
     let newest: HashMap<Bytes, Row> = locked.into_iter().map(keyed).collect();
-    // At the other levels the transaction has seen to it that they are the same.
+    // At the other isolation levels, the transaction has already checked that the rows are unchanged.
     let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
-    // To SQL 1.0 equals 1.00, and a day 24 hours.
+    // SQL equality is too weak here: 1.0 equals 1.00, and a day equals 24 hours.
     let is_same = |row: &[Value], seen: &[Value]| row == seen && format!("{row:?}") == format!("{seen:?}");
     let is_there = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
         Some(row) if !may_differ || is_same(row, seen) => Ok(true),
@@ -75,7 +76,7 @@ pub(crate) async fn lock_seen(
     keys.iter().zip(seen).map(is_there).collect()
 }
 
-/// The place in [`LockedRows`].
+/// The execution state of [`LockedRows`].
 pub(crate) struct RowLocker {
     stream: SelectStream,
     /// Found and not locked yet.

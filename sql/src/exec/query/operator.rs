@@ -1,8 +1,8 @@
 //! The executor's operators ([`crate::physical::operator`]).
 //!
 //! As with [`SelectStream`], an operator's state is kept apart from its plan, and both are pulled a batch at a time. A
-//! batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return more, but
-//! reads no further ahead than that where reading has side effects.
+//! batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return more,
+//! but reads no further ahead than that where reading has side effects.
 
 mod correlated;
 mod disk_table;
@@ -132,7 +132,7 @@ fn demand_on(input: &SelectPlan, demand: usize) -> usize {
     if demand < usize::MAX && input.is_volatile() { demand } else { usize::MAX }
 }
 
-/// Rows on their way out of an operator. They share their values with its inputs, so only new values are measured.
+/// A batch of an operator's output. Its rows share their values with the inputs, so only new values are measured.
 #[derive(Default)]
 struct Output {
     rows: Vec<Row>,

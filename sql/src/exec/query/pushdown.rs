@@ -1,4 +1,4 @@
-//! The part of a query that is done where its rows are read: the program for it, and what comes back.
+//! Pushes a part of a query down to the replicas that read its rows: builds the pushdown plan, and decodes its output.
 
 use bytes::Bytes;
 
@@ -14,14 +14,14 @@ use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::{self, KeyFilter, OutputSpec, PushdownSpec};
 use crate::value::{Row, TimeZone};
 
-/// With a higher limit, sorting a page drops too few of its rows to pay.
+/// With a higher limit, sorting a page drops too few of its rows to be worthwhile.
 const TOP_N_MAX: u64 = 1000;
 
-/// What one execution of a query has the replicas do.
+/// The work that one execution of a query pushes down to the replicas.
 pub(crate) struct ScanPushdown {
-    /// The program.
+    /// The encoded pushdown plan.
     pub(crate) encoded: Bytes,
-    /// The program without key filters.
+    /// The pushdown plan without key filters.
     unfiltered: Bytes,
     spec: Pushdown,
     keyed: bool,
@@ -29,14 +29,14 @@ pub(crate) struct ScanPushdown {
 }
 
 impl ScanPushdown {
-    /// For a query with this LIMIT and OFFSET together; `None` if all of it is done here.
+    /// `limit` is the sum of LIMIT and OFFSET. Returns `None` if nothing is pushed down.
     pub(crate) fn new(plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
         let scope = run.scope();
         let spec = pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
         ScanPushdown::of(spec, plan, run, limit)
     }
 
-    /// For a query that is to get key filters, which are worth a program by themselves.
+    /// As [`Self::new`], for a query that will get key filters. Those justify a pushdown plan by themselves.
     pub(super) fn for_key_filters(plan: &SelectPlan, run: &Frame<'_>) -> Option<ScanPushdown> {
         let scope = run.scope();
         let spec = possible_pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
@@ -59,7 +59,7 @@ impl ScanPushdown {
         self.encoded.len() > self.unfiltered.len()
     }
 
-    /// Has the replicas drop the rows whose column at `place` is not in `filter`.
+    /// Makes the replicas drop the rows whose column at `place` is not in `filter`.
     pub(super) fn add_key_filter(&mut self, place: usize, filter: &KeyFilter) -> Result<(), Error> {
         self.encoded = filter.add_to(&self.encoded, place)?;
         Ok(())
@@ -70,23 +70,24 @@ impl ScanPushdown {
         (self.spec.conditions > 0).then(|| self.unfiltered.clone())
     }
 
-    /// Whether what comes back are groups.
+    /// Whether the replicas return partial groups instead of rows.
     pub(super) fn returns_groups(&self) -> bool {
         self.spec.groups
     }
 
-    /// The conditions that rows which come back have not met yet.
+    /// The conditions that were not pushed down, and have yet to be checked.
     pub(super) fn remaining_conditions<'p>(&self, plan: &'p SelectPlan) -> &'p [Expr] {
         &conditions(&plan.filter)[self.spec.conditions..]
     }
 
-    /// The rows that came back, as expressions see them.
+    /// Decodes the rows that the replicas returned.
     pub(crate) fn rows(&self, output: &[u8]) -> Result<Vec<Row>, Error> {
         pushdown_plan::rows(output, self.width, &self.spec.projection, self.keyed)
     }
 }
 
-/// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered here: as much of the filter as can travel.
+/// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered on the gateway: the leading parts
+/// of the filter that can be pushed down.
 pub(crate) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>) -> Option<Bytes> {
     let all = conditions(filter);
     let (scope, replicas) = (run.scope(), run.context.grid_semantics());
@@ -136,7 +137,7 @@ fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, run: &Frame<'_>, 
         },
         _ => OutputSpec::Rows { projection: &spec.projection, keyed: is_keyed(access) },
     };
-    // Every row that comes is a row of the answer only if nothing is asked of it any more.
+    // The replicas can stop at the limit only if no later stage drops or reorders rows.
     let limit = limit.filter(|_| plan.is_streaming() && spec.conditions == all.len());
     let parts = PushdownSpec {
         codec: &access.codec,

@@ -23,7 +23,7 @@ use crate::logical::routine_call::Callee;
 use crate::storage::{Placement, RangeRows, RangeScan, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
 use crate::value::{Row, Value};
 
-/// The keys or ranges of one request to storage, at most.
+/// The limit on the keys or ranges of one request to storage.
 pub(crate) const KEYS_AT_ONCE: usize = 1000;
 /// The rows that a batched request asks of a range without a limit. A longer range goes on as a scan of its own.
 pub(super) const RANGE_ROWS: u32 = 128;
@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The reader of a table: that of its `past`, if it is read AS OF SYSTEM TIME.
+    /// The reader for a table: the `past` transaction if the table is read AS OF SYSTEM TIME, and otherwise this one.
     pub(super) fn or_historical<'s>(&'s mut self, past: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
         match (past, self) {
             (past, Reader::Metered(inner, meter)) => {
@@ -276,13 +276,13 @@ impl Batcher {
         }
     }
 
-    /// A run may have been dropped meanwhile, so a reply that nobody receives is no error.
+    /// Sends the queued requests. A run may have been dropped meanwhile, so a reply without a receiver is no error.
     async fn flush(&self, run: &Run, reader: &mut Reader<'_>) -> Result<(), Error> {
         let calls = std::mem::take(&mut self.queue().calls);
         let ctes = std::mem::take(&mut self.queue().ctes);
         let waits = std::mem::take(&mut self.queue().waits);
         if !calls.is_empty() || !ctes.is_empty() || !waits.is_empty() {
-            // The reads wait, so that those which follow the calls can join them.
+            // Queued reads are postponed, so that the reads which follow these calls can join their batch.
             for (wait, reply) in waits {
                 drop(reply.send(reader.wait(wait).await?));
             }
@@ -371,7 +371,7 @@ impl RangeReader {
         RangeScan { ranges, reverse: scan.reverse, rows_max, short: scan.short, client: scan.client }
     }
 
-    /// Moves behind rows that were read from the beginning of its range.
+    /// Advances past rows that were read from the beginning of the range.
     pub(crate) fn skip(&mut self, first: &RangeRows) {
         (self.may_batch, self.done) = (false, first.complete);
         self.widen();
@@ -383,7 +383,7 @@ impl RangeReader {
         self.done |= self.scan.range.is_empty();
     }
 
-    /// A further page is asked for only if the last one was not enough.
+    /// Raises the page size: a further page is requested only if the last one was not enough.
     fn widen(&mut self) {
         self.scan.limit = self.scan.limit.map(|limit| limit.saturating_mul(4));
     }

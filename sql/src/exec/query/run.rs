@@ -21,11 +21,12 @@ pub struct Run {
     pub context: StatementContext,
     /// Values of the parameters, of the plan's types.
     pub parameters: Vec<Value>,
-    /// What was worked out first.
+    /// The results of the plan's init plans, in order.
     pub init_plan_results: Vec<ExecParam>,
     /// Bytes that each stage may hold.
     pub work_memory: usize,
-    /// Whether it can be left to the commit to find keys that are taken: that is part of the statement, and is repeated if it loses.
+    /// Whether the statement includes its commit, and is retried if that fails. Duplicate keys can then be left for the
+    /// commit to find.
     pub commits: bool,
     /// The CTEs, and the inputs of correlated plans, that are read once and kept.
     pub materialized: Materialized,
@@ -56,13 +57,14 @@ impl Run {
         }
     }
 
-    /// Whether it must go through [`run_parts`], which checks constraints only after its mark is dropped.
+    /// Whether the plan must go through [`run_parts`](crate::exec::dml::parts::run_parts), which checks constraints
+    /// only after its write mark is dropped.
     pub(crate) fn has_parts(&self) -> bool {
         let Plan { shared_storage, effects, body, .. } = &*self.plan;
         shared_storage.is_some() || (effects.calls_routines && effects.writers > 0 && !matches!(body, Body::CopyIn(_)))
     }
 
-    /// What expressions are evaluated with.
+    /// The scope in which the plan's expressions are evaluated.
     pub fn scope(&self) -> Scope<'_> {
         Scope {
             context: &self.context,

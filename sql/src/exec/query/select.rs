@@ -1,4 +1,4 @@
-//! The stages of a query over the rows of its source.
+//! Runs the stages of a SELECT over the rows of its source: filter, locks, grouping, output, DISTINCT, sort and LIMIT.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -28,29 +28,29 @@ use crate::value::{Row, row_memory};
 
 /// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
 const TOP_SLACK: usize = 2;
-/// Below so many rows dropping is not worth it, unless they are large.
+/// Dropping surplus rows is not worthwhile below this many, unless they are large.
 const TOP_ROWS_MIN: usize = 4096;
 
 /// Rows that are kept beyond a LIMIT, in case the first ones cannot be locked.
 const SPARE_ROWS_MIN: usize = 8;
 
-/// Whether a sorted result that is held should be cut to its first rows now.
+/// Whether the rows buffered for a sort should be cut to the first `wanted` now.
 fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Frame<'_>) -> bool {
     rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_ROWS_MIN || held > run.work_memory)
 }
 
-/// A piece of what a query reads.
+/// A batch from the source of a query.
 enum Batch {
     /// Rows for which WHERE holds.
     Rows(Vec<Row>),
-    /// Groups of such rows, as a program gives them.
+    /// Partial groups of such rows, as the replicas return them.
     Groups(Bytes),
 }
 
-/// A query under way.
+/// A query in progress.
 pub struct SelectStream {
     source: SourceState,
-    /// What is done where the rows are read.
+    /// The work that is pushed down to the replicas.
     pushdown: Option<ScanPushdown>,
     /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
     is_pushdown_deferred: bool,
@@ -73,15 +73,16 @@ pub struct SelectStream {
 }
 
 impl SelectStream {
-    /// A query at its beginning.
+    /// Starts a query.
     ///
     /// # Errors
-    /// 2201W and 2201X for negative limits; what evaluating key values reports.
+    /// 2201W and 2201X for negative limits; the errors of evaluating key values.
     pub fn new(plan: &SelectPlan, run: &Run) -> Result<SelectStream, Error> {
         SelectStream::start(plan, &Frame::new(run), None)
     }
 
-    /// A query of which `hint` rows are expected to be read, if not all. That sizes the first requests to storage.
+    /// Starts a query of which `hint` rows are expected to be read, if not all. That sizes the first requests to
+    /// storage.
     ///
     /// # Errors
     /// As [`SelectStream::new`].
@@ -117,7 +118,7 @@ impl SelectStream {
     /// The next rows; `None` at the end. Never an empty batch.
     ///
     /// # Errors
-    /// What evaluation and reading report; 53200.
+    /// The errors of evaluating and reading; 53200.
     pub async fn next(
         &mut self,
         plan: &SelectPlan,
@@ -215,13 +216,13 @@ impl SelectStream {
         self.done || (self.unprojected.len() == 0 && is_read())
     }
 
-    /// Whether it sorts rows that it locks one by one as its consumer, which has a LIMIT, asks for them.
+    /// Whether the stream sorts its rows first, and then locks only those that a consumer with a LIMIT requests.
     fn sorts_before_locking(&self, plan: &SelectPlan) -> bool {
         matches!((&self.source, &plan.source), (SourceState::Table(reader), Source::Table(access))
             if self.hint.is_some() && reader.needs_locking(access))
     }
 
-    /// How many rows LIMIT still lets through, with those that OFFSET will take off.
+    /// The number of rows that LIMIT still allows, plus those that OFFSET will skip.
     fn wanted(&self) -> usize {
         self.left.map_or(usize::MAX, |left| usize::try_from(left.saturating_add(self.skip)).unwrap_or(usize::MAX))
     }
@@ -240,7 +241,7 @@ impl SelectStream {
         }
     }
 
-    /// The next rows of the source for which WHERE holds; locked, if the plan says so, and then looked at again.
+    /// The next rows of the source for which WHERE holds. If the plan locks them, WHERE is checked again afterwards.
     async fn filtered(
         &mut self,
         plan: &SelectPlan,
@@ -491,7 +492,7 @@ async fn next_unlocked(
     }
 }
 
-/// Locks rows in their order until as many as are `wanted` still fulfil WHERE. The others are left to whoever wants them.
+/// Locks rows in their order until `wanted` of them still satisfy WHERE. The rest stay unlocked for other transactions.
 async fn first_locked(
     left: &mut std::vec::IntoIter<FoundRow>,
     wanted: usize,
@@ -512,8 +513,8 @@ async fn first_locked(
     Ok(rows)
 }
 
-/// ORDER BY and LIMIT with locks: rows are sorted as they were found, and only then are the first ones locked. If too many of them are passed
-/// over, the table is gone through again for more.
+/// ORDER BY and LIMIT with locks. Rows are sorted unlocked, and only the first ones are then locked. If too many of
+/// those are skipped, the table is scanned again for more.
 async fn sorted_and_locked(
     wanted: usize,
     plan: &SelectPlan,
@@ -547,7 +548,7 @@ async fn first_sorted(
     run: &Frame<'_>,
     storage: &mut Reader<'_>,
 ) -> Result<Vec<FoundRow>, Error> {
-    // With what is worked out of each, for its sort keys.
+    // Each row with its projection, which has its sort keys.
     let mut first: Vec<(Row, FoundRow)> = Vec::new();
     let memory = |first: &[(Row, FoundRow)]| -> usize {
         first.iter().map(|(keys, found)| row_memory(keys) + row_memory(&found.row)).sum()
@@ -574,7 +575,7 @@ async fn first_sorted(
     Ok(first.into_iter().map(|(_, found)| found).collect())
 }
 
-/// Those rows for which a condition holds.
+/// The rows for which `filter` holds.
 pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, run: &Frame<'_>) -> Result<Vec<FoundRow>, Error> {
     let scope = run.scope();
     let mut kept = Vec::with_capacity(found.len());
@@ -595,7 +596,7 @@ fn project(plan: &SelectPlan, run: &Frame<'_>, rows: Vec<Row>) -> Result<Vec<Row
     Ok(output)
 }
 
-/// The same for as many of them as make a batch. It evaluates no more than `demand`.
+/// As [`project`], for one batch of the rows. Volatile expressions are evaluated for no more than `demand` rows.
 fn project_some(
     plan: &SelectPlan,
     run: &Frame<'_>,

@@ -1,4 +1,4 @@
-//! Where rows come from: pieces of tables, series, lists.
+//! The sources of a query's rows: tables, series, lists of values, CTEs, subqueries and operators.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
-/// Most keys that IN lists may multiply to.
+/// The limit on the keys that the product of IN lists may yield.
 pub(crate) const KEYS_MAX: usize = 100_000;
 
 /// A row found in a table, decoded, with its key.
@@ -76,7 +76,7 @@ impl FoundRow {
     }
 }
 
-/// All rows of a table, for those who have no plan.
+/// Scans all rows of a table, for callers that have no plan.
 pub(crate) struct TableRows {
     access: Access,
     pages: Pages,
@@ -93,7 +93,7 @@ impl TableRows {
     }
 }
 
-/// The place in a source.
+/// The execution state of a [`Source`].
 pub(crate) enum SourceState {
     OneRow(bool),
     Values(usize),
@@ -101,7 +101,7 @@ pub(crate) enum SourceState {
     Rows(std::vec::IntoIter<Row>),
     /// A system table whose rows have not been computed yet.
     Virtual(Option<Box<Selection>>),
-    /// Kept rows, and how many have been given.
+    /// Materialized rows, and the number returned so far.
     Materialized(Arc<Vec<Row>>, usize),
     Cte(CteReader),
     Table(TableReader),
@@ -222,7 +222,7 @@ impl SourceState {
                         *series = None;
                     }
                     if values.len() == BATCH_ROWS {
-                        // It waits for nothing, and may have thousands of millions of values.
+                        // A series never waits, and may have billions of values.
                         crate::cancel::yield_now().await;
                     }
                     Ok(Some(values.into_iter().map(|value| vec![value]).collect()))
@@ -265,15 +265,15 @@ impl SourceState {
     }
 }
 
-/// A piece of a scan with a program.
+/// A page of a scan with a pushdown plan.
 pub(crate) enum PushdownPage {
-    /// Rows as they are stored: the program was not run.
+    /// Rows as they are stored: the pushdown plan was not run.
     Stored(Vec<Row>),
-    /// What the program gave.
+    /// The output of the pushdown plan.
     Output(Bytes),
 }
 
-/// Reads a table by the way that the plan chose.
+/// Reads a table by the access path that the plan chose.
 pub(crate) enum TableReader {
     Keys(std::vec::IntoIter<(Placement, Bytes)>, ReadMode),
     Scan(RangeReader),
@@ -311,7 +311,7 @@ impl TableReader {
             }
             Path::Keys(values) => {
                 let keys = keys(access, values, run)?;
-                // Under a LIMIT most may not be wanted.
+                // Under a LIMIT most of the rows may not be needed, so they are locked later.
                 let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
                 Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
             }
@@ -367,7 +367,8 @@ impl TableReader {
         }
     }
 
-    /// The next rows, not yet filtered; `None` at the end. Rows found by key are locked if the plan says so; those of a scan are not.
+    /// The next rows, not yet filtered; `None` at the end. Rows read by key are locked if the plan asks for it. Scanned
+    /// rows never are.
     pub(crate) async fn next(
         &mut self,
         access: &Access,
@@ -405,7 +406,7 @@ impl TableReader {
         }
     }
 
-    /// The next rows, or what the scan's program made of them; `None` at the end.
+    /// The next rows, or the output of the pushdown plan for them; `None` at the end.
     pub(super) async fn next_page(
         &mut self,
         access: &Access,
@@ -484,7 +485,7 @@ pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
     Ok(row)
 }
 
-/// All keys that the values of the key columns make, without repetition, in order.
+/// The distinct keys that the values of the key columns combine to, in order.
 fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
     let scope = run.scope();
     let table = &access.table;
@@ -529,7 +530,7 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(
     made.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into()))).collect()
 }
 
-/// The range of keys and where to look; `None` if a bound is NULL.
+/// The range of keys to scan, and its placement; `None` if it is empty or a bound is NULL.
 fn key_range(
     access: &Access,
     range: &RangePath,

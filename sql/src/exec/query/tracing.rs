@@ -1,7 +1,7 @@
 //! Records the accesses of a sampled transaction for the placement advisor.
 //!
 //! An access names the key columns that it binds, whatever the table's present distribution. Recording never fails a
-//! statement and calls no routine: a value that cannot be had counts as unknown.
+//! statement and calls no routine: a value that cannot be computed counts as unknown.
 
 use super::Frame;
 use crate::catalog::{IndexPlacement, Table};

@@ -157,7 +157,7 @@ impl<'a> Invocation<'a> {
         self.context.nesting.read_point.as_ref().and_then(|point| point.mark()).or(self.outer_mark)
     }
 
-    /// Takes over the changes that any statement has made to the settings and the catalog.
+    /// Adopts the changes that any statement has made to the settings and the catalog.
     pub(super) fn refresh(&mut self) {
         let context = &mut self.context;
         if let Some(catalog) = context.top_level.changed_catalog() {

@@ -134,7 +134,7 @@ fn nested_part(plan: &Plan) -> Result<&NestedPlan, Error> {
 }
 
 impl Invocation<'_> {
-    /// The authorized plan of a statement, under a catalog that may be relied on.
+    /// The authorized plan of a statement, under a catalog that is confirmed to be current enough.
     pub(crate) async fn plan(
         &mut self,
         statement: &NestedStatement,
@@ -331,7 +331,7 @@ impl Invocation<'_> {
         Ok(Run::within(plan.clone(), context, nested.parameters(variables)))
     }
 
-    /// Validates the reads that an error rests on, unless the top-level statement will.
+    /// Validates the reads that an error depends on, unless the top-level statement will.
     async fn validated<T>(&mut self, result: Result<T, Error>, has_own_view: bool) -> Result<T, Error> {
         let is_due = (has_own_view || self.context.nesting.in_subtransaction)
             && self.context.session_state.coordination.awaited_lock().is_none();
@@ -404,7 +404,7 @@ impl Invocation<'_> {
         notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
         let outcome = outcome?;
         if let Some(Statement::Ddl(ddl)) = utility {
-            // Its own use of a table is no obstacle.
+            // The statement's own use of a table must not count as a conflict.
             run.context.nesting.read_point = None;
             let catalog = self.transaction.catalog().read().await?;
             if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog, None) {
@@ -473,7 +473,7 @@ impl Invocation<'_> {
     }
 }
 
-/// Whether reading ahead would be noticed.
+/// Whether reading ahead would have visible effects.
 fn is_fetched_lazily(plan: &Plan) -> bool {
     plan.effects.has_effects_per_row() || plan.effects.uses_sequences || plan.effects.may_wait
 }

@@ -125,7 +125,7 @@ impl Sorter {
         if self.rows.len() < BATCH_ROWS { Ok(()) } else { check_interrupt() }
     }
 
-    /// Writes the sorted rows as a run. `run_bytes` is the memory that it has turned out to have.
+    /// Writes the sorted rows as a run. `run_bytes` is the memory that the sort could use before it had to spill.
     fn spill(&mut self, run_bytes: usize, context: &impl SpillContext) -> Result<(), Error> {
         let mut run = Spool::on_disk(context.spool_space());
         std::mem::take(&mut self.rows).into_iter().try_for_each(|row| run.push(row))?;
@@ -181,7 +181,7 @@ struct Input {
 }
 
 impl Merge {
-    /// Puts a run at the place of its first row, unless it has ended.
+    /// Inserts a run at the position of its first row, unless it has ended.
     fn insert(&mut self, mut input: Box<Input>) -> Result<(), Error> {
         if let ([], Some(rest)) = (input.rows.as_slice(), &mut input.rest) {
             input.rows = rest.next_batch()?.unwrap_or_default().into_iter();

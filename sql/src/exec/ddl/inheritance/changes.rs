@@ -28,7 +28,7 @@ fn changed_everywhere(operation: &AlterOperation) -> Option<(&str, &'static str)
     }
 }
 
-/// The changes of a table that its children cannot tell from its new definition.
+/// The changes of a table that its children cannot derive from its new definition.
 struct Changes<'a> {
     dropped_checks: Vec<&'a str>,
     /// The columns that have become NOT NULL. A child may allow NULL in others.
@@ -118,7 +118,8 @@ impl Editor<'_> {
         }
         let (catalog, old) = (self.catalog(), self.table(id));
         let child_tables = if only { Vec::new() } else { catalog.child_tables_of(&old) };
-        // Columns go from the heirs first, because their defaults may use a sequence that goes with the parent's.
+        // The children drop their columns first, because their defaults may use a sequence that is dropped with the
+        // parent's column.
         for operation in operations.iter().filter(|_| !only) {
             if let AlterOperation::DropColumn { name, cascade, .. } = operation {
                 self.drop_from_child_tables(&old, name, *cascade).await?;
@@ -151,7 +152,7 @@ impl Editor<'_> {
         self.update_children(id, &changes).await
     }
 
-    /// Drops a column from the heirs that have it only through `table`.
+    /// Drops a column from the child tables that inherit it only through `table`.
     async fn drop_from_child_tables(&mut self, table: &Table, name: &str, cascade: bool) -> Result<(), Error> {
         let catalog = self.catalog();
         let (child_tables, mut losing) = (catalog.child_tables_of(table), BTreeSet::from([table.id]));

@@ -25,7 +25,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 pub(super) struct Scope {
     only: bool,
     cascade: bool,
-    /// It names the table, and does not merely follow a change of another object.
+    /// The statement names the table, and does not merely follow a change of another object.
     is_direct: bool,
 }
 
@@ -162,7 +162,7 @@ fn check_partitioned_parts(table: &Table, level: FeatureLevel) -> Result<(), Err
 }
 
 impl Editor<'_> {
-    /// Brings the partition trees in line with the changes of a statement since `before`, or refuses those.
+    /// Propagates the changes of a statement since `before` through the partition trees, or refuses them.
     pub(in crate::exec::ddl) async fn maintain_partitions(&mut self, ddl: &Ddl, before: &Catalog) -> Result<(), Error> {
         let changed = BTreeSet::from_iter(self.catalog().changed_since(before));
         for old in changed.iter().filter_map(|id| before.table_by_id(*id)) {

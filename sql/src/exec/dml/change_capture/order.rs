@@ -34,7 +34,7 @@ pub(crate) struct KeyMoves {
 #[derive(Clone, Copy, PartialEq)]
 enum Visit {
     Pending,
-    /// It waits for the changes that free its keys.
+    /// The change waits for those that free its keys.
     Open,
     Done,
 }
@@ -47,12 +47,12 @@ impl KeyMoves {
         }
     }
 
-    /// Notes that it gives one up.
+    /// Notes that the row which is being changed frees a unique key.
     pub(crate) fn note_freed(&mut self, key: &[u8]) {
         self.freeing.push(xxh3_64(key));
     }
 
-    /// Notes that its entry in an exclusion constraint changes.
+    /// Notes that the row's entry in an exclusion constraint changes.
     pub(crate) fn note_excluded(&mut self, is_insert: bool, is_delete: bool) {
         let matters = if is_insert { self.watches_inserts } else { !is_delete || self.must_hold() };
         if matters && self.excluded.last() != Some(&self.count) {
@@ -77,7 +77,7 @@ impl KeyMoves {
         frees || self.excluded.last() == Some(&number)
     }
 
-    /// The steps for the held changes, by their numbers. Forgets those.
+    /// The steps in which to log the buffered changes, each with the number of its change. Resets the state.
     pub(super) fn take_order(&mut self) -> Vec<(usize, Step)> {
         let moves = std::mem::replace(self, KeyMoves { watches_inserts: self.watches_inserts, ..KeyMoves::default() });
         let (mut visits, mut is_split) = (vec![Visit::Pending; moves.count], vec![false; moves.count]);

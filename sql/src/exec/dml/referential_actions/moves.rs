@@ -50,7 +50,7 @@ impl MovedRows {
         Ok(MovedRows { ancestor, rows })
     }
 
-    /// Inserts them into their new partitions. Returns what follows from that, by the ids of those.
+    /// Inserts the rows into their new partitions. Returns the checks that this requires, by partition id.
     pub(crate) async fn insert(
         self,
         mut firing: Option<Firing<'_>>,

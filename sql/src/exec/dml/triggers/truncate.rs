@@ -1,4 +1,4 @@
-//! The triggers of TRUNCATE. They fire around the DDL, so that their statements meet no half-edited catalog.
+//! The triggers of TRUNCATE. They fire around the DDL, so that their statements never see a half-edited catalog.
 
 use std::sync::Arc;
 

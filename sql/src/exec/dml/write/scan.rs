@@ -43,7 +43,7 @@ pub(super) async fn next_locked(
         values.push(stored.value);
     }
     let lock = RowLock::for_change(!plan.is_update());
-    // As of a mark, the scan does not see the newest own writes.
+    // A scan that reads as of a write mark does not see the transaction's newest writes.
     let unchanged = if transaction.marks().read_mark().is_none() {
         transaction.row_locks().lock_scanned(&keys, lock.strength).await?
     } else {

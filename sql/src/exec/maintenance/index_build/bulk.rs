@@ -1,8 +1,8 @@
 //! The bulk path of an index build: derives entries from a snapshot, sorts them, and loads them without locks (rule 29,
 //! bulk backfill).
 //!
-//! It decides nothing that is in doubt. A row whose entry cannot be computed, occurs twice or has a key that others
-//! have used is returned to the caller, who locks and rereads it with [`Build::add`].
+//! It handles only the certain cases. If a row's entry cannot be computed, occurs twice, or has a key that another
+//! transaction has used, the row is returned to the caller, which locks and rereads it with [`Build::add`].
 
 use bytes::Bytes;
 use futures::future::join;
@@ -73,7 +73,7 @@ impl Build {
 }
 
 impl BulkLoad {
-    /// Makes room for more pages. While it returns `true`, it must be called again.
+    /// Frees memory for more pages. While it returns `true`, it must be called again.
     pub(crate) async fn spill_chunk(&mut self) -> bool {
         let has_more = self.sort.spill_chunk();
         if has_more {
@@ -123,7 +123,7 @@ impl BulkLoad {
         }
         let RowScan { table, transaction } = &mut self.row_scan;
         let sort_next = async {
-            // Lets the batches leave first.
+            // Lets the batches be sent first.
             yield_now().await;
             self.sort.next_chunk()
         };

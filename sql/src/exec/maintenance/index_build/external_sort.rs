@@ -1,8 +1,11 @@
 //! Sorts more rows or index entries than fit into memory: spills full runs to one temporary file, and merges them.
 //!
 //! Stores take ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their files
-//! do not overlap. Spilling is therefore only an optimization. If it fails, the sort is full, and the caller writes
-//! its records and begins another pass.
+//! do not overlap. Spilling is therefore only an optimization. If it fails, the sort is full, and the caller writes its
+//! records and begins another pass.
+//!
+//! The sort of queries, [`Sorter`](crate::exec::spill::Sorter), does not fit here. It loses rows when a spill fails,
+//! sorts a whole run without yielding, and allocates each row separately.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -128,7 +131,7 @@ impl ExternalSort {
         pass.state == State::Spilling
     }
 
-    /// Whether [`Self::spill_chunk`] could not make room, so that all records must be taken before more are added.
+    /// Whether [`Self::spill_chunk`] could not free memory, so that all records must be taken before more are added.
     pub(crate) fn is_full(&self) -> bool {
         self.pass.state == State::Full
     }

@@ -1,4 +1,4 @@
-//! A bounded run of rows or index entries, which come in any order and leave in key order.
+//! A bounded run of rows or index entries, which are added in any order and returned in key order.
 
 use std::cmp::Ordering;
 
@@ -50,7 +50,7 @@ pub(super) struct SortedRun {
 }
 
 impl SortedRun {
-    /// Whether it should be emptied before more is added: also earlier if others need the memory.
+    /// Whether the run should be emptied before more is added. That is so earlier if the instance is short of memory.
     pub(super) fn is_full(&self, bytes_max: usize) -> bool {
         self.bytes >= bytes_max
             || self.items.len() >= RUN_RECORDS

@@ -23,13 +23,13 @@ pub(crate) async fn sequences(
 ) -> Result<Vec<String>, Error> {
     let database = &*context.database;
     let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
-    // A rollback to the last epoch loses no block, because each block is followed by an epoch before its first use.
+    // A rollback to the last epoch loses no reserved range: an epoch follows each reservation before its first use.
     let has_lost_blocks = database.sequences().has_lost_replica_set();
-    // The bounds of a revived set may lag as far as its counters.
+    // The bounds in a set that was restarted from a survivor may lag as far as its counters.
     let has_intact_set = !(0..SLOTS).all(lost);
     let (mut unbounded, mut exhausted) = (Vec::new(), Vec::new());
     for sequence in catalog.sequences().filter(|sequence| is_counted_in(sequence, lost)) {
-        // First, so that no gateway gives out more of its block while the columns are read.
+        // This comes first, so that no gateway uses more of its cached range while the columns are read.
         restore(database, sequence, None).await?;
         let steps @ SequenceParams { increment, min, max, cycle, .. } = sequence.params;
         let stored = if has_lost_blocks { database.sequences().sequence_bound(sequence.counter).await? } else { None };

@@ -92,7 +92,7 @@ impl State {
         self.buffer.is_some()
     }
 
-    /// Adds one row, and returns the bytes that it holds more than before.
+    /// Adds one row, and returns the growth of its memory in bytes.
     #[inline]
     pub(super) fn update(&mut self, call: &AggregateCall, inputs: &[Value]) -> Result<usize, Error> {
         if inputs.is_empty() {
@@ -117,7 +117,7 @@ impl State {
         Ok(held + self.accumulator.memory().saturating_sub(before))
     }
 
-    /// Adds a replica's partial state, and returns the bytes that it holds more than before.
+    /// Adds a replica's partial state, and returns the growth of its memory in bytes.
     pub(super) fn merge(&mut self, saved: &[Value]) -> Result<usize, Error> {
         let before = self.accumulator.memory();
         self.accumulator.merge(saved)?;
@@ -129,7 +129,7 @@ impl State {
         self.buffer.as_ref().is_some_and(|buffer| buffer.seen.contains(&inputs[..call.arguments.len()]))
     }
 
-    /// Gives up the inputs that wait for ORDER BY.
+    /// Takes out the inputs that were buffered for ORDER BY.
     pub(super) fn take_unsorted(&mut self) -> Vec<Row> {
         self.buffer.take_if(|buffer| !buffer.unsorted.is_empty()).map_or_else(Vec::new, |buffer| buffer.unsorted)
     }

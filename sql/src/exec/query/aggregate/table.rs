@@ -22,7 +22,7 @@ use crate::logical::relational::AggregateCall;
 use crate::pushdown_plan::PartialGroup;
 use crate::value::{Row, Value, row_memory};
 
-/// Guesses at the memory of a group besides its key, and of one aggregate's state.
+/// Estimates of the memory of a group besides its key, and of one aggregate's state.
 const GROUP_BYTES: usize = 48;
 const STATE_BYTES: usize = 96;
 

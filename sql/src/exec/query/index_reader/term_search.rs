@@ -23,11 +23,11 @@ use crate::storage::{Placement, RangeRows, RangeScan};
 
 const FIRST_PAGE: u32 = 32;
 const PAGE_MAX: u32 = 2048;
-/// Reading so many entries costs about as much as fetching one row.
+/// Reading this many entries costs about as much as fetching one row.
 const ENTRIES_PER_ROW: usize = 8;
 /// An OR of more terms than this is collected and sorted, because each step of a merge looks at every cursor.
 const MERGED_TERMS_MAX: usize = 64;
-/// A cursor that has collected so many entries gives up, and no longer restricts the search.
+/// A cursor that has collected this many entries gives up, and no longer restricts the search.
 const COLLECTED_MAX: usize = 200_000;
 /// The steps between two checks for an interrupt, times the number of cursors.
 const STEPS_AT_ONCE: usize = 20_000;
@@ -85,7 +85,7 @@ impl Cursor {
 
     /// Whether a further page is likely to cost less than fetching the candidates that it would rule out.
     fn is_worth_reading(&self, step: usize) -> bool {
-        // Ranges rule out nothing until their end, so they are read as the candidates pay for it.
+        // Ranges rule out nothing until they are read completely, so they are read in proportion to the candidates.
         let until = if let Unread::Term(_) = self.unread { self.passed_at } else { step };
         until.saturating_sub(self.read_at) * ENTRIES_PER_ROW >= self.page_entries
     }

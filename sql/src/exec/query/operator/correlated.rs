@@ -1,4 +1,4 @@
-//! Running a correlated plan for a batch of outer rows.
+//! Runs a correlated plan for a batch of outer rows.
 //!
 //! All runs start together and read their first rows with shared requests ([`Batcher`]). That finishes most of them. A
 //! run with many rows is left open, and its consumer reads the rest when it gets there, so memory stays bounded.
@@ -89,7 +89,7 @@ impl Probe {
 /// The runs for a batch of outer rows.
 pub(super) struct Probes {
     pub probes: Vec<Probe>,
-    /// By outer row: the place of its run. Rows with equal arguments share one if the plan allows.
+    /// By outer row: the index of its run. Rows with equal arguments share one if the plan allows.
     pub probe_indexes: Vec<usize>,
 }
 

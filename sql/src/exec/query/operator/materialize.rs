@@ -1,4 +1,4 @@
-//! Keeping the rows of an uncorrelated plan for all runs of a correlated one.
+//! Keeps the rows of an uncorrelated plan for all runs of a correlated one.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

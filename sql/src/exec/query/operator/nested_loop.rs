@@ -11,7 +11,7 @@ use crate::value::{Row, Value};
 pub(crate) struct State {
     pub(super) outer: SelectStream,
     size: BatchSize,
-    /// The outer rows of the current batch, each with the place of its run.
+    /// The outer rows of the current batch, each with the index of its run.
     batch: VecDeque<(Row, usize)>,
     /// `None` for a run that was too long to keep.
     probes: Vec<Option<Probe>>,

@@ -16,7 +16,7 @@ pub(crate) struct State {
 }
 
 enum Elements {
-    /// An array or NULL, and the place of the next element.
+    /// An array or NULL, and the index of the next element.
     Array(Value, usize),
     /// `None` after its last value.
     Series(Option<Series>),

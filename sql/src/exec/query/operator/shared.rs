@@ -1,4 +1,4 @@
-//! Reading the rows of equal plans once per statement.
+//! Reads the rows of identical plans only once per statement.
 
 use std::sync::Arc;
 

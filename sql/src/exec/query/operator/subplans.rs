@@ -1,7 +1,7 @@
-//! Evaluating expressions that contain subqueries, for a batch of rows at a time.
+//! Evaluates expressions that contain subqueries, for a batch of rows at a time.
 //!
-//! CASE, COALESCE, AND and OR narrow the selection of rows from one operand to the next, so a subquery runs only for the
-//! rows that reach it, and for all of those together.
+//! CASE, COALESCE, AND and OR narrow the selection of rows from one operand to the next, so a subquery runs only for
+//! the rows that reach it, and for all of those together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::exec::rows::memory;
 use crate::physical::operator::{Subplan, SubplanExpr, SubplanKind, Subplans};
 use crate::value::{Array, Row, Value, row_memory};
 
-/// Results are remembered for later batches until they take this much.
+/// Results are cached for later batches until they take this many bytes.
 const CACHE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct State {

@@ -1,6 +1,6 @@
 //! The sorted rows of one window partition, and its peer groups.
 //!
-//! A large partition is on disk. Each call reads it at a few places that move steadily, so a small cache of blocks
+//! A large partition is on disk. Each call reads it at a few positions that move steadily, so a small cache of blocks
 //! serves nearly all reads.
 
 use std::ops::Range;
@@ -11,7 +11,8 @@ use crate::exec::query::bitmap::Bitmap;
 use crate::exec::spill::Spool;
 use crate::value::{Row, Value};
 
-/// The places at which one call reads: both ends of its frame, and the rows that it adds before and after an exclusion.
+/// The positions at which one call reads: both ends of its frame, and the rows that it adds before and after an
+/// exclusion.
 const BLOCKS_PER_CALL: usize = 4;
 
 pub(super) struct Partition {

@@ -1,4 +1,4 @@
-//! The place that each running routine has reached, for CONTEXT lines and PG_CONTEXT.
+//! The position that each running routine has reached, for CONTEXT lines and PG_CONTEXT.
 //!
 //! The future of a routine is polled inside the poll of its caller. So the callers of the running routine are exactly
 //! those whose polls are in progress on this thread.
@@ -18,7 +18,7 @@ thread_local! {
     static CALLS: RefCell<Vec<Arc<Location>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A place in a body.
+/// A position in a routine's body.
 #[derive(Clone, Default)]
 pub(super) struct Place {
     /// Zero outside the statements.
@@ -31,7 +31,7 @@ pub(super) struct Place {
     sql: Option<Arc<str>>,
 }
 
-/// A running routine and its place. An error leaves the place where it arose.
+/// A running routine and its position. After an error, that is the position at which the error arose.
 pub(super) struct Location {
     compiled: Arc<Compiled>,
     place: Mutex<Place>,

@@ -26,7 +26,7 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// The flow behind the block or loop that this one leaves.
+    /// The flow after it has left one enclosing block or loop.
     fn outside(self) -> Flow {
         match self {
             Flow::Exit { levels: 0, .. } => Flow::Next,
@@ -166,7 +166,7 @@ impl Interpreter<'_, '_> {
         self.assign(slot, value, &ty).await
     }
 
-    /// Lets cancellation, timeouts and other tasks in. Every loop iteration calls it.
+    /// Checks for cancellation and timeouts, and yields to other tasks. Every loop iteration calls it.
     pub(super) async fn pause(&mut self) -> Result<(), Error> {
         self.iterations = self.iterations.wrapping_add(1);
         if self.iterations.is_multiple_of(ITERATIONS_PER_YIELD) {
@@ -175,7 +175,7 @@ impl Interpreter<'_, '_> {
         self.invocation.check_limits()
     }
 
-    /// Runs one iteration. Returns the flow behind the loop if that ends it.
+    /// Runs one iteration. If that ends the loop, returns the flow after the loop.
     pub(super) async fn iterate(&mut self, LoopBody { statement, body }: LoopBody<'_>) -> Result<Option<Flow>, Error> {
         let flow = self.statements(body).await?;
         self.location.set_statement(statement.line, statement.kind.name());

@@ -25,7 +25,7 @@ const NO_DATA_FOUND: SqlState = SqlState::new("P0002");
 const TOO_MANY_ROWS: SqlState = SqlState::new("P0003");
 const ONE_ROW_HINT: &str = "Make sure the query returns a single row, or use LIMIT 1.";
 
-/// Says in which statement an error arose: by its position if it has one, or else by a line of context.
+/// Adds the statement to an error: by its position if it has one, or else as a line of context.
 pub(super) fn in_statement(error: Error, text: &str) -> Error {
     if error.position.is_some() { error.within_query(text, 0) } else { error.with_context(statement_line(text)) }
 }
