@@ -21,10 +21,10 @@ impl Editor<'_> {
         &mut self,
         table: &mut Table,
         position: usize,
-        filling: Option<&ValueSource>,
+        value_source: Option<&ValueSource>,
     ) -> Result<(), Error> {
         let column = &mut table.columns[position];
-        match filling {
+        match value_source {
             None => {}
             Some(ValueSource::Default(text)) => {
                 column.default = Some(self.context.binder().default_to_store(text, column)?)

@@ -25,8 +25,8 @@ fn inherited_twice(parent: &Table) -> Error {
     Error::new(SqlState::DUPLICATE_TABLE, message)
 }
 
-fn default_text(filling: &ValueSource) -> Option<&str> {
-    if let ValueSource::Default(text) | ValueSource::Stored(text) = filling { Some(text) } else { None }
+fn default_text(value_source: &ValueSource) -> Option<&str> {
+    if let ValueSource::Default(text) | ValueSource::Stored(text) = value_source { Some(text) } else { None }
 }
 
 impl Editor<'_> {
@@ -101,7 +101,7 @@ impl Editor<'_> {
             known.not_null |= new.not_null;
             match (&known.value_source, new.value_source) {
                 (Some(old), Some(new)) if default_text(old) != default_text(&new) => drop(conflicts.insert(name)),
-                (None, filling) => known.value_source = filling,
+                (None, value_source) => known.value_source = value_source,
                 _ => {}
             }
         }

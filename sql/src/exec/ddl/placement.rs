@@ -102,11 +102,11 @@ impl Editor<'_> {
                 }
             }
         }
-        let may_have_twins = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
+        let allows_shadow_rows = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
         if self.is_automatic() {
             // Since the advisor chose the table, a user may have pinned it, or added an index that prevents an online
             // move.
-            if old.is_pinned || !may_have_twins {
+            if old.is_pinned || !allows_shadow_rows {
                 return Ok(());
             }
             new.is_pinned = false;
@@ -118,7 +118,7 @@ impl Editor<'_> {
         if rows_stay || old.is_partitioned() {
             return self.save(new);
         }
-        if !may_have_twins || !self.should_build_online(&old).await? {
+        if !allows_shadow_rows || !self.should_build_online(&old).await? {
             return self.rewrite(new, &[]).await;
         }
         self.renew_storage(&mut new).await?;

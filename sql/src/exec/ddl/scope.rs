@@ -96,10 +96,12 @@ pub(crate) fn creates_temporary(change: &Change, context: &StatementContext) -> 
 }
 
 fn names_other_objects(create: &CreateTable) -> bool {
-    let mut fillings = create.columns.iter().filter_map(|column| column.value_source.as_ref());
+    let mut value_sources = create.columns.iter().filter_map(|column| column.value_source.as_ref());
     !create.likes.is_empty()
         || create.columns.iter().any(|column| type_references::name_of(&column.ty).is_some())
-        || fillings.any(|filling| matches!(filling, ValueSource::Default(text) if !stored::relations(text).is_empty()))
+        || value_sources.any(
+            |value_source| matches!(value_source, ValueSource::Default(text) if !stored::relations(text).is_empty()),
+        )
 }
 
 async fn require_temporary_privilege(

@@ -51,7 +51,7 @@ pub(crate) struct PendingConstraintChecks {
 impl PendingConstraintChecks {
     /// Records the foreign key checks that a row change requires. Returns whether it removes a referenced key.
     pub(crate) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
-        let mut has_gone = false;
+        let mut removes_key = false;
         let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.column_values(columns, row)));
         for key in table.foreign_keys.iter().filter(|key| !key.is_unenforced) {
             if let [old, Some(new)] = both(&key.columns)
@@ -68,13 +68,13 @@ impl PendingConstraintChecks {
                 && !old.iter().any(Value::is_null)
                 && !table.disabled_foreign_keys.contains(&reference.foreign_key)
             {
-                let gone = self.removed.entry((reference.foreign_key, reference.child)).or_default();
-                gone.push((old, new));
-                check_pending_limit(gone.len())?;
-                has_gone = true;
+                let removed = self.removed.entry((reference.foreign_key, reference.child)).or_default();
+                removed.push((old, new));
+                check_pending_limit(removed.len())?;
+                removes_key = true;
             }
         }
-        Ok(has_gone)
+        Ok(removes_key)
     }
 
     /// Turns the deletion of `old` from a partition, which was noted last, into an update to `new` for the foreign
@@ -90,10 +90,10 @@ impl PendingConstraintChecks {
             let key = (reference.foreign_key, reference.child);
             let [old, new] = [old, new].map(|row| table.column_values(&reference.referenced, row));
             if catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
-                && let Some(gone) =
-                    self.removed.get_mut(&key).and_then(|gone| gone.last_mut()).filter(|gone| gone.0 == old)
+                && let Some(removed) =
+                    self.removed.get_mut(&key).and_then(|removed| removed.last_mut()).filter(|removed| removed.0 == old)
             {
-                gone.1 = Some(new);
+                removed.1 = Some(new);
             }
         }
         Ok(())
@@ -168,13 +168,14 @@ impl PendingConstraintChecks {
             for (table, mut pending_checks) in std::mem::take(&mut changed) {
                 pending_checks.skip_on_replica(table, context);
                 constraint_checks.extend(pending_checks.take_checks(table));
-                for ((constraint, child), gone) in pending_checks.removed {
+                for ((constraint, child), removed) in pending_checks.removed {
                     let link = context.catalog.link(child, constraint)?;
-                    let (updated, deleted): (Vec<RemovedKey>, _) = gone.into_iter().partition(|(_, new)| new.is_some());
+                    let (updated, deleted): (Vec<RemovedKey>, _) =
+                        removed.into_iter().partition(|(_, new)| new.is_some());
                     cycles.refuse_cycle(link, &updated)?;
                     let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
-                    for (action, gone) in steps.into_iter().filter(|(_, gone)| !gone.is_empty()) {
-                        let (old, new): (Vec<Row>, _) = gone.into_iter().unzip();
+                    for (action, removed) in steps.into_iter().filter(|(_, removed)| !removed.is_empty()) {
+                        let (old, new): (Vec<Row>, _) = removed.into_iter().unzip();
                         // The default may be the very key that was removed.
                         if matches!(action, Action::NoAction | Action::SetDefault) {
                             constraint_checks.push(ConstraintCheck {

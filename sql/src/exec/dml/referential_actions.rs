@@ -59,7 +59,7 @@ impl CycleDetector {
     /// 54000 if a key has changed in the same way before.
     pub(super) fn refuse_cycle(&mut self, Link { key, .. }: Link<'_>, updated: &[RemovedKey]) -> Result<(), Error> {
         if self.rounds > ROUNDS_BEFORE_CYCLE_CHECK
-            && !updated.iter().all(|gone| self.seen.insert((key.id, gone.clone())))
+            && !updated.iter().all(|removed| self.seen.insert((key.id, removed.clone())))
         {
             let message = format!("the update cascades in a cycle through foreign key \"{}\"", key.name);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
@@ -156,7 +156,7 @@ impl<'c> Actions<'c> {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // Earlier steps may delete or change up to this many of the children, less one.
+        // Earlier steps may remove as many children as they have found, so one more proves a violation.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
             Some(enough) => Purpose::Restrict { enough, of_parent: true },

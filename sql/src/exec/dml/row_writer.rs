@@ -262,8 +262,8 @@ impl RowWriter {
             Box::pin(self.change_entries(&target, [old, key.as_deref().zip(new)], change_kind, context, transaction))
                 .await?;
         }
-        if let Some(twins) = &target.shadow_target {
-            Box::pin(self.change_shadow_row(twins, old, key.as_deref().zip(new), change_kind, context, transaction))
+        if let Some(shadow) = &target.shadow_target {
+            Box::pin(self.change_shadow_row(shadow, old, key.as_deref().zip(new), change_kind, context, transaction))
                 .await?;
         }
         if let (Some(capture), Some(new)) = (&mut self.capture, captured) {
@@ -322,7 +322,7 @@ impl RowWriter {
 
     async fn change_shadow_row(
         &mut self,
-        twins: &ShadowTarget,
+        shadow: &ShadowTarget,
         old: Option<&FoundRow>,
         new: Option<KeyedRow<'_>>,
         change_kind: ChangeKind,
@@ -330,8 +330,8 @@ impl RowWriter {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // A row that cannot be converted has no shadow row.
-        let before = old.and_then(|old| shadow_row(twins, (&old.key, &old.row), None, context).ok());
-        let after = new.map(|new| shadow_row(twins, new, None, context)).transpose()?;
+        let before = old.and_then(|old| shadow_row(shadow, (&old.key, &old.row), None, context).ok());
+        let after = new.map(|new| shadow_row(shadow, new, None, context)).transpose()?;
         if let (ChangeKind::Moved, Some((record, _))) = (change_kind, &before) {
             transaction.put(record.placement, record.key.clone(), None, false).await?;
         }
@@ -340,7 +340,7 @@ impl RowWriter {
         }
         let rows =
             [&before, &after].map(|shadow_row| shadow_row.as_ref().map(|(record, row)| (&record.key[..], &row[..])));
-        self.change_entries(&twins.target, rows, change_kind, context, transaction).await
+        self.change_entries(&shadow.target, rows, change_kind, context, transaction).await
     }
 
     async fn change_entries(
@@ -567,23 +567,23 @@ async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut d
 
 /// The shadow row of a row, both encoded and decoded. `xmin` is the row's version, unless this transaction wrote it.
 pub(crate) fn shadow_row(
-    twins: &ShadowTarget,
+    shadow: &ShadowTarget,
     (key, old): KeyedRow<'_>,
     xmin: Option<Xid>,
     context: &StatementContext,
 ) -> Result<(Record, Row), Error> {
-    let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
-    if let Some((column, value)) = &twins.conversion {
-        twins.semantics.apply(|| {
+    let (table, scope, mut row) = (&shadow.target.table, Scope::of(context), old.to_vec());
+    if let Some((column, value)) = &shadow.conversion {
+        shadow.semantics.apply(|| {
             row[*column] = value.eval(&scope, old)?;
-            complete(&twins.target, &scope, None, &mut row)
+            complete(&shadow.target, &scope, None, &mut row)
         })?;
     }
     let key = table.shadow_key(key);
     Ok((
         Record {
             placement: Placement::of_key(table, &key)?,
-            value: encode(&twins.target, (&key, &row), xmin, context)?,
+            value: encode(&shadow.target, (&key, &row), xmin, context)?,
             key,
             exclusive: false,
         },

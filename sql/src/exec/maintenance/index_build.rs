@@ -232,10 +232,10 @@ async fn add_entries(
         for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
             entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
         }
-        if let Some(twins) = &target.shadow_target {
-            let (record, row) = shadow_row(twins, (&found.key, &found.row), Some(found.xmin), context)?;
-            for bound in &twins.target.indexes {
-                entries.extend(bound.entries(&twins.target.table, &scope, &record.key, &row)?);
+        if let Some(shadow) = &target.shadow_target {
+            let (record, row) = shadow_row(shadow, (&found.key, &found.row), Some(found.xmin), context)?;
+            for bound in &shadow.target.indexes {
+                entries.extend(bound.entries(&shadow.target.table, &scope, &record.key, &row)?);
             }
             entries.push(record);
         }

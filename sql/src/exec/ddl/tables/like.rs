@@ -43,7 +43,7 @@ impl Editor<'_> {
 
     fn copied_default(&self, like: &Like, source: &Table, column: &Column) -> Option<ValueSource> {
         let text = self.as_written(column.default.as_ref()?);
-        let (option, filling) = match column.generated {
+        let (option, value_source) = match column.generated {
             None => (LikeOption::Defaults, ValueSource::Default(text)),
             Some(kind) if column.is_identity() => {
                 let sequence = self.context.catalog.sequence_of(source, column)?;
@@ -60,7 +60,7 @@ impl Editor<'_> {
             }
             Some(_) => (LikeOption::Generated, ValueSource::Stored(text)),
         };
-        like.included.contains(&option).then_some(filling)
+        like.included.contains(&option).then_some(value_source)
     }
 
     /// A stored expression as this session would write it.

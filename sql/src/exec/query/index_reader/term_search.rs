@@ -121,7 +121,7 @@ impl Cursor {
         ranges.retain_mut(|range| {
             let Some(page) = pages.next() else { return true };
             if let Some(last) = page.rows.last() {
-                range.start = successor(&last.key);
+                range.start = key_after(&last.key);
             }
             !page.complete
         });
@@ -138,7 +138,7 @@ impl Cursor {
 }
 
 /// The lowest key above `key`.
-fn successor(key: &[u8]) -> Bytes {
+fn key_after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
@@ -241,7 +241,7 @@ impl TermSearch {
             };
             let wanted: Vec<usize> = (0..self.cursors.len()).filter(|at| is_wanted(&self.cursors[*at])).collect();
             if wanted.is_empty() && !is_unbounded {
-                self.position = Some(successor(&position));
+                self.position = Some(key_after(&position));
                 found.push(position);
             } else if !found.is_empty() {
                 return Ok(Candidates::Rows(found));
