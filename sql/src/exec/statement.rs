@@ -1,16 +1,22 @@
 //! The steps that top-level statements and statements inside routines share: authorization, validation of the
 //! catalog, and execution.
 
+mod explain;
+
 use std::sync::Arc;
 
-use super::copy::{CopyInState, CopyOutState};
-use super::deferred::set_constraints;
-use super::locking::lock_tables;
-use super::routines::{call_statement, do_statement};
-use super::{
-    Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, explain_analyze, insert, memory,
-    merge, run_parts,
-};
+use self::explain::explain_analyze;
+use super::build_progress::Build;
+use super::context::StatementContext;
+use super::ddl;
+use super::dml::copy::{CopyInState, CopyOutState};
+use super::dml::deferred::set_constraints;
+use super::dml::merge::merge;
+use super::dml::parts::run_parts;
+use super::dml::write::{change, insert};
+use super::query::{Frame, Reader, Run, SelectStream, evaluate};
+use super::rows::memory;
+use super::table_locks::lock_tables;
 use crate::catalog::{Catalog, Rights, permission_denied};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
@@ -23,14 +29,14 @@ use crate::settings::check_privilege;
 use crate::storage::{
     Database, Durability, TableAccess, Transaction, TransactionOptions, current_catalog, with_retries,
 };
-use crate::value::Row;
+use crate::value::{Row, Value};
 
 /// The circumstances in which a plan runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Mode {
     /// The statement is its whole transaction.
     pub single_statement: bool,
-    /// It has lost a race before.
+    /// An earlier attempt hit a serialization conflict.
     pub is_retry: bool,
     pub start: Start,
 }
@@ -40,7 +46,7 @@ pub(crate) struct Mode {
 pub(crate) enum Start {
     /// Until its rows take more than this many bytes.
     Buffered(usize),
-    /// Only its prerequisites. The caller expects to read this many rows, if not all.
+    /// Only its init plans. The caller expects to read this many rows, if not all.
     Lazy(Option<u64>),
 }
 
@@ -51,14 +57,14 @@ pub(crate) enum Outcome {
     /// All rows of a row change, with its tag.
     Written(Vec<Row>, CommandTag),
     Done(CommandTag),
-    /// Complete but for an index, which is built after the commit.
+    /// Complete except for an index, which is built after the commit.
     Building(CommandTag, Build),
     CopyIn(Box<CopyInState>),
     CopyOut(Box<CopyOutState>),
 }
 
 impl Outcome {
-    /// Whether nothing of the statement is left to do.
+    /// Whether the statement has finished.
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
     }
@@ -73,7 +79,7 @@ pub(crate) async fn latest_catalog(database: &dyn Database) -> Result<Arc<Catalo
     .await
 }
 
-/// 42501 unless a plan may run. For a statement that `is_historical`, the present privileges count.
+/// Fails with 42501 unless `rights` allow the plan. Current privileges apply even if the statement `is_historical`.
 pub(crate) async fn authorize(
     plan: &Plan,
     rights: &Rights,
@@ -89,7 +95,8 @@ pub(crate) async fn authorize(
     plan.require_current_policies(rights, &context.catalog, &present, context.nesting.is_historical)
 }
 
-/// Whether the result of planning stands. If not, the statement must be planned with the transaction's new catalog.
+/// Whether the result of planning is still valid. If not, the statement must be planned with the transaction's new
+/// catalog.
 pub(crate) async fn confirm_catalog(
     planned: &Result<Arc<Plan>, Error>,
     transaction: &mut dyn Transaction,
@@ -101,7 +108,7 @@ pub(crate) async fn confirm_catalog(
         return Ok(false);
     }
     match planned {
-        // Its data come once, so it cannot be repeated with another catalog.
+        // COPY receives its data only once, so it cannot be retried with another catalog.
         Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(confirm_catalog_for_copy(plan, transaction)).await,
         Ok(plan) if !plan.shows_catalog => Ok(true),
         // Errors, and answers about tables, must not come from an outdated catalog.
@@ -131,7 +138,7 @@ async fn confirm_catalog_for_copy(plan: &Plan, transaction: &mut dyn Transaction
         && transaction.catalog().is_newest().await?)
 }
 
-/// Has the transaction validate the parts of the catalog that a plan rests on.
+/// Makes the transaction validate the parts of the catalog that a plan depends on.
 pub(crate) fn declare_dependencies(plan: &Plan, transaction: &mut dyn Transaction) {
     for table in &plan.tables {
         transaction.catalog().uses_table(table);
@@ -152,7 +159,8 @@ pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<
     }
 }
 
-/// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
+/// Validates the reads behind an error that may depend on data. If they are stale, returns the serialization failure
+/// instead, because the error might not arise on current data.
 pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transaction) -> Error {
     // Transaction, system and limit errors do not depend on the data read, so they need no validation. A corruption
     // error does: a row that is newer than the plan's table definition looks damaged.
@@ -175,7 +183,7 @@ pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transacti
 /// Removes the values from a violated constraint's error, if they are of a table that the user may not read.
 pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<&Rights>) {
     let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
-    // One that is not known yet is of the user's own transaction.
+    // A table that this catalog lacks was created by the user's own transaction.
     let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
     let keys =
         table.iter().flat_map(|table| &table.foreign_keys).filter(|key| error.constraint.as_ref() == Some(&key.name));
@@ -187,7 +195,7 @@ pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<
     }
 }
 
-/// Before a statement that may draw from sequences.
+/// Prepares the sequences that a statement may use.
 async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let (plan, numbers, database) = (&run.plan, &run.context.session_state.sequences, &*run.context.database);
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
@@ -206,7 +214,7 @@ async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transact
         if only_inserts && mode.single_statement && !mode.is_retry && !plan.effects.calls_routines {
             numbers.assume_epoch(database, sequence, transaction);
         }
-        // That it has run out is for a row to say that needs a number.
+        // An exhausted sequence is reported only when a row needs a value.
         if !run.context.read_only
             && let Err(error) = numbers.prepare(database, sequence).await
             && error.code != SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
@@ -225,7 +233,7 @@ pub(crate) async fn perform(
     notices: &mut Vec<Notice>,
 ) -> Result<Outcome, Error> {
     if run.plan.table_query.is_some() {
-        super::create_as::become_view_owner(run)?;
+        super::ddl::create_as::become_view_owner(run)?;
     }
     if run.plan.effects.calls_routines {
         run.ensure_read_point(transaction);
@@ -300,7 +308,9 @@ pub(crate) async fn perform(
                 // The query of CREATE TABLE AS runs after the catalog was changed.
                 run.context.nesting.within_ddl |= plan.table_query.is_none();
                 Ok(
-                    match Box::pin(ddl_scope::run(statement, mode.single_statement, run, transaction, notices)).await? {
+                    match Box::pin(ddl::run_statement(statement, mode.single_statement, run, transaction, notices))
+                        .await?
+                    {
                         (tag, Some(build)) => Outcome::Building(tag, build),
                         (tag, None) => Outcome::Done(tag),
                     },
@@ -319,10 +329,10 @@ pub(crate) async fn perform(
                 Ok(Outcome::Done(CommandTag::plain(statement.tag)))
             }
             Statement::Call(_) => {
-                Ok(Outcome::Written(call_statement(run, transaction).await?, CommandTag::plain("CALL")))
+                Ok(Outcome::Written(Box::pin(call_statement(run, transaction)).await?, CommandTag::plain("CALL")))
             }
             Statement::Do(body) => {
-                do_statement(body, &run.context, transaction).await?;
+                run.context.session_state.runner.run_block(body, &run.context, transaction).await?;
                 Ok(Outcome::Done(CommandTag::plain("DO")))
             }
             _ => Err(Error::internal("a statement of the session was planned")),
@@ -355,7 +365,7 @@ async fn set_default(
             rights.require_owner(&catalog.acl().database, "database", &context.identity.database)?;
         }
     }
-    // It would choose the role of all, or keep them out.
+    // Such a default would choose the role of every user, or lock them out.
     if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
         return Err(permission_denied(
             "must be superuser to set a default for parameter \"role\" that applies to all roles",
@@ -369,4 +379,18 @@ async fn set_default(
         _ => None,
     };
     context.session_state.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
+}
+
+/// CALL. Returns the row of the output parameters, if there are any.
+async fn call_statement(run: &Run, transaction: &mut dyn Transaction) -> Result<Vec<Row>, Error> {
+    let (procedure, arguments) = run.plan.call.as_ref().ok_or_else(|| Error::internal("CALL has no procedure"))?;
+    let arguments = evaluate::values(arguments, &[], run, transaction).await?;
+    let result = run.context.session_state.runner.call(procedure, arguments, &run.context, transaction).await?.pop();
+    Ok(match (&run.plan.columns, result) {
+        (None, _) => Vec::new(),
+        (Some(_), Some(Value::Record(record))) => vec![record.values().to_vec()],
+        (Some(_), _) => {
+            return Err(Error::new(SqlState::new("P0001"), "procedure returned null record"));
+        }
+    })
 }

@@ -9,7 +9,7 @@ use super::streams::{Execution, RowStream};
 use crate::bind::binder::Binder;
 use crate::cancel::interruptible;
 use crate::error::{Error, SqlState};
-use crate::exec::evaluate;
+use crate::exec::query::evaluate;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
 use crate::response::{Column, CommandTag};
 use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};

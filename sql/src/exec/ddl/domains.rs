@@ -5,12 +5,12 @@ use super::user_types::with_dependents;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Catalog, Check, Table};
 use crate::error::{Error, SqlState};
-use crate::exec::evaluate::StoredEvaluator;
+use crate::exec::query::evaluate::StoredEvaluator;
 use crate::logical::expression::Expr;
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Rule, ValueSource};
 use crate::types::Type;
 
-/// The most domains that can be based on one another.
+/// The maximum length of a chain of domains that are based on one another.
 const MAX_DEPTH: usize = 16;
 
 fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {

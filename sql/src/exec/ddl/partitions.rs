@@ -2,7 +2,8 @@
 //!
 //! A change of bounds rewrites the catalog row of the parent, and of every table whose partition constraint changes:
 //! the partition, the default partition, and all below them. A writer that planned with the old bounds, through any
-//! table of the tree, therefore fails catalog validation. Rows are checked while the writers of their table are held.
+//! table of the tree, therefore fails catalog validation. Rows are checked while the writers of their table are
+//! blocked.
 
 mod bounds;
 mod columns;
@@ -12,8 +13,8 @@ mod references;
 use std::sync::Arc;
 
 pub(super) use columns::require_parent_columns;
-use inheritance::Scope as InheritanceScope;
 
+use self::inheritance::Scope as InheritanceScope;
 use super::Editor;
 use crate::catalog::{Partition, PartitionParent, Partitioning, Table};
 use crate::error::{Error, SqlState};

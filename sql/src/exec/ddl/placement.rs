@@ -1,7 +1,7 @@
 //! Chooses where the rows of a table and the entries of an index lie, and changes that.
 //!
-//! A storage id never changes its placement. Rows move by being written again under new storage ids, so backups, reads
-//! of the past and the slot mover need not know of a change.
+//! A storage id never changes its placement. Rows move by being written again under new storage ids, so backups,
+//! historical reads and the slot mover need not know of a change.
 
 use quorate_levels::Feature;
 
@@ -9,7 +9,7 @@ use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Sequence, ShadowTable, Table};
 use crate::error::{Error, SqlState};
-use crate::exec::index_build::replacement;
+use crate::exec::maintenance::index_build::replacement;
 use crate::parse::TableName;
 use crate::parse::ddl::{DistributeBy, RelationKind};
 use crate::storage::system_rows::SystemRow;
@@ -102,10 +102,11 @@ impl Editor<'_> {
                 }
             }
         }
-        let may_have_twins = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
+        let allows_shadow_rows = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
         if self.is_automatic() {
-            // Since the advisor chose it, a user may have pinned it, or added an index that prevents an online move.
-            if old.is_pinned || !may_have_twins {
+            // Since the advisor chose the table, a user may have pinned it, or added an index that prevents an online
+            // move.
+            if old.is_pinned || !allows_shadow_rows {
                 return Ok(());
             }
             new.is_pinned = false;
@@ -117,7 +118,7 @@ impl Editor<'_> {
         if rows_stay || old.is_partitioned() {
             return self.save(new);
         }
-        if !may_have_twins || !self.should_build_online(&old).await? {
+        if !allows_shadow_rows || !self.should_build_online(&old).await? {
             return self.rewrite(new, &[]).await;
         }
         self.renew_storage(&mut new).await?;

@@ -9,14 +9,16 @@ use std::sync::{Arc, Mutex};
 use quorate_budget::RetainedMemory;
 
 use super::Invocation;
-use super::no_tables::table_access;
 use crate::bind::variables::{NestedPlan, RoutineScope, Variables};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::no_tables::table_access;
+use crate::exec::query::{Frame, Reader, Run, SelectStream, evaluate};
+use crate::exec::rows::memory;
 use crate::exec::statement::{
     Mode, Outcome, Start, authorize, check_writable, confirm_catalog, declare_dependencies, perform, validate_error,
 };
-use crate::exec::{Frame, Reader, Run, SelectStream, StatementContext, evaluate, memory};
 use crate::logical::expression::Scope;
 use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
@@ -132,7 +134,7 @@ fn nested_part(plan: &Plan) -> Result<&NestedPlan, Error> {
 }
 
 impl Invocation<'_> {
-    /// The authorized plan of a statement, under a catalog that may be relied on.
+    /// The authorized plan of a statement, under a catalog that is confirmed to be current enough.
     pub(crate) async fn plan(
         &mut self,
         statement: &NestedStatement,
@@ -329,7 +331,7 @@ impl Invocation<'_> {
         Ok(Run::within(plan.clone(), context, nested.parameters(variables)))
     }
 
-    /// Validates the reads that an error rests on, unless the top-level statement will.
+    /// Validates the reads that an error depends on, unless the top-level statement will.
     async fn validated<T>(&mut self, result: Result<T, Error>, has_own_view: bool) -> Result<T, Error> {
         let is_due = (has_own_view || self.context.nesting.in_subtransaction)
             && self.context.session_state.coordination.awaited_lock().is_none();
@@ -402,7 +404,7 @@ impl Invocation<'_> {
         notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
         let outcome = outcome?;
         if let Some(Statement::Ddl(ddl)) = utility {
-            // Its own use of a table is no obstacle.
+            // The statement's own use of a table must not count as a conflict.
             run.context.nesting.read_point = None;
             let catalog = self.transaction.catalog().read().await?;
             if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog, None) {
@@ -471,7 +473,7 @@ impl Invocation<'_> {
     }
 }
 
-/// Whether reading ahead would be noticed.
+/// Whether reading ahead would have visible effects.
 fn is_fetched_lazily(plan: &Plan) -> bool {
     plan.effects.has_effects_per_row() || plan.effects.uses_sequences || plan.effects.may_wait
 }

@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use quorate_levels::{Feature, FeatureLevel};
 
 use super::columns::require_same_columns;
-use super::{Editor, invalid_table, wrong_type};
+use super::{invalid_table, wrong_type};
 use crate::catalog::{
     Address, Catalog, Check, ForeignKey, Index, IndexKey, Part, Reference, Role, Table, Trigger, oids,
 };
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::Editor;
 use crate::parse::Ddl;
 use crate::parse::ddl::{
     Action, AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, TriggerEvent,
@@ -24,7 +25,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 pub(super) struct Scope {
     only: bool,
     cascade: bool,
-    /// It names the table, and does not merely follow a change of another object.
+    /// The statement names the table, and does not merely follow a change of another object.
     is_direct: bool,
 }
 
@@ -161,7 +162,7 @@ fn check_partitioned_parts(table: &Table, level: FeatureLevel) -> Result<(), Err
 }
 
 impl Editor<'_> {
-    /// Brings the partition trees in line with the changes of a statement since `before`, or refuses those.
+    /// Propagates the changes of a statement since `before` through the partition trees, or refuses them.
     pub(in crate::exec::ddl) async fn maintain_partitions(&mut self, ddl: &Ddl, before: &Catalog) -> Result<(), Error> {
         let changed = BTreeSet::from_iter(self.catalog().changed_since(before));
         for old in changed.iter().filter_map(|id| before.table_by_id(*id)) {
@@ -529,7 +530,7 @@ impl Editor<'_> {
                     )));
                 }
             };
-            return Err(super::super::drop::required(&dropped, &owner));
+            return Err(crate::exec::ddl::drop::required(&dropped, &owner));
         }
         require_same_columns(parent, child)
     }

@@ -1,0 +1,448 @@
+//! Enforces constraints that span several rows: foreign keys, exclusion constraints and DEFERRABLE unique constraints.
+//!
+//! While a statement writes, it records [`PendingConstraintChecks`]. At its end it runs the [referential
+//! actions](super::referential_actions), and then the checks.
+//!
+//! The check of a child row locks its parent against removal, and reads the parent's entry in a unique index. That read
+//! is validated with the transaction. Only deleting the parent or changing its key writes the entry, so other updates
+//! do not conflict. The check of a removed parent searches for its [`super::children`].
+//!
+//! A deferred check that does not pass yet is queued in the transaction as a [`ConstraintCheck`]. It holds values, not
+//! rows, so it stays correct whatever later statements do.
+
+use std::collections::{BTreeMap, HashSet};
+
+use bytes::Bytes;
+use quorate_levels::Feature;
+
+use super::children::{Purpose, children};
+use super::exclusion::Exclusion;
+use super::referenced_partitions::by_leaf;
+use super::referential_actions::{Actions, CycleDetector, Firing, Step};
+use super::triggers::is_replica;
+use crate::catalog::definition::column_list;
+use crate::catalog::{Catalog, Constraint, ForeignKey, Index, Link, Role, Table, show_values};
+use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
+use crate::exec::context::deferred::{ConstraintCheck, check_pending_limit};
+use crate::exec::query::index_reader::row_keys_of;
+use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::rows::is_identical;
+use crate::parse::ddl::Action;
+use crate::physical::access::Access;
+use crate::physical::index_path::Span;
+use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
+use crate::value::{Row, Value};
+
+/// A referenced key that was removed, and the new key of its row if that was updated.
+pub(crate) type RemovedKey = (Row, Option<Row>);
+
+/// The checks and referential actions that the changes of one table require. Constraints are named by their ids.
+#[derive(Default)]
+pub(crate) struct PendingConstraintChecks {
+    /// The values that were written, by constraint.
+    added: BTreeMap<u32, Vec<Row>>,
+    /// The referenced keys that were removed, by foreign key and child table.
+    removed: BTreeMap<(u32, u32), Vec<RemovedKey>>,
+    /// The number of values in `added` that failed their last check.
+    unresolved: usize,
+}
+
+impl PendingConstraintChecks {
+    /// Records the foreign key checks that a row change requires. Returns whether it removes a referenced key.
+    pub(crate) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
+        let mut removes_key = false;
+        let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.column_values(columns, row)));
+        for key in table.foreign_keys.iter().filter(|key| !key.is_unenforced) {
+            if let [old, Some(new)] = both(&key.columns)
+                && old.as_ref() != Some(&new)
+                && !table.disabled_foreign_keys.contains(&key.id)
+                && needs_parent(table, key, &new)?
+            {
+                self.note_values(key.id, new);
+            }
+        }
+        for reference in table.references.iter().filter(|it| !it.is_unenforced) {
+            if let [Some(old), new] = both(&reference.referenced)
+                && !new.as_ref().is_some_and(|new| new.iter().zip(&old).all(|(new, old)| is_identical(new, old)))
+                && !old.iter().any(Value::is_null)
+                && !table.disabled_foreign_keys.contains(&reference.foreign_key)
+            {
+                let removed = self.removed.entry((reference.foreign_key, reference.child)).or_default();
+                removed.push((old, new));
+                check_pending_limit(removed.len())?;
+                removes_key = true;
+            }
+        }
+        Ok(removes_key)
+    }
+
+    /// Turns the deletion of `old` from a partition, which was noted last, into an update to `new` for the foreign
+    /// keys that reference an ancestor: the row moves to another partition.
+    pub(super) fn note_move(
+        &mut self,
+        catalog: &Catalog,
+        table: &Table,
+        old: &[Value],
+        new: &[Value],
+    ) -> Result<(), Error> {
+        for reference in &table.references {
+            let key = (reference.foreign_key, reference.child);
+            let [old, new] = [old, new].map(|row| table.column_values(&reference.referenced, row));
+            if catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
+                && let Some(removed) =
+                    self.removed.get_mut(&key).and_then(|removed| removed.last_mut()).filter(|removed| removed.0 == old)
+            {
+                removed.1 = Some(new);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn note_values(&mut self, constraint: u32, values: Row) {
+        self.added.entry(constraint).or_default().push(values);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.removed.is_empty()
+    }
+
+    /// Whether [`PendingConstraintChecks::prune`] is due.
+    pub(super) fn needs_pruning(&self) -> bool {
+        self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
+    }
+
+    /// Drops the values that pass their check already, so that a load of any size takes little memory.
+    pub(super) async fn prune(
+        &mut self,
+        table: u32,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        self.unresolved = 0;
+        self.skip_on_replica(table, context);
+        for mut constraint_check in self.take_checks(table) {
+            constraint_check.narrow(context, transaction).await?;
+            self.unresolved += constraint_check.values.len();
+            self.added.insert(constraint_check.constraint, constraint_check.values);
+        }
+        check_pending_limit(self.unresolved)
+    }
+
+    fn take_checks(&mut self, table: u32) -> Vec<ConstraintCheck> {
+        let got = std::mem::take(&mut self.added);
+        got.into_iter()
+            .map(|(constraint, values)| ConstraintCheck { table, constraint, values, of_parent: false })
+            .collect()
+    }
+
+    /// As in PostgreSQL, `session_replication_role = replica` switches off the checks and actions of foreign keys.
+    fn skip_on_replica(&mut self, table: u32, context: &StatementContext) {
+        if is_replica(context)
+            && context.database.feature_level() >= Feature::Descriptors.level()
+            && let Some(table) = context.catalog.table_by_id(table)
+        {
+            self.removed.clear();
+            self.added.retain(|constraint, _| table.foreign_keys.iter().all(|key| key.id != *constraint));
+        }
+    }
+
+    /// Runs the referential actions and checks of a statement that has written all its rows. `changed` has the pending
+    /// work by table id. Actions fire triggers only with `firing`. Errors: 23503, 23505, and those of changing child
+    /// rows.
+    pub(super) async fn enforce_constraints(
+        mut changed: Vec<(u32, PendingConstraintChecks)>,
+        mut firing: Option<Firing<'_>>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        // Triggers may have changed the rows again.
+        let (mut constraint_checks, mut acted) =
+            (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
+        let mut cycles = CycleDetector::default();
+        while !changed.is_empty() {
+            cycles.next_round();
+            // Locking reads must find the rows that the statement and its triggers have written.
+            transaction.marks().read_as_of(None);
+            let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
+            for (table, mut pending_checks) in std::mem::take(&mut changed) {
+                pending_checks.skip_on_replica(table, context);
+                constraint_checks.extend(pending_checks.take_checks(table));
+                for ((constraint, child), removed) in pending_checks.removed {
+                    let link = context.catalog.link(child, constraint)?;
+                    let (updated, deleted): (Vec<RemovedKey>, _) =
+                        removed.into_iter().partition(|(_, new)| new.is_some());
+                    cycles.refuse_cycle(link, &updated)?;
+                    let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
+                    for (action, removed) in steps.into_iter().filter(|(_, removed)| !removed.is_empty()) {
+                        let (old, new): (Vec<Row>, _) = removed.into_iter().unzip();
+                        // The default may be the very key that was removed.
+                        if matches!(action, Action::NoAction | Action::SetDefault) {
+                            constraint_checks.push(ConstraintCheck {
+                                table: child,
+                                constraint,
+                                values: old.clone(),
+                                of_parent: true,
+                            });
+                        }
+                        if action != Action::NoAction {
+                            let step = Step { link, action, old, new };
+                            actions.entry(child).or_default().add(step, context, transaction).await?;
+                        }
+                    }
+                }
+            }
+            let mut moved = Vec::new();
+            for (child, actions) in actions {
+                let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+                let follows = actions.execute(&mut moved, firing, context, transaction).await?;
+                changed.extend(follows.map(|follows| (child, follows)));
+            }
+            for rows in moved {
+                let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+                changed.extend(Box::pin(rows.insert(firing, context, transaction)).await?);
+            }
+            acted |= !changed.is_empty();
+        }
+        for mut constraint_check in constraint_checks {
+            if constraint_check.is_checked_late(context) {
+                context.deferred().queue_check(constraint_check)?;
+                continue;
+            }
+            constraint_check.narrow(context, transaction).await?;
+            if constraint_check.values.is_empty() {
+                continue;
+            }
+            if context.deferred().defers(&constraint_check, &context.catalog) {
+                context.deferred().queue_check(constraint_check)?;
+            } else {
+                constraint_check.report_violation(!acted && !constraint_check.of_parent, context, transaction).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ConstraintCheck {
+    /// Whether it is a child's deferred check that need not be tried now. As in PostgreSQL, the parent is then locked
+    /// only when the constraint is due.
+    fn is_checked_late(&self, context: &StatementContext) -> bool {
+        !self.of_parent
+            && context.settings.isolation() != Isolation::Serializable
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+            && matches!(self.constraint(&context.catalog), Some((_, Constraint::Foreign(_))))
+            && context.deferred().can_queue_unchecked(self, &context.catalog)
+    }
+
+    /// Keeps only the values that have no parent, or that occur in several rows.
+    pub(crate) async fn narrow(
+        &mut self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let values = std::mem::take(&mut self.values);
+        self.values = match self.constraint(&context.catalog) {
+            Some((table, Constraint::Key(index))) if index.role == Role::Exclusion => {
+                Box::pin(Exclusion::new(table, &index, context)?.conflicting(values, transaction)).await?
+            }
+            Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
+            Some((_, Constraint::Foreign(key))) if key.is_unenforced => Vec::new(),
+            Some(_) => {
+                let link = context.catalog.link(self.table, self.constraint)?;
+                find_parents(&context.catalog, link, values, !self.of_parent, transaction).await?
+            }
+            None => Vec::new(),
+        };
+        Ok(())
+    }
+
+    /// Fails if the values left by [`ConstraintCheck::narrow`] violate the constraint. Set `has_rows` if rows with
+    /// these values certainly exist, which saves the search for them.
+    pub(super) async fn report_violation(
+        &self,
+        has_rows: bool,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let Some(first) = self.values.first() else { return Ok(()) };
+        if let Some((table, Constraint::Key(index))) = self.constraint(&context.catalog) {
+            if index.role != Role::Exclusion {
+                return Err(table.duplicate_key(&index.prefix(first)?));
+            }
+            let exclusion = Exclusion::new(table, &index, context)?;
+            for values in &self.values {
+                Box::pin(exclusion.refuse(values, transaction)).await?;
+            }
+            return Ok(());
+        }
+        let link = context.catalog.link(self.table, self.constraint)?;
+        if has_rows {
+            return Err(missing_parent_error(link, first));
+        }
+        refuse_children(link, &self.values, self.of_parent, context, transaction).await
+    }
+}
+
+async fn duplicated(
+    table: &Table,
+    index: &Index,
+    all: Vec<Row>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    let mut found = Vec::new();
+    for values in all {
+        let scan = Scan::of_prefix(Placement::of_entries(table, index, &values)?, index.prefix(&values)?);
+        let (mut pages, mut entries) = (Scan { limit: Some(2), ..scan }.pages(), 0);
+        while entries < 2
+            && let Some(page) = pages.next(transaction).await?
+        {
+            entries += page.len();
+        }
+        found.extend((entries > 1).then_some(values));
+    }
+    Ok(found)
+}
+
+/// Whether a child with these values needs a parent. Fails with 23503 for a partly NULL key under MATCH FULL.
+pub(crate) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) -> Result<bool, Error> {
+    let nulls = values.iter().filter(|value| value.is_null()).count();
+    if key.match_full && (1..values.len()).contains(&nulls) {
+        return Err(foreign_key_violation(child, key)
+            .with_detail("MATCH FULL does not allow mixing of null and nonnull key values."));
+    }
+    Ok(nulls == 0)
+}
+
+/// The `values` of `columns` in the order of an index, for its longest key prefix that consists of those columns.
+pub(super) fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
+    index
+        .keys
+        .iter()
+        .map_while(|part| Some(values[columns.iter().position(|id| Some(*id) == part.column())?].clone()))
+        .collect()
+}
+
+/// The keys of the entries that parents with these values have in the referenced index.
+pub(super) fn parent_entries(
+    catalog: &Catalog,
+    link: Link<'_>,
+    values: &[Row],
+) -> Result<Vec<(Placement, Bytes)>, Error> {
+    if !link.parent.is_partitioned() {
+        return keys_in(link, link.index, values);
+    }
+    let mut entries = Vec::new();
+    for keys in by_leaf(catalog, link, values.to_vec())?.0 {
+        entries.extend(parent_entries(catalog, keys.link()?, &keys.values)?);
+    }
+    Ok(entries)
+}
+
+fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
+    let span = |values: &Row| Span::of(link.parent, index, &first_parts(index, &link.key.referenced, values));
+    values.iter().map(|values| span(values).map(|span| (span.placement, span.range.start))).collect()
+}
+
+/// The keys that no parent has, each once. Nothing is locked.
+pub(crate) async fn without_parent(
+    catalog: &Catalog,
+    link: Link<'_>,
+    all: Vec<Row>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    find_parents(catalog, link, all, false, transaction).await
+}
+
+/// As [`without_parent`]. With `holds`, it locks the parents, and so waits for transactions that are removing them.
+async fn find_parents(
+    catalog: &Catalog,
+    link: Link<'_>,
+    all: Vec<Row>,
+    holds: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    if !link.parent.is_partitioned() {
+        return find_stored_parents(link, all, holds, transaction).await;
+    }
+    // The bounds at every level decide where a parent is looked for.
+    let levels = catalog.descendants_of(link.parent).into_iter().filter(|table| table.is_partitioned());
+    levels.map(|table| &**table).chain([link.parent]).for_each(|table| transaction.catalog().uses_table(table));
+    let (leaves, mut missing) = by_leaf(catalog, link, all)?;
+    for mut keys in leaves {
+        let values = std::mem::take(&mut keys.values);
+        missing.extend(Box::pin(find_stored_parents(keys.link()?, values, holds, transaction)).await?);
+    }
+    Ok(missing)
+}
+
+async fn find_stored_parents(
+    link: Link<'_>,
+    mut all: Vec<Row>,
+    holds: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    transaction.catalog().uses_table(link.parent);
+    let mut seen = HashSet::new();
+    all.retain(|values| seen.insert(values.clone()));
+    let (mut missing, of_rows) = (Vec::new(), link.parent.row_index().filter(|_| link.index.role == Role::Anchor));
+    for chunk in all.chunks(KEYS_AT_ONCE) {
+        let keys = keys_in(link, link.index, chunk)?;
+        let found = match of_rows.as_ref().filter(|_| holds) {
+            Some(of_rows) => transaction.row_locks().lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
+            None => transaction.get(&keys, ReadMode::Validated).await?,
+        };
+        // The parents' row keys are known only from their index entries.
+        if holds && of_rows.is_none() {
+            let entries = keys.into_iter().zip(&found);
+            let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));
+            transaction
+                .row_locks()
+                .lock_parents(&row_keys_of(link.parent, link.index, &Vec::from_iter(entries))?, &[])
+                .await?;
+        }
+        missing.extend(chunk.iter().zip(found).filter(|(_, entry)| entry.is_none()).map(|(values, _)| values.clone()));
+    }
+    Ok(missing)
+}
+
+pub(crate) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Access, Error> {
+    let shared = context.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a table of another catalog"))?;
+    Ok(Access::whole_rows(shared.clone()))
+}
+
+async fn refuse_children(
+    link: Link<'_>,
+    parents: &[Row],
+    blames_parent: bool,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let purpose = Purpose::Restrict { enough: 1, of_parent: blames_parent };
+    match children(link, parents, purpose, context, transaction).await?.first() {
+        Some((_, at)) if blames_parent => Err(still_referenced_error(link, &parents[*at])),
+        Some((_, at)) => Err(missing_parent_error(link, &parents[*at])),
+        None => Ok(()),
+    }
+}
+
+fn foreign_key_violation(child: &Table, key: &ForeignKey) -> Error {
+    let message =
+        format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
+    child.violation(SqlState::FOREIGN_KEY_VIOLATION, &key.name, message)
+}
+
+pub(crate) fn missing_parent_error(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+    let (columns, values) = (column_list(child, &key.columns), show_values(values));
+    foreign_key_violation(child, key)
+        .with_detail(format!("Key ({columns})=({values}) is not present in table \"{}\".", parent.name))
+}
+
+pub(super) fn still_referenced_error(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+    let (columns, values) = (column_list(parent, &key.referenced), show_values(values));
+    let message = format!(
+        "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
+        parent.name, key.name, child.name
+    );
+    let detail = format!("Key ({columns})=({values}) is still referenced from table \"{}\".", child.name);
+    child.violation(SqlState::FOREIGN_KEY_VIOLATION, &key.name, message).with_detail(detail)
+}

@@ -1,0 +1,254 @@
+//! The steps of an online build of an index or a [`crate::catalog::ShadowTable`]. Each step is its own transaction.
+//!
+//! Every writer maintains the index from the commit that added it to the catalog (rule 14, catalog validation). The
+//! build only has to add the older rows. It lists them without validation. Then it locks a few at a time, reads their
+//! newest versions, and writes their entries. Every step can be repeated, even by several instances at once, so any
+//! instance may resume a stalled [`Build`].
+//!
+//! Where storage allows it, most rows take the [`bulk`] path instead, and only changed rows are locked.
+//!
+//! An outdated index is rebuilt the same way. A replacement with the current semantics is built beside it, so that the
+//! old index keeps enforcing uniqueness, and is unchanged if the build fails. At the end the old index takes over the
+//! new entries. A change of an index's placement uses such a replacement too.
+
+mod bulk;
+mod external_sort;
+mod sorted_run;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub(crate) use external_sort::ExternalSort;
+
+use super::old_rows::reword_for_existing_row;
+use crate::catalog::{Catalog, Index, ObjectDescriptor, Table};
+use crate::corrections::Semantics;
+use crate::error::Error;
+use crate::exec::build_progress::{Build, begin_builder};
+use crate::exec::context::StatementContext;
+use crate::exec::dml::row_writer::shadow_row;
+use crate::exec::query::source::fetch;
+use crate::logical::expression::Scope;
+use crate::parse::ddl::SequenceOptions;
+use crate::physical::access::Access;
+use crate::storage::system_rows::{SystemRow, encode};
+use crate::storage::{
+    Database, Declarations, Placement, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
+};
+
+/// The `process_id` of a build that only has to be rolled back. Stored from feature level 4 on.
+const ABANDONED: i32 = -1;
+
+pub(crate) struct RowScan {
+    table: Arc<Table>,
+    transaction: Box<dyn Transaction>,
+}
+
+/// The keys of a page of rows, and the key at which the scan resumes.
+pub(crate) type RowPage = (Vec<(Placement, Bytes)>, Option<Bytes>);
+
+/// An index to build beside the one with the id of `new`, which takes over its entries and their placement at the end.
+pub(crate) fn replacement(new: Index, id: u32, semantics: Semantics, table: &Table, catalog: &Catalog) -> Index {
+    let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
+    let name = names.find(|name| catalog.relation(table.schema.id, name).is_none()).unwrap_or_default();
+    let mut new = Index { id, name, building: true, statistics: None, replaces: Some(new.id), ..new };
+    new.renew_storage(id, semantics);
+    new
+}
+
+impl Build {
+    /// Begins to rebuild an index with `semantics`. `None` if it has them, is gone, or is part of another build.
+    pub(crate) async fn begin_rebuild(
+        index: u32,
+        semantics: Semantics,
+        database: &dyn Database,
+    ) -> Result<Option<Build>, Error> {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let catalog = locked_catalog(&mut *transaction, &[]).await?;
+        let Some((table, old)) = catalog.index(index) else { return Ok(None) };
+        let is_replaced = table.indexes.iter().any(|other| other.replaces == Some(index));
+        if old.semantics >= semantics || old.building || is_replaced || table.shadow_table.is_some() {
+            return Ok(None);
+        }
+        let id = transaction.catalog().new_storage_id().await?;
+        let new = replacement(old.into_owned(), id, semantics, table, &catalog);
+        let mut table = Table { version: table.version + 1, ..table.clone() };
+        table.indexes.push(new);
+        let build = Build { table: table.id, index: id, process_id: 0, rows_done: 0, from: None };
+        transaction.catalog().alter(Arc::new(catalog.with(ObjectDescriptor::Table(table)))).await?;
+        build.write(&mut *transaction).await?;
+        transaction.commit().await.map(|()| Some(build))
+    }
+
+    pub(crate) async fn write(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        SystemRow::index_build(self.index).write(Some(encode(self)), transaction).await
+    }
+
+    /// Stores the progress, unless the stored progress differs from `expected`. Returns whether it did.
+    pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
+        let mut transaction = begin_builder(database)?;
+        if expected.is_some()
+            && SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.as_ref()
+                != expected
+        {
+            return Ok(false);
+        }
+        self.write(&mut *transaction).await?;
+        transaction.commit().await.map(|()| true)
+    }
+
+    /// Marks the build for a later rollback by any instance. Unlike the rollback itself, this waits for no writer.
+    pub(crate) async fn abandon(&self, database: &dyn Database) -> Result<(), Error> {
+        let mut transaction = begin_builder(database)?;
+        if SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.is_some() {
+            Build { process_id: ABANDONED, ..self.clone() }.write(&mut *transaction).await?;
+        }
+        transaction.commit().await
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.process_id == ABANDONED
+    }
+
+    /// Whether it is a move that the placement advisor has begun.
+    pub fn is_automatic(&self, catalog: &Catalog) -> bool {
+        let shadow_table = catalog.table_by_id(self.table).and_then(|table| table.shadow_table.as_ref());
+        shadow_table.is_some_and(|it| it.storage_id == self.index && it.is_automatic())
+    }
+
+    fn is_in_progress(&self, table: &Table) -> bool {
+        table.index(self.index).is_some_and(|index| index.building)
+            || table.shadow_table.as_ref().is_some_and(|new| new.storage_id == self.index)
+    }
+
+    /// The table, unless the build has ended or its target was dropped.
+    async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
+        loop {
+            if let Some(table) = transaction.catalog().read().await?.table_by_id(self.table)
+                && self.is_in_progress(table)
+            {
+                transaction.catalog().uses_table(table);
+                return Ok(Some(table.clone()));
+            }
+            if transaction.catalog().is_current().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Opens a read-only snapshot for listing rows; `None` if the build has ended. The snapshot's catalog has the new
+    /// index, so the snapshot has every row that predates it.
+    pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
+        let mut transaction = begin_builder(database)?;
+        transaction.statement().declare(Declarations::read_only_block());
+        Ok(self.unfinished(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
+    }
+
+    /// The keys of the next rows.
+    pub(crate) async fn next_rows(&self, RowScan { table, transaction }: &mut RowScan) -> Result<RowPage, Error> {
+        let page = transaction.scan(&Scan::of_all(table, table.storage_id), self.from.clone().map(ScanCursor)).await?;
+        let keys = page.rows.into_iter().map(|row| Ok((Placement::of_key(table, &row.key)?, row.key)));
+        Ok((keys.collect::<Result<_, Error>>()?, page.next.map(|cursor| cursor.0)))
+    }
+
+    /// Locks rows and writes their entries. Errors: 23505, and those of the index's expressions.
+    pub(crate) async fn add(&self, rows: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
+        let mut transaction = begin_builder(&*context.database)?;
+        let Some(table) = self.unfinished(&mut *transaction).await? else { return Ok(()) };
+        match add_entries(&table, self.index, rows, context, &mut *transaction).await {
+            Ok(()) => transaction.commit().await,
+            Err(error) => transaction.validate().await.and(Err(reword_for_existing_row(&table, error))),
+        }
+    }
+
+    /// Activates the index or shadow table if it is `complete`, and otherwise removes it. Returns whether it exists
+    /// afterwards.
+    pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        let is_there = self.prepare_end(complete, &mut *transaction).await?;
+        transaction.commit().await.map(|()| is_there)
+    }
+
+    /// [`Build::end`] without the commit. It may wait for the table's open writers.
+    pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+        let mut catalog = locked_catalog(transaction, &[]).await?;
+        // Some of the new entries may have been in a lost replica set.
+        let complete = complete && !transaction.index_builds().needs_repair();
+        if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_in_progress(table)) {
+            catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);
+            transaction.catalog().alter(catalog.clone()).await?;
+        }
+        let is_there = catalog.table_by_id(self.table).is_some_and(|table| {
+            table.storage_id == self.index
+                || table.indexes.iter().any(|index| index.id == self.index || index.storage_id == self.index)
+        });
+        SystemRow::index_build(self.index).write(None, transaction).await.map(|()| is_there)
+    }
+
+    fn catalog_after_end(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {
+        let mut table = Table { version: old.version + 1, ..old.clone() };
+        let Some(shadow_table) = table.shadow_table.take().filter(|_| complete) else {
+            table.indexes.retain(|index| complete || index.id != self.index);
+            table.indexes.iter_mut().for_each(|index| index.building &= index.id != self.index);
+            if let Some(at) = table.indexes.iter().position(|index| index.id == self.index && index.replaces.is_some())
+            {
+                let new = table.indexes.remove(at);
+                if let Some(old) = table.indexes.iter_mut().find(|index| Some(index.id) == new.replaces) {
+                    old.renew_storage(new.storage_id, new.semantics);
+                    (old.global, old.placement) = (new.global, new.placement);
+                }
+            }
+            return Ok(catalog.with(ObjectDescriptor::Table(table)));
+        };
+        table = shadow_table.table(&table);
+        table.indexes.iter_mut().for_each(|index| index.building = false);
+        let catalog = catalog.with(ObjectDescriptor::Table(table));
+        if shadow_table.placement.is_some() {
+            return Ok(catalog);
+        }
+        let column = &old.columns[shadow_table.column];
+        let Some(identity) = catalog.sequence_of(old, column).filter(|_| column.is_identity()) else {
+            return Ok(catalog);
+        };
+        let mut sequence = (**identity).clone();
+        sequence.alter(&SequenceOptions { ty: Some(shadow_table.ty), ..Default::default() })?;
+        Ok(catalog.with(ObjectDescriptor::Sequence(sequence)))
+    }
+}
+
+async fn add_entries(
+    table: &Arc<Table>,
+    index: u32,
+    rows: &[(Placement, Bytes)],
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let catalog = transaction.catalog().read().await?;
+    let context = &*context.for_table(table, &catalog)?;
+    let (target, scope) = (context.binder().target(table.clone())?, Scope::of(context));
+    let mut entries = Vec::with_capacity(rows.len());
+    for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::EXCLUSIVE, transaction).await? {
+        for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
+            entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
+        }
+        if let Some(shadow) = &target.shadow_target {
+            let (record, row) = shadow_row(shadow, (&found.key, &found.row), Some(found.xmin), context)?;
+            for bound in &shadow.target.indexes {
+                entries.extend(bound.entries(&shadow.target.table, &scope, &record.key, &row)?);
+            }
+            entries.push(record);
+        }
+    }
+    let exclusive: Vec<_> =
+        entries.iter().filter(|entry| entry.exclusive).map(|entry| (entry.placement, entry.key.clone())).collect();
+    let mut stored = transaction.get(&exclusive, ReadMode::Validated).await?.into_iter();
+    for entry in entries {
+        match entry.exclusive.then(|| stored.next()).flatten().flatten() {
+            None => transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?,
+            Some(there) if there == entry.value => {}
+            Some(_) => return Err(table.duplicate_key(&entry.key)),
+        }
+    }
+    Ok(())
+}
