@@ -21,7 +21,7 @@ use std::time::Duration;
 pub use graph::{find_cycle, reachable};
 pub use net::{Listener, Socket};
 pub use pending::PendingConnections;
-pub use retry::{Backoff, Pause, RetryPolicy, retry};
+pub use retry::{Backoff, Pause, RetryPolicy, retry, retry_with_timer};
 use simulation::installed;
 pub use tasks::{OnPanic, TaskResult, TaskStatus, Tasks};
 use tokio::task::JoinHandle;

@@ -77,7 +77,17 @@ impl Backoff {
 
 /// Calls `attempt` until it succeeds, fails with an error that is not transient, or reaches a limit of the policy.
 /// Returns the result of the last attempt.
-pub async fn retry<T, E, F: Future<Output = Result<T, E>>>(
+pub fn retry<T, E, F: Future<Output = Result<T, E>>>(
+    policy: RetryPolicy,
+    is_transient: impl FnMut(&E) -> bool,
+    attempt: impl FnMut() -> F,
+) -> impl Future<Output = Result<T, E>> {
+    retry_with_timer(tokio::time::sleep, policy, is_transient, attempt)
+}
+
+/// As [`retry`], but pauses with `sleep`, so that it needs no tokio runtime.
+pub async fn retry_with_timer<T, E, F: Future<Output = Result<T, E>>, S: Future<Output = ()>>(
+    sleep: impl Fn(Duration) -> S,
     policy: RetryPolicy,
     mut is_transient: impl FnMut(&E) -> bool,
     mut attempt: impl FnMut() -> F,
@@ -89,7 +99,7 @@ pub async fn retry<T, E, F: Future<Output = Result<T, E>>>(
             result => return result,
         };
         if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+            sleep(pause).await;
         }
     }
 }
