@@ -85,7 +85,11 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
-    ("quorate-migrate", &["quorate-replication", "quorate-shell"], "a migration is a client of both databases"),
+    (
+        "quorate-migrate",
+        &["quorate-platform", "quorate-replication", "quorate-shell"],
+        "a migration is a client of both databases",
+    ),
     ("quorate-torture", &["quorate-platform", "quorate-proto"], "the rig shares no logic with what it judges"),
     ("quorate-simulator", &["quorate-platform"], "the simulated machines know nothing of what runs on them"),
     (
@@ -286,7 +290,7 @@ fn our_dialect_forwards_every_method_of_the_postgresql_dialect() {
     let library = packages.find(|package| package["name"] == "sqlparser" && package["version"] == version).unwrap();
     let plain = Path::new(library["manifest_path"].as_str().unwrap()).with_file_name("src/dialect/postgresql.rs");
     let plain = std::fs::read_to_string(plain).unwrap();
-    let dialect = std::fs::read_to_string(root().join("sql/parse/src/parse/dialect.rs")).unwrap();
+    let dialect = std::fs::read_to_string(root().join("sql/parse/src/parse/adapter/dialect.rs")).unwrap();
     let words: Vec<&str> = dialect.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
     let methods = plain.lines().filter_map(|line| line.strip_prefix("    fn ")?.split('(').next());
     assert!(methods.clone().count() > 50, "the library's source is read wrongly");
