@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::cancel::CancelHandle;
@@ -212,17 +213,13 @@ pub struct SharedState {
     watchers: Vec<(AdvisoryLock, oneshot::Sender<()>)>,
 }
 
-pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SessionEntry {
     pub fn shared(&self) -> MutexGuard<'_, SharedState> {
-        locked(&self.shared)
+        self.shared.lock()
     }
 
     pub fn activity(&self) -> MutexGuard<'_, Activity> {
-        locked(&self.activity)
+        self.activity.lock()
     }
 
     fn add_counters_to(&self, totals: &mut Totals) {
@@ -273,8 +270,8 @@ impl SessionEntry {
 
 impl Drop for SessionEntry {
     fn drop(&mut self) {
-        locked(&self.sessions).remove(&self.token);
-        self.add_counters_to(&mut locked(&self.ended_totals));
+        self.sessions.lock().remove(&self.token);
+        self.add_counters_to(&mut self.ended_totals.lock());
     }
 }
 
@@ -295,12 +292,12 @@ impl SessionRegistry {
             notification_pending: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         });
-        locked(&self.sessions).insert(session.token, Arc::downgrade(&session));
+        self.sessions.lock().insert(session.token, Arc::downgrade(&session));
         session
     }
 
     pub fn defaults(&self) -> MutexGuard<'_, CachedDefaults> {
-        locked(&self.defaults)
+        self.defaults.lock()
     }
 
     /// The request that announces a new catalog version to a registry.
@@ -321,18 +318,18 @@ impl SessionRegistry {
 
     /// Returns a copy of the list, because dropping the last reference to an entry needs the mutex.
     fn sessions(&self) -> Vec<Arc<SessionEntry>> {
-        locked(&self.sessions).values().filter_map(Weak::upgrade).collect()
+        self.sessions.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     fn totals(&self) -> Totals {
         let sessions = self.sessions();
-        let mut totals = locked(&self.ended_totals).clone();
+        let mut totals = self.ended_totals.lock().clone();
         sessions.iter().for_each(|session| session.add_counters_to(&mut totals));
         totals
     }
 
     fn session(&self, token: SessionToken) -> Option<Arc<SessionEntry>> {
-        locked(&self.sessions).get(&token).and_then(Weak::upgrade)
+        self.sessions.lock().get(&token).and_then(Weak::upgrade)
     }
 
     /// Handles a request from a session of any gateway. This may wait as long as a lock is held, so the caller sets a

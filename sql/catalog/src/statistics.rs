@@ -8,10 +8,11 @@ pub mod traces;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_budget::{Charge, Usage};
 use serde::{Deserialize, Serialize};
 
@@ -308,8 +309,8 @@ type CountersByStatement = HashMap<(Arc<str>, u64), Arc<Counters>>;
 pub struct Statements(Mutex<CountersByStatement>);
 
 impl Statements {
-    fn all(&self) -> std::sync::MutexGuard<'_, CountersByStatement> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn all(&self) -> MutexGuard<'_, CountersByStatement> {
+        self.0.lock()
     }
 
     /// The counters of a statement.

@@ -15,8 +15,9 @@ pub(crate) mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_levels::Feature;
 use quorate_sql_catalog::row_identifiers::{RowIdentifiers, next_xmin};
 use quorate_sql_types::extended::xid::Xid;
@@ -158,12 +159,12 @@ impl SessionState {
 
     pub(crate) fn new_labels(&self) -> MutexGuard<'_, BTreeSet<(u32, Vec<u8>)>> {
         self.has_transaction_state.store(true, Ordering::Relaxed);
-        self.new_labels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.new_labels.lock()
     }
 
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Deferred> {
         self.has_transaction_state.store(true, Ordering::Relaxed);
-        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deferred.lock()
     }
 
     /// Whether the commit must check deferred constraints or fire deferred triggers.
@@ -187,7 +188,7 @@ impl SessionState {
         if !labels.is_empty() {
             labels.clear();
         }
-        crate::session_registry::locked(&self.row_identifiers).clear();
+        self.row_identifiers.lock().clear();
         self.has_transaction_state.store(false, Ordering::Relaxed);
     }
 }
@@ -248,7 +249,7 @@ impl Identity {
     }
 
     fn rights_as(&self, database: &dyn Database, user: Option<&str>, role: Option<&str>) -> Result<Arc<Rights>, Error> {
-        let (roles, mut kept) = (database.roles(), self.rights.lock().unwrap_or_else(PoisonError::into_inner));
+        let (roles, mut kept) = (database.roles(), self.rights.lock());
         if let Some((_, rights)) = kept.as_ref().filter(|(of, rights)| {
             of[0].as_deref() == user && of[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
         }) {
@@ -262,7 +263,7 @@ impl Identity {
 
     /// The rights that the last statement ran with. A failure may have rolled back a SET ROLE since.
     pub(crate) fn last_rights(&self) -> Option<Arc<Rights>> {
-        self.rights.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, rights)| rights.clone())
+        self.rights.lock().as_ref().map(|(_, rights)| rights.clone())
     }
 }
 
@@ -377,7 +378,7 @@ impl SessionInfo for StatementContext {
     }
 
     fn exported_snapshot(&self) -> Option<String> {
-        crate::session_registry::locked(&self.session_state.exported_snapshot).clone()
+        self.session_state.exported_snapshot.lock().clone()
     }
 
     fn backend_pid(&self) -> i32 {

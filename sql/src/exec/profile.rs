@@ -3,8 +3,10 @@
 //! A statement that is not analyzed has no [`Profile`], and pays one check per batch for it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::physical::measurements::{Measurements, PlanActuals, Stage, Timing};
 use crate::storage::{ReadCounters, Transaction};
@@ -49,7 +51,7 @@ impl Clock {
 
 impl Profile {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts one loop of the plan with this id.

@@ -15,7 +15,6 @@ use super::transaction::Block;
 use crate::cancel::interruptible;
 use crate::error::{Error, SqlState};
 use crate::response::CommandTag;
-use crate::session_registry::locked;
 use crate::settings::Isolation;
 use crate::storage::{AsOfTarget, HistoricalSnapshot};
 
@@ -64,7 +63,7 @@ impl Session {
         if keeps_snapshot && self.historical_snapshot.is_none() {
             self.use_historical_snapshot(snapshot.clone(), self.block_began.unwrap_or_else(|| self.now()))?;
         }
-        *locked(&self.state.exported_snapshot) = Some(self.export(snapshot));
+        *self.state.exported_snapshot.lock() = Some(self.export(snapshot));
         Ok(())
     }
 
@@ -108,7 +107,7 @@ impl Session {
     pub(super) fn release_exported_snapshots(&mut self) {
         if !self.exported_snapshots.is_empty() {
             self.exported_snapshots.clear();
-            *locked(&self.state.exported_snapshot) = None;
+            *self.state.exported_snapshot.lock() = None;
         }
     }
 }

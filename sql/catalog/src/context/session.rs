@@ -1,8 +1,9 @@
 //! The session as functions see it. The defaults are for evaluation outside a session.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_sql_types::extended::xid::Xid;
 
 use crate::catalog::{Rights, SearchPath, Table, oids};

@@ -2,12 +2,13 @@
 //! session takes over after success. A failure or a retry drops the copy.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::{Mark, Settings, SettingsSnapshot};
 use crate::error::{Error, SqlState};
-use crate::session_registry::locked;
 
 /// The settings of one top-level statement.
 #[derive(Debug)]
@@ -40,12 +41,12 @@ impl SharedSettings {
 
     /// The present settings; `None` if the statement has changed none.
     pub fn changed_snapshot(&self) -> Option<SettingsSnapshot> {
-        self.is_changed.load(Ordering::Relaxed).then(|| SettingsSnapshot(locked(&self.mark).current.clone()))
+        self.is_changed.load(Ordering::Relaxed).then(|| SettingsSnapshot(self.mark.lock().current.clone()))
     }
 
     /// The present state, for [`SharedSettings::restore`].
     pub fn mark(&self) -> Mark {
-        locked(&self.mark).clone()
+        self.mark.lock().clone()
     }
 
     /// Rolls back the changes since a mark.
@@ -56,7 +57,7 @@ impl SharedSettings {
     }
 
     fn store(&self, mark: Mark) {
-        *locked(&self.mark) = mark;
+        *self.mark.lock() = mark;
         self.is_changed.store(true, Ordering::Relaxed);
         self.is_unsaved.store(true, Ordering::Relaxed);
     }
@@ -124,7 +125,7 @@ impl SharedSettings {
 
     /// Before a suspended statement continues: other statements may have changed the session's settings.
     pub fn rebase(&self, mark: Mark) {
-        *locked(&self.mark) = mark;
+        *self.mark.lock() = mark;
     }
 }
 

@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Further columns of a key are not recorded.
@@ -25,10 +25,6 @@ const ROUND_MIN: Duration = Duration::from_secs(4);
 const ROUND_MAX: Duration = Duration::from_secs(16);
 /// At least one transaction in 2 to this power is sampled.
 const DOUBLINGS_MAX: u32 = 10;
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// For each column of a table's row key, the slot of its value if that is known.
 pub type KeySlots = [Option<u16>; KEY_COLUMNS_MAX];
@@ -100,7 +96,7 @@ impl Tracer {
         self.is_sampled.store(is_on, Relaxed);
         self.is_on.store(is_on, Relaxed);
         if is_on {
-            *locked(&self.open) = (Trace { weight, accesses: Vec::new() }, 0);
+            *self.open.lock() = (Trace { weight, accesses: Vec::new() }, 0);
         }
     }
 
@@ -111,13 +107,13 @@ impl Tracer {
 
     pub fn begin_statement(&self) {
         if self.is_on() {
-            let statement = &mut locked(&self.open).1;
+            let statement = &mut self.open.lock().1;
             *statement = statement.saturating_add(1);
         }
     }
 
     pub fn record(&self, table: u32, kind: AccessKind, is_validated: bool, key: KeySlots, index: Option<IndexRead>) {
-        let (trace, statement) = &mut *locked(&self.open);
+        let (trace, statement) = &mut *self.open.lock();
         trace.accesses.push(TracedAccess { statement: *statement, table, kind, is_validated, key, index });
         if trace.accesses.len() >= TRACE_ACCESSES_MAX {
             self.is_on.store(false, Relaxed);
@@ -130,7 +126,7 @@ impl Tracer {
             return;
         }
         self.is_on.store(false, Relaxed);
-        let mut trace = std::mem::take(&mut locked(&self.open).0);
+        let mut trace = std::mem::take(&mut self.open.lock().0);
         if has_committed && !trace.accesses.is_empty() {
             trace.accesses.sort_unstable();
             trace.accesses.dedup();
@@ -159,7 +155,7 @@ struct TraceBuffer {
 
 impl Traces {
     fn add(&self, trace: Trace, now: Instant) {
-        let buffer = &mut *locked(&self.buffer);
+        let buffer = &mut *self.buffer.lock();
         buffer.accesses += trace.accesses.len();
         buffer.traces.push_back((now, trace));
         while buffer.accesses > ACCESSES_MAX
@@ -182,12 +178,12 @@ impl Traces {
 
     /// The traces of the last hour.
     pub fn recent(&self) -> Vec<Trace> {
-        let buffer = locked(&self.buffer);
+        let buffer = self.buffer.lock();
         buffer.traces.iter().filter(|(at, _)| at.elapsed() < AGE_MAX).map(|(_, trace)| trace.clone()).collect()
     }
 
     pub fn reset(&self) {
-        *locked(&self.buffer) = TraceBuffer::default();
+        *self.buffer.lock() = TraceBuffer::default();
         self.doublings.store(0, Relaxed);
     }
 }

@@ -2,9 +2,10 @@
 //! leaves a gap.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_async_trait::async_trait;
 
 use crate::catalog::SequenceParams;
@@ -58,7 +59,7 @@ pub struct BoundRequest {
 
 impl SequenceRanges {
     pub fn for_counter(&self, counter: u128) -> Arc<RangeCache> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.len() > COUNTERS_MAX {
             all.retain(|_, stock| Arc::strong_count(stock) > 1);
         }
@@ -68,7 +69,7 @@ impl SequenceRanges {
 
 impl RangeCache {
     pub fn range(&self) -> MutexGuard<'_, Option<SequenceRange>> {
-        self.range.lock().unwrap_or_else(PoisonError::into_inner)
+        self.range.lock()
     }
 }
 

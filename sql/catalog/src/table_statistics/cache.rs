@@ -4,12 +4,13 @@
 //! flag; the background sampler collects the flags with [`StatisticsCache::take_requests`].
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::task::AtomicWaker;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::TableStatistics;
 use crate::value::timestamp_from_system;
@@ -86,11 +87,11 @@ struct Entry {
 
 impl StatisticsCache {
     fn read(&self) -> RwLockReadGuard<'_, HashMap<u32, Entry>> {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner)
+        self.entries.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, HashMap<u32, Entry>> {
-        self.entries.write().unwrap_or_else(PoisonError::into_inner)
+        self.entries.write()
     }
 
     /// The estimates for a storage id. After the first call for an id, this takes a read lock and allocates nothing.

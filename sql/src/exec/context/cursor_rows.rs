@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The buffered rows of one session's locking cursors.
 #[derive(Default)]
@@ -18,7 +19,7 @@ pub(crate) struct CursorRows {
 
 impl CursorRows {
     fn changes(&self) -> MutexGuard<'_, BTreeMap<Box<[u8]>, Vec<u64>>> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.changes.lock()
     }
 
     fn is_watching(&self) -> bool {

@@ -6,14 +6,15 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use super::RoutineState;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::response::Column;
-use crate::session_registry::locked;
 use crate::value::{Row, Value};
 
 /// The number of cursors that the routines of one transaction may have open.
@@ -53,7 +54,7 @@ pub(crate) struct DeclaredCursor {
 
 impl DeclaredCursor {
     pub(crate) fn move_to(&self, position: Position) {
-        *locked(&self.position) = position;
+        *self.position.lock() = position;
     }
 }
 
@@ -154,7 +155,7 @@ impl Cursors {
 
     fn position(&mut self, name: &str) -> Result<Position, Error> {
         if let Some(declared) = self.declared(name) {
-            return Ok(locked(&declared.position).clone());
+            return Ok(declared.position.lock().clone());
         }
         let Cursor { columns, rows, position, replaced_at, .. } = self.find(name)?;
         if *replaced_at == Some(*position) {
@@ -223,7 +224,7 @@ impl RoutineState {
         let Some(mut state) = self.state_if_used() else { return };
         let has_key = |keys: &[Value]| keys.iter().any(|known| matches!(known, Value::Bytes(known) if **known == *key));
         for cursor in state.cursors.declared.iter().filter_map(Weak::upgrade) {
-            let mut position = locked(&cursor.position);
+            let mut position = cursor.position.lock();
             if matches!(&*position, Position::Row(keys) if has_key(keys)) {
                 *position = Position::Replaced;
             }
@@ -244,7 +245,7 @@ impl RoutineState {
     /// The names of the cursors whose queries can still run.
     pub(crate) fn suspended_cursors(&self) -> Vec<String> {
         let Some(state) = self.state_if_used() else { return Vec::new() };
-        let can_run = |cursor: &Cursor| cursor.lazy.as_ref().is_some_and(|lazy| locked(lazy).query.is_some());
+        let can_run = |cursor: &Cursor| cursor.lazy.as_ref().is_some_and(|lazy| lazy.lock().query.is_some());
         state.cursors.open.iter().filter(|(_, cursor)| can_run(cursor)).map(|(name, _)| name.clone()).collect()
     }
 
@@ -258,7 +259,7 @@ impl RoutineState {
         let state = &mut *self.state();
         let cursor = state.cursors.find(name)?;
         let Some(lazy) = cursor.lazy.clone() else { return Ok(None) };
-        let mut lazy = locked(&lazy);
+        let mut lazy = lazy.lock();
         let cannot_run = |why: &str| {
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
                 .with_hint(format!("{why} Close the cursor and open it again."))
@@ -286,7 +287,7 @@ impl RoutineState {
         let state = &mut *self.state();
         let cursor = state.cursors.find(name)?;
         let lazy = cursor.lazy.clone().ok_or_else(|| Error::internal("a cursor was replaced while its query ran"))?;
-        let mut lazy = locked(&lazy);
+        let mut lazy = lazy.lock();
         (lazy.is_complete, lazy.query) = (rows.is_none(), rows.is_some().then_some(query));
         lazy.rows.extend(rows.iter().flatten().cloned());
         Arc::make_mut(&mut cursor.rows).extend(rows.into_iter().flatten());

@@ -5,14 +5,15 @@
 //! routine is about to write a table that its statement reads. A statement whose routines may read its own writes takes
 //! the mark at once instead.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::RoutineState;
 use crate::catalog::{Catalog, Table};
 use crate::logical::routine_call::Calls as _;
 use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::plan::Plan;
-use crate::session_registry::locked;
 use crate::storage::{Transaction, WriteMark};
 
 /// The point of its transaction as of which a statement reads.
@@ -69,7 +70,7 @@ fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
 impl ReadPoint {
     /// The mark that its statement has to read with.
     pub(crate) fn mark(&self) -> Option<WriteMark> {
-        if let Watch::Marked(mark, _) = *locked(&self.watch) { Some(mark) } else { None }
+        if let Watch::Marked(mark, _) = *self.watch.lock() { Some(mark) } else { None }
     }
 
     /// The storage ids that its statement may read.
@@ -101,7 +102,7 @@ impl ReadPoint {
 
     /// Drops its mark, and takes none from now on.
     pub(crate) fn switch_off(&self, transaction: &mut dyn Transaction) {
-        if let Watch::Marked(mark, _) = std::mem::replace(&mut *locked(&self.watch), Watch::Off) {
+        if let Watch::Marked(mark, _) = std::mem::replace(&mut *self.watch.lock(), Watch::Off) {
             transaction.marks().drop_mark(mark);
         }
     }
@@ -122,7 +123,7 @@ impl ReadPoints {
     /// Drops the marks that were taken after the savepoint: the writes that they hid are gone.
     pub(crate) fn roll_back_to(&mut self, savepoint: u64, transaction: &mut dyn Transaction) {
         for point in &self.0 {
-            let mut watch = locked(&point.watch);
+            let mut watch = point.watch.lock();
             if let Watch::Marked(mark, made) = *watch
                 && made >= savepoint
             {
@@ -164,7 +165,7 @@ impl RoutineState {
         let points = &mut state.points;
         points.sweep(transaction);
         for point in &points.0 {
-            let mut watch = locked(&point.watch);
+            let mut watch = point.watch.lock();
             let reads_it =
                 point.plan.effects.calls_stable || point.plan.tables.iter().any(|it| written.contains(&it.id));
             if reads_it && matches!(*watch, Watch::Unmarked) {
@@ -178,7 +179,7 @@ impl RoutineState {
         let Some(mut state) = self.state_if_used() else { return };
         state.points.sweep(transaction);
         for point in &state.points.0 {
-            let mut watch = locked(&point.watch);
+            let mut watch = point.watch.lock();
             if matches!(*watch, Watch::Unmarked) {
                 *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
             }

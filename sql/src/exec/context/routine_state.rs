@@ -2,9 +2,10 @@
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_budget::RetainedMemory;
 
 use super::TransactionChain;
@@ -13,7 +14,6 @@ use super::read_points::{ReadPoint, ReadPoints};
 use crate::catalog::{Catalog, Rights, Routine};
 use crate::error::Error;
 use crate::response::NoticeMessage;
-use crate::session_registry::locked;
 use crate::settings::{Mark, SharedSettings};
 use crate::storage::Transaction;
 use crate::types::Type;
@@ -72,11 +72,11 @@ impl TopLevel {
 
     /// The transaction's catalog, if it has changed since the statement was planned.
     pub(crate) fn changed_catalog(&self) -> Option<Arc<Catalog>> {
-        if self.has_other_catalog.load(Ordering::Relaxed) { locked(&self.catalog).clone() } else { None }
+        if self.has_other_catalog.load(Ordering::Relaxed) { self.catalog.lock().clone() } else { None }
     }
 
     pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
-        *locked(&self.catalog) = Some(catalog);
+        *self.catalog.lock() = Some(catalog);
         self.has_other_catalog.store(true, Ordering::Relaxed);
     }
 }
@@ -125,11 +125,11 @@ struct CompiledRoutine {
 impl RoutineState {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.is_used.store(true, Ordering::Relaxed);
-        locked(&self.state)
+        self.state.lock()
     }
 
     pub(super) fn state_if_used(&self) -> Option<MutexGuard<'_, State>> {
-        self.is_used.load(Ordering::Relaxed).then(|| locked(&self.state))
+        self.is_used.load(Ordering::Relaxed).then(|| self.state.lock())
     }
 
     pub(crate) fn savepoint_count(&self) -> u64 {
@@ -186,7 +186,7 @@ impl RoutineState {
 
     /// Frees the compiled routines and their plans.
     pub(crate) fn discard_plans(&self) {
-        *locked(&self.compiled) = CompiledRoutines::default();
+        *self.compiled.lock() = CompiledRoutines::default();
     }
 
     /// The compiled form of a routine. `compile` runs unless one is cached for the catalog with this `stamp`.
@@ -198,7 +198,7 @@ impl RoutineState {
     ) -> Result<Arc<T>, Error> {
         let key = (TypeId::of::<T>(), routine.id, variant);
         {
-            let cache = locked(&self.compiled);
+            let cache = self.compiled.lock();
             let mut entries = cache.entries.get(&key).filter(|_| cache.stamp == stamp).into_iter().flatten();
             let found = entries.find(|entry| entry.routine == *routine && entry.types == types);
             if let Some(form) = found.and_then(|entry| entry.form.clone().downcast().ok()) {
@@ -206,7 +206,7 @@ impl RoutineState {
             }
         }
         let (form, memory) = RetainedMemory::of(compile);
-        let (form, mut cache) = (Arc::new(form?), locked(&self.compiled));
+        let (form, mut cache) = (Arc::new(form?), self.compiled.lock());
         if cache.stamp != stamp || cache.count >= COMPILED_MAX {
             *cache = CompiledRoutines { stamp, ..CompiledRoutines::default() };
         }

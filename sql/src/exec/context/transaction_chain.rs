@@ -1,9 +1,10 @@
 //! The sequence of transactions of a CALL or DO statement that runs COMMIT or ROLLBACK.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
-use crate::session_registry::locked;
+use parking_lot::Mutex;
+
 use crate::settings::Mark;
 
 /// The transactions of one top-level CALL or DO that may end them.
@@ -38,10 +39,10 @@ impl TransactionChain {
 
     /// The number of transactions that have ended.
     pub(crate) fn ended(&self) -> u64 {
-        locked(&self.state).ended
+        self.state.lock().ended
     }
 
     pub(crate) fn began(&self) -> Option<i64> {
-        locked(&self.state).began
+        self.state.lock().began
     }
 }

@@ -18,7 +18,6 @@ use futures::future::BoxFuture;
 
 use super::StatementContext;
 use crate::error::Error;
-use crate::session_registry::locked;
 
 /// Identifies a request within one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -67,7 +66,7 @@ impl StatementContext {
             let feature = "a function that waits for other instances in this expression";
             return Err(Error::unsupported(feature, "Compute its value in a separate statement."));
         };
-        let mut waits = locked(waits);
+        let mut waits = waits.lock();
         if let Some(response) = waits.responses.get(&request) {
             let typed = |response: &Response| response.downcast_ref().cloned().expect("a request has one result type");
             return Ok(response.as_ref().map(typed));

@@ -5,10 +5,11 @@
 //! volatile functions below it run first, from left to right, and the synchronous evaluator does the rest.
 
 use std::borrow::Borrow;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::{Frame, Reader, Run};
 use crate::error::{Error, SqlState};
@@ -23,7 +24,6 @@ use crate::logical::routine_call::{Callee, call_result};
 use crate::parse::parse_in;
 use crate::physical::statement::PlannedInitPlan;
 use crate::plan::Plan;
-use crate::session_registry::locked;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
@@ -280,7 +280,7 @@ impl StatementContext {
         loop {
             let pending = {
                 let result = attempt(&context);
-                match std::mem::take(&mut locked(&waits).pending) {
+                match std::mem::take(&mut waits.lock().pending) {
                     pending if pending.is_empty() => return result,
                     pending => pending,
                 }
@@ -290,7 +290,7 @@ impl StatementContext {
                     Some(reader) => reader.wait(wait).await?,
                     None => wait.await?,
                 };
-                locked(&waits).responses.insert(request, Some(response));
+                waits.lock().responses.insert(request, Some(response));
             }
         }
     }

@@ -6,13 +6,14 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::cte::{self, CteRequest};
 use super::{Run, evaluate};
@@ -231,7 +232,7 @@ impl Wake for Signal {
 
 impl Batcher {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     async fn enqueue<T>(&self, enqueue: impl FnOnce(&mut Queue, oneshot::Sender<T>)) -> Result<T, Error> {

@@ -3,9 +3,10 @@
 //! A statement of a VOLATILE routine sees all earlier writes of the transaction, and has a read view of its own at
 //! READ COMMITTED. A statement of any other routine only reads, and sees what the calling statement sees.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use quorate_budget::RetainedMemory;
 
 use super::Invocation;
@@ -24,7 +25,6 @@ use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
 use crate::response::{Column, CommandTag};
-use crate::session_registry::locked;
 use crate::storage::{DetachedReadView, TableAccess};
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -92,14 +92,14 @@ impl NestedStatement {
 
     /// Makes it the query of a cursor, which it must then always be used as.
     pub(super) fn use_for_cursor(&self) {
-        let mut plan = locked(&self.plan);
+        let mut plan = self.plan.lock();
         if !self.is_of_cursor.swap(true, Ordering::Relaxed) {
             *plan = None;
         }
     }
 
     fn cached(&self, context: &StatementContext, variables: &dyn Variables) -> Option<Arc<Plan>> {
-        let plan = locked(&self.plan).as_ref()?.0.clone();
+        let plan = self.plan.lock().as_ref()?.0.clone();
         let fits = plan.is_valid_for(&context.catalog, &context.search_path().ok()?)
             && plan.nested.as_ref().is_some_and(|nested| nested.is_valid_for(variables));
         (fits && plan.has_current_statistics(context)).then_some(plan)
@@ -117,7 +117,7 @@ impl NestedStatement {
             Ok::<_, Error>(Arc::new(plan))
         });
         let plan = plan?;
-        *locked(&self.plan) = Some((plan.clone(), memory));
+        *self.plan.lock() = Some((plan.clone(), memory));
         Ok(plan)
     }
 }

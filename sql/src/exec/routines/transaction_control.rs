@@ -11,7 +11,6 @@ use crate::error::{Error, SqlState};
 use crate::exec::context::TransactionChain;
 use crate::exec::dml::deferred::run_deferred;
 use crate::exec::statement::validate_error;
-use crate::session_registry::locked;
 use crate::storage::{Isolation, StatementOptions, TransactionOptions};
 use crate::value::timestamp_from_system;
 
@@ -71,7 +70,7 @@ impl Invocation<'_> {
         let mut next = context.database.begin(&options)?;
         next.savepoint(chain.savepoint);
         let ended = self.transaction.replace(next)?;
-        locked(&chain.state).ended += 1;
+        chain.state.lock().ended += 1;
         let outcome = if commits {
             // Set first, because a statement that is interrupted here may have committed.
             let had_committed = chain.has_committed.swap(true, Ordering::Relaxed);
@@ -107,11 +106,11 @@ impl Invocation<'_> {
             session_state.coordination.set_waits_inline(true);
             context.top_level.settings.commit();
         } else {
-            context.top_level.settings.restore(locked(&chain.state).settings.clone());
+            context.top_level.settings.restore(chain.state.lock().settings.clone());
         }
         let began = Some(timestamp_from_system(session_state.coordination.timer.now().into()));
         {
-            let mut state = locked(&chain.state);
+            let mut state = chain.state.lock();
             (state.began, state.settings) = (began, context.top_level.settings.mark());
         }
         let catalog = self.transaction.catalog().read().await?;

@@ -10,14 +10,15 @@
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use super::codec::RowCodec;
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::exec::rows::BATCH_ROWS;
 use crate::scratch::{Scratch, SpillFile, SpillPurpose};
-use crate::session_registry::locked;
 use crate::value::{Row, row_memory};
 
 /// A block ends with the row that makes it take this much memory, or this fraction of a small work memory.
@@ -58,7 +59,7 @@ impl SpoolSpace {
         if !self.scratch.has_disk() {
             return Ok(None);
         }
-        let mut newest = locked(&self.newest_file);
+        let mut newest = self.newest_file.lock();
         let length_max = SHARED_FILE_BYTES.max(self.scratch.spilled() / SHARED_FILE_SHARE);
         if let Some(file) = newest.upgrade().filter(|file| file.length() < length_max) {
             return Ok(Some(file));

@@ -13,7 +13,6 @@ use crate::functions::{BinaryOp, Body, FunctionSig, Volatility, key_of_address, 
 use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::Expr;
 use crate::logical::feature_level;
-use crate::session_registry::locked;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
@@ -30,14 +29,14 @@ pub(crate) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type
 fn identify(context: &dyn EvalContext, row: &[Value]) -> Result<Value, Error> {
     let identifiers = context.row_identifiers().ok_or_else(|| Error::unsupported("ctid in this place", ""))?;
     quorate_budget::check()?;
-    Ok(Value::of(locked(identifiers).identify(row)))
+    Ok(Value::of(identifiers.lock().identify(row)))
 }
 
 /// From a `tid`, a storage id and an ordinal to that part of the row's key; NULL if the table has no such row.
 fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
     let (tid, ordinal) = (*arguments[0].datum::<Tid>()?, arguments[2].as_i64().unwrap_or(0) as usize);
     let part = context.row_identifiers().and_then(|identifiers| {
-        locked(identifiers).row(tid).filter(|row| row[0] == arguments[1])?.get(ordinal).cloned()
+        identifiers.lock().row(tid).filter(|row| row[0] == arguments[1])?.get(ordinal).cloned()
     });
     Ok(part.unwrap_or(Value::Null))
 }

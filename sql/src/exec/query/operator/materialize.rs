@@ -1,7 +1,9 @@
 //! Keeps the rows of an uncorrelated plan for all runs of a correlated one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use super::disk_table::{DiskTable, Lookup};
 use super::row_table::{RowTable, TableInput};
@@ -25,7 +27,7 @@ pub struct Materialized {
 
 impl Materialized {
     pub(super) fn entry(&self, id: usize) -> Arc<futures::lock::Mutex<MaterializedInput>> {
-        self.inputs.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default().clone()
+        self.inputs.lock().entry(id).or_default().clone()
     }
 }
 

@@ -5,14 +5,14 @@
 
 use std::cell::RefCell;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::compile::Compiled;
 use crate::error::Error;
 use crate::exec::stack::on_growing_stack;
-use crate::session_registry::locked;
 
 thread_local! {
     static CALLS: RefCell<Vec<Arc<Location>>> = const { RefCell::new(Vec::new()) };
@@ -57,11 +57,11 @@ impl Location {
     }
 
     pub(super) fn place(&self) -> Place {
-        locked(&self.place).clone()
+        self.place.lock().clone()
     }
 
     pub(super) fn set(&self, place: Place) {
-        *locked(&self.place) = place;
+        *self.place.lock() = place;
     }
 
     pub(super) fn set_statement(&self, line: u32, statement: &'static str) {
@@ -77,7 +77,7 @@ impl Location {
     }
 
     pub(super) fn set_sql(&self, sql: Option<&Arc<str>>) {
-        locked(&self.place).sql = sql.cloned();
+        self.place.lock().sql = sql.cloned();
     }
 
     fn context_line(&self) -> String {

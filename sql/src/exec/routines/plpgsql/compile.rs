@@ -1,6 +1,8 @@
 //! Compiles a body: parses it, resolves the types of its variables, and refuses statements that cannot run in it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::catalog::{Routine, SignatureType, undefined_schema};
 use crate::collation::require_icu_collation;

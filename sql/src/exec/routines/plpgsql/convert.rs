@@ -15,7 +15,6 @@ use crate::exec::context::StatementContext;
 use crate::exec::routines::NestedStatement;
 use crate::format::to_text;
 use crate::parse::parse_in;
-use crate::session_registry::locked;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -118,7 +117,7 @@ impl Interpreter<'_, '_> {
     }
 
     fn conversion(&self, from: &Type, to: &Declared) -> Result<Arc<NestedStatement>, Error> {
-        let mut known = locked(&self.compiled.conversions);
+        let mut known = self.compiled.conversions.lock();
         if let Some((.., statement)) = known.iter().find(|(source, target, _)| source == from && target == to) {
             return Ok(statement.clone());
         }

@@ -1,7 +1,9 @@
 //! Embedded and dynamic SQL: expressions, statements with INTO, EXECUTE and CALL.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Interpreter;
 use super::call_stack::statement_line;
@@ -17,7 +19,6 @@ use crate::exec::routines::{Executed, NestedRows, NestedStatement};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
 use crate::parse::{Statement, parse_in};
 use crate::plan::Plan;
-use crate::session_registry::locked;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -73,12 +74,12 @@ impl Variables for ReadVariables {
     }
 
     fn value(&self, slot: usize) -> Value {
-        locked(&self.0).insert((slot, None));
+        self.0.lock().insert((slot, None));
         Value::Null
     }
 
     fn field(&self, slot: usize, ordinal: usize) -> Value {
-        locked(&self.0).insert((slot, Some(ordinal)));
+        self.0.lock().insert((slot, Some(ordinal)));
         Value::Null
     }
 }
@@ -194,7 +195,7 @@ impl Interpreter<'_, '_> {
                 None => (name.clone(), value.clone(), ty.clone()),
             }
         };
-        std::mem::take(&mut *locked(&read.0)).into_iter().map(describe).collect()
+        std::mem::take(&mut *read.0.lock()).into_iter().map(describe).collect()
     }
 
     /// The detail that `print_strict_params` adds to an error of INTO.
