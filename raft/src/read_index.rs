@@ -55,7 +55,8 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 /// If the first peers have not responded within this time, the remaining peers are queried too.
 const RESPONSE_EXPECTED: Duration = Duration::from_millis(5);
 
-/// After this further time, a round no longer blocks the next one. Its groups may have no quorum.
+/// A round that is unfinished this long after [`RESPONSE_EXPECTED`] no longer blocks the next one, because its groups
+/// may have no quorum.
 const ROUND_EXPECTED: Duration = Duration::from_millis(10);
 
 /// How long a peer that responded late is queried last.
@@ -311,8 +312,8 @@ impl Round {
             resolve(&mut slot);
             if let Some(PendingCheck { check, .. }) = &slot {
                 let mut voters: Vec<_> = check.voters.iter().filter(|(voter, _)| *voter != check.leader).collect();
-                // Slow peers come last. Each instance starts with the next higher one, which spreads the queries
-                // evenly.
+                // Slow peers come last. Each instance first queries the peer with the next higher id, which spreads the
+                // queries evenly.
                 voters.sort_by_key(|(_, at)| (slow_peers.contains(*at, now), *at < this, *at));
                 let mut expected = BTreeSet::from([check.leader]);
                 for (voter, instance) in voters {

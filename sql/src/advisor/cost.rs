@@ -1,8 +1,8 @@
 //! Replays traces under an assignment of layouts, and adds up the requests and the work of each replica set.
 //!
-//! The unit of work is one read request at a leader. The weights are rough ratios of message counts. A replica set
-//! that a trace does not determine, such as that of an index entry, is drawn from the trace's position, so that equal
-//! input gives equal costs.
+//! The unit of work is one read request at a leader. The weights are rough ratios of message counts. If a trace does
+//! not determine a replica set, such as that of an index entry, the set is chosen pseudo-randomly. The seed is the
+//! trace's position, so that equal input gives equal costs.
 
 use super::groups::{Assignment, Group, Layout, is_member, is_write, part_slot};
 use crate::catalog::{Index, IndexPlacement, Table};
@@ -14,7 +14,7 @@ const FAN_OUT_WORK: f64 = 2.0;
 /// The work of a statement that reads only duplicated rows, from a replica set on its own instance.
 const NEARBY_WORK: f64 = 0.5;
 const ONE_PHASE_WORK: f64 = 4.0;
-/// For each participant.
+/// The work of a two-phase commit in each participant.
 const TWO_PHASE_WORK: f64 = 6.0;
 /// A scan of this many rows costs as much as a request.
 const ROWS_PER_REQUEST: f64 = 200.0;
@@ -67,7 +67,8 @@ impl Load {
         self.work.iter().copied().fold(0.0, f64::max)
     }
 
-    /// The work that this load adds to the busiest instance, if the work of `others` fills the sets evenly around it.
+    /// The work that this load adds to the busiest instance. `others` is the total of all other work, which is assumed
+    /// to fill the least busy sets first.
     pub(super) fn peak_load(&self, others: f64) -> f64 {
         let (own, others) = (self.total() / self.work.len() as f64, others / self.work.len() as f64);
         self.busiest().max(own + others) - others + SHARED_WORK * own
@@ -123,8 +124,8 @@ impl Targets {
     }
 }
 
-/// The number of a table's indexes whose entries would lie apart from their rows, without those that the group lists.
-/// Compare [`Index::is_global`].
+/// The number of a table's indexes whose entries would lie apart from their rows, excluding those that the group models
+/// separately (see [`is_member`]). Compare [`Index::is_global`].
 fn global_indexes(table: &Table, layout: &Layout) -> usize {
     let has_part =
         |index: &Index, part: usize| index.key_position(table.columns[table.key_columns()[part]].id).is_some();
@@ -137,7 +138,8 @@ fn global_indexes(table: &Table, layout: &Layout) -> usize {
     table.indexes.iter().filter(|index| !is_member(index)).filter(is_global).count()
 }
 
-/// The slot of an access, if its trace shows that. The hash of several columns does not follow from theirs.
+/// The slot of an access, if its trace determines it. The slot of a multi-column key cannot be computed from the traced
+/// hashes of its columns.
 pub(super) fn slot_of(access: &TracedAccess, layout: &Layout) -> Option<u16> {
     match layout {
         Layout::Home(slot) => Some(*slot),
@@ -193,7 +195,7 @@ fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets,
     let any_set = |draw: usize| sets.owner(mix(at as u64, draw as u64) as u16);
     let layout_of = |access: &TracedAccess| &assignment.tables[access.table as usize];
     let own_set = |access: &TracedAccess| set_of(access, layout_of(access), sets);
-    // Copies are read, and rows without a key are written, in a set that the transaction uses anyway.
+    // Duplicate tables are read, and rows without a key are written, in a set that the transaction uses anyway.
     let mut writes = accesses.iter().filter(|access| is_write(access)).chain(accesses);
     let near = writes.find_map(own_set).unwrap_or_else(|| any_set(0));
     let (mut participants, mut draws) = (Targets::default(), 1..);

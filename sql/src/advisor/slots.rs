@@ -11,7 +11,7 @@ use super::groups::Group;
 use crate::cancel::yield_now;
 use crate::statistics::advice::SlotAdvice;
 
-/// The work of a slot with fewer traces is mostly chance.
+/// A slot moves only if it occurs in at least this many traces. With fewer, its measured work is mostly sampling noise.
 const TRACES_MIN: u32 = 10;
 /// A move must relieve its set of this fraction of the mean work.
 const STEP_MIN: f64 = 0.05;

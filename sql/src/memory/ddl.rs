@@ -1,4 +1,5 @@
-//! The catalog of a transaction in memory. As in a grid, DDL locks its footprint and is rebased at the commit.
+//! Catalog access for a transaction of the in-memory database. As in a grid, DDL locks the catalog rows that it changes
+//! or relies on (its footprint). The commit rebases its edits onto the newest catalog.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ use crate::storage::{CatalogAccess, Database as _, LockStrength, RowLock, curren
 /// A safeguard of concurrent DDL that a test leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DdlFault {
-    /// As if leaders changed all the time. The catalog must stay consistent.
+    /// No DDL lock is held, as if constant leader changes dropped them all. The catalog must still stay consistent.
     LocksAreLost,
     /// Locks are lost, and edits are merged whatever else was committed.
     ConflictsAreIgnored,
-    /// A table keeps its version when another schema takes its name.
+    /// A table keeps its version when a relation with the same name appears in another schema.
     ShadowedTablesAreNotRenewed,
 }
 

@@ -1,7 +1,7 @@
 //! The stored counter of a sequence, changed by small transactions of its own.
 //!
-//! A range is used only after its commit was acknowledged, and at durability 0 only once an epoch contains it. A range
-//! whose commit has an unknown outcome becomes a gap.
+//! A range is used only after its commit was acknowledged, and at durability 0 only once a database epoch (a recovery
+//! point) contains it. A range whose commit has an unknown outcome becomes a gap.
 
 use std::time::{Duration, Instant};
 
@@ -32,12 +32,14 @@ struct Counter {
     /// `is_called`: `last` has been used. Otherwise it is the next value.
     called: bool,
     epoch: u64,
-    /// Counts the writes, except those by which the server of an ordered sequence continues its own range.
+    /// Counts the writes of the counter. A write is not counted if the gateway that serves an ordered sequence only
+    /// continues its own range.
     serial: u64,
 }
 
 impl Counter {
-    /// If the gateway's `own` range is the last that was reserved, its unused values count as not reserved.
+    /// Reads the counter. If the gateway's `own` range is the last that was reserved, its unused values count as not
+    /// reserved.
     async fn read(
         sequence: &Sequence,
         own: Option<SequenceRange>,
@@ -72,7 +74,7 @@ impl Counter {
     }
 }
 
-/// The newest epoch.
+/// The sequence's newest epoch. `setval` and CYCLE each begin a new one.
 pub(super) async fn epoch(database: &dyn Database, sequence: &Sequence) -> Result<u64, Error> {
     with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
@@ -106,8 +108,8 @@ async fn read(
     .await
 }
 
-/// Reserves the next range in place of `old`, which must no longer be drawn from. The server of an ordered sequence
-/// passes the number of values that are `requested` from it.
+/// Reserves the next range in place of `old`, which must no longer be drawn from. For an ordered sequence, the gateway
+/// that serves it passes the number of values that are `requested` from it.
 pub(super) async fn reserve_range(
     database: &dyn Database,
     sequence: &Sequence,

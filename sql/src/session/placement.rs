@@ -69,7 +69,8 @@ impl PlacementReviews {
 
     /// The changes of the groups whose advice is that of the previous period.
     fn confirmed(&mut self, advice: &[PlacementAdvice]) -> Vec<PlacementAdvice> {
-        // Noise decides which of several idle replica sets a new home is in.
+        // Compare the statements without their HOME slot, because sampling noise decides which of several idle replica
+        // sets is proposed.
         let change =
             |it: &PlacementAdvice| it.statement.rsplit_once(" HOME (").map_or(&*it.statement, |it| it.0).to_owned();
         let previous = std::mem::replace(&mut self.proposed, advice.iter().map(change).collect());
@@ -116,7 +117,7 @@ impl Session {
     /// `None` while automatic moves are off.
     async fn move_policy(&mut self) -> Option<Policy> {
         let mut defaults = self.state.coordination.defaults("").await;
-        // Settings that could not be read may pause the moves.
+        // Make no moves if the settings could not be read, because they might turn the moves off.
         self.database.gateways().session_registry().defaults().read_at?;
         defaults.retain(|(name, _)| name.starts_with("quorate.placement_moves"));
         let settings = Settings::of_user(&self.identity.user, true, &defaults).ok()?;
@@ -155,7 +156,8 @@ impl Session {
             let may_move = |table: &Table, estimates: &TableStatistics| {
                 !moved.contains_key(&table.id) && may_move(table, estimates, free_disk)
             };
-            // A placed index makes writes depend on a further set, and would become a marker in dumps.
+            // Do not place indexes automatically. An index with its own placement makes writes depend on one more
+            // replica set, and dumps would record the placement as a marker line in a comment.
             let Policy { may_duplicate, .. } = policy;
             let constraints = Constraints { sets: None, may_duplicate, may_place_indexes: false, may_move: &may_move };
             let advice = self.advise(&constraints).await?;

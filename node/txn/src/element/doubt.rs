@@ -1,5 +1,5 @@
-//! Records and reports outcomes, and resolves transactions in doubt. A gateway's crash, a leader change and a lost
-//! message all end here.
+//! Records and reports outcomes, and resolves transactions in doubt. This module recovers the transactions that a
+//! gateway's crash, a leader change or a lost message has left without an outcome.
 //!
 //! A participant that has waited too long for an outcome asks all the others:
 //!
@@ -51,8 +51,8 @@ impl ReplicaSet {
             return Ok(Reply::Resolved(known));
         }
         if self.state.lock().is_orphan(txn) && !self.options.faults.ignore_orphans {
-            // The sender keeps retrying until the survivors have resolved the transaction, which keeps them from
-            // forgetting it.
+            // A participant of this transaction was lost. The sender keeps retrying until the surviving participants
+            // have resolved the transaction, which keeps them from forgetting it.
             return Err(Failure::Unknown);
         }
         crate::failpoint::hit("element.before_outcome");

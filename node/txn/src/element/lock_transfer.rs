@@ -5,10 +5,10 @@
 //! new leader:                                         keep the export ┘  → import it before serving the next term
 //! ```
 //!
-//! The import keeps lock sessions (rule 31, guards), so the export must be the old leader's final state. Two checks
-//! ensure that. An old leader serves again only after it has logged a command, and the new leader ignores an export if
-//! the log has a later command. The new leader also ignores it in any term but the next, so that no third leader came
-//! between.
+//! A lock session is an unbroken period in which a transaction holds its locks (rule 31, guards). The import continues
+//! these sessions, so the export must be the old leader's final state. Two checks ensure that. An old leader serves
+//! again only after it has logged a command, and the new leader ignores an export if the log has a later command. The
+//! new leader also ignores it in any term but the next, so that no third leader came between.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 impl State {
-    /// Whether this element leads, and must not serve.
+    /// Whether this element is a leader that has stopped serving for a leadership transfer.
     pub(crate) fn is_paused(&self) -> bool {
         self.leader
             .as_ref()
@@ -69,8 +69,8 @@ impl ReplicaSet {
                 leader.in_flight_intents.contains(txn)
                     || state.prepared.get(&txn).is_some_and(|prepared| prepared.is_outcome_proposed)
             };
-            // A transaction in `lost_locks` has only its key shares here, and the new leader must not take them for all
-            // its locks.
+            // A transaction in `lost_locks` has only its key shares here, and the new leader must not mistake them for
+            // its complete set of locks.
             leader.locks.export(|txn| !may_end(txn) && !leader.lost_locks.contains(&txn))
         };
         (!locks.is_empty())

@@ -38,7 +38,7 @@ impl ReplicaSet {
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
     }
 
-    /// The index only increases, so its current value also covers an earlier snapshot.
+    /// The `system_index` for a lock response. It only increases, so its current value also covers an earlier snapshot.
     fn system_index(&self, state: &State) -> u64 {
         if self.options.faults.zero_system_index { 0 } else { state.system_index }
     }
@@ -199,9 +199,10 @@ impl ReplicaSet {
         Ok(Reply::Done)
     }
 
-    /// With `yields_to_older`, the transaction counts as a lock holder from its first key on, and gives up in a
-    /// possible deadlock with an older one. Its response needs a real log index, so it never reads an early-released
-    /// intent.
+    /// Takes the locks of a request, and reads its rows. With `yields_to_older`, the transaction counts as a lock
+    /// holder from its first key on, and gives up in a possible deadlock with an older one. The response to such a
+    /// request needs a real log index, so the request never reads an intent whose lock was released early (rule 28,
+    /// early lock release).
     async fn lock_and_read(
         &self,
         request: &LockRequest,
@@ -455,7 +456,7 @@ pub(super) fn owner(wait_policy: &WaitPolicy) -> Result<TxnId, Failure> {
 }
 
 /// Refuses locks for a transaction that has ended here, since the message that ended it may have overtaken this
-/// request. Also redirects new transactions while the lock table is drained.
+/// request. Also redirects new transactions while the lock table is drained for a leadership transfer.
 pub(super) fn check_may_lock(state: &mut State, txn: TxnId, now: Duration) -> Result<(), Failure> {
     if let Some(refusal) = state.refusal_if_stale(txn) {
         return Err(Failure::Refused(refusal));

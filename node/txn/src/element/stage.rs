@@ -106,7 +106,8 @@ impl ReplicaSet {
             let staged = state.staged.contains_key(&txn);
             let now = self.now();
             let leader = leader(&mut state);
-            // A batch in flight needs a refusal after it in the log. Otherwise it would block the transaction's retry.
+            // If a batch is in flight, log a `Command::Refuse` after it. Otherwise its staged keys would block the
+            // transaction's retry.
             let staging = leader.in_flight_batches.contains_key(&txn);
             if leader.in_flight_intents.contains(txn) {
                 return Ok(Reply::Done);

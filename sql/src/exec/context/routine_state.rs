@@ -29,7 +29,7 @@ pub(crate) struct Nesting {
     pub depth: u32,
     /// The number of trigger functions among those.
     pub trigger_depth: u32,
-    /// The time that one call without tables may take, where no client could cancel it.
+    /// The time limit for each routine call that runs without table access. Set where no client could cancel the call.
     pub call_time_limit: Option<std::time::Duration>,
     /// The rights of the innermost SECURITY DEFINER routine.
     pub definer: Option<Arc<Rights>>,
@@ -84,11 +84,11 @@ impl TopLevel {
 /// The state of one session's routines.
 #[derive(Default)]
 pub(crate) struct RoutineState {
-    /// False while `state` is empty, so that other statements need not lock it.
+    /// False while `state` is empty, so that statements that do not use it need not lock it.
     is_used: AtomicBool,
     state: Mutex<State>,
     compiled: Mutex<CompiledRoutines>,
-    /// The savepoints that the session has made. Each statement counts as one, since it may need one.
+    /// The number of savepoints that the session has made. Each statement counts as one, since it may need one.
     savepoints: AtomicU64,
 }
 
@@ -167,7 +167,7 @@ impl RoutineState {
         }
     }
 
-    /// Drops the marks and cursors that were created after a savepoint.
+    /// Drops the cursors, and the write marks of read points, that were created after a savepoint.
     pub(crate) fn roll_back_to(&self, savepoint: u64, transaction: &mut dyn Transaction) {
         if let Some(mut state) = self.state_if_used() {
             state.points.roll_back_to(savepoint, transaction);

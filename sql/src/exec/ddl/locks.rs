@@ -1,7 +1,8 @@
 //! Locks the objects that a statement names, before it reads their definitions.
 //!
-//! The statement then acts on the result of earlier DDL on them, even where it would fail or do nothing without that.
-//! Everything else that it changes is locked when it publishes the change.
+//! The statement therefore waits for earlier DDL on these objects and sees its result. This holds even if the old
+//! definitions would make the statement fail or do nothing. Any other object is locked when the statement publishes its
+//! change to that object.
 
 use super::Editor;
 use crate::error::Error;
@@ -65,7 +66,7 @@ impl Editor<'_> {
     /// Checks the user's privileges, and locks the statement's targets.
     pub(super) async fn lock_targets(&mut self, ddl: &Ddl) -> Result<(), Error> {
         let (change, mut locked) = (&ddl.change, Vec::new());
-        // After a wait, a name may mean another object.
+        // After a wait, a name may refer to a different object, so resolve the names again.
         loop {
             self.authorize(change)?;
             let targets = self.targets(change);

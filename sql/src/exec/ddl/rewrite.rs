@@ -70,7 +70,7 @@ impl Editor<'_> {
         copied.map_err(|error| reword_for_existing_row(&table, error))
     }
 
-    /// Leaves the rewrite of one column to a [`Build`], after which the table is `new`.
+    /// Starts a [`Build`] that rewrites one column online. `new` is the table's definition once the build has finished.
     pub(super) async fn rewrite_online(&mut self, mut new: Table, column: usize, using: &str) -> Result<(), Error> {
         self.context.binder().target(Arc::new(new.clone()))?;
         self.renew_storage(&mut new).await?;
@@ -97,7 +97,8 @@ impl Editor<'_> {
         self.build.insert(Build { table, index, process_id, rows_done: 0, from: None }).write(self.transaction).await
     }
 
-    /// Prepares a sort for another page of records: spills it if it is full, or else writes its records.
+    /// Prepares a sort for another page of records: spills to disk if its memory is full. If spilling cannot free
+    /// memory, writes its records to the transaction.
     pub(super) async fn spill_or_flush(&mut self, sort: &mut ExternalSort) -> Result<(), Error> {
         yield_now().await;
         while sort.spill_chunk() {

@@ -43,8 +43,8 @@ pub(crate) async fn set_constraints(
     run_deferred(false, context, transaction).await
 }
 
-/// Checks the pending values of child rows, and keeps only those without a parent. It runs before DDL, which may change
-/// the referenced tables.
+/// Runs the pending foreign key checks of child rows early, and leaves pending only the values that have no parent row.
+/// This function runs before DDL, which may change the referenced tables.
 pub(crate) async fn narrow_checks(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let open: Vec<(usize, ConstraintCheck)> =
         context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(at, it)| (at, it.clone())).collect();

@@ -12,7 +12,7 @@ use crate::parse::Statement;
 use crate::planner::sql_routine::{self, Parameters};
 use crate::value::{Row, Value};
 
-/// A body for the argument types and the result type of a call.
+/// A routine's body, compiled for the argument types and the result type of a call.
 struct Compiled {
     /// Each with the text that its positions refer to.
     statements: Vec<(NestedStatement, Arc<str>)>,

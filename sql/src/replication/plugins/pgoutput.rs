@@ -26,7 +26,7 @@ use crate::virtual_tables::declared_type;
 #[derive(Default)]
 struct Rows {
     has_all: bool,
-    /// Otherwise those that pass one of these.
+    /// Unless `has_all` is set, a row is published if it passes one of these filters.
     filters: Vec<Expr>,
 }
 
@@ -44,7 +44,7 @@ impl Rows {
 struct Published {
     /// The table that the messages name.
     named: Arc<Table>,
-    /// For a partition that is published as its ancestor, its own position of each of that table's columns.
+    /// Set for a partition that is published as its ancestor: the position in the partition of each column of `named`.
     positions: Option<Vec<usize>>,
     /// The positions in `named` of the columns that are sent.
     columns: Vec<usize>,
@@ -143,7 +143,8 @@ impl Published {
         Ok(Some(new))
     }
 
-    /// The change of the named table that the consumer gets. An update may enter or leave the filtered rows.
+    /// Converts a change to the columns of `named`, and applies the row filters. An update becomes an insert if only
+    /// the new row passes them, and a delete if only the old row does.
     fn filtered(&self, change: RowChange, at: &Environment<'_>) -> Result<Option<RowChange>, Error> {
         let named = |row: Row| match &self.positions {
             Some(positions) => positions.iter().map(|at| row[*at].clone()).collect(),
@@ -231,8 +232,8 @@ impl PgOutput {
         }
         let mut all = Vec::new();
         for name in &self.publications {
-            // The publication may have had another name then. As in PostgreSQL 18, changes from before its creation are
-            // not published.
+            // The publication may have had another name when the change was made. As in PostgreSQL 18, changes from
+            // before its creation are not published.
             let publication = match at.catalog.find_publication(name) {
                 Ok(publication) => Some(publication),
                 Err(_) => at.catalog.publication_by_id(at.database.cached_catalog().find_publication(name)?.id),

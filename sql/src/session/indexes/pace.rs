@@ -11,7 +11,7 @@ const RATE_MIN: f64 = 20.0;
 const RATE_OF_EQUAL_PAUSE: f64 = 100.0;
 /// The longest pause, as a multiple of the work before it.
 const PAUSE_FACTOR_MAX: f64 = 4.0;
-/// Well below the time after which a build is considered stalled.
+/// The longest pause. It is well below the time after which a build is considered stalled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time constant of the average, in seconds.
 const AVERAGING_SECONDS: f64 = 0.5;
@@ -29,7 +29,8 @@ impl Pacer {
         Pacer { counted: (now, commits), rate: 0.0 }
     }
 
-    /// The pause after a piece of work that has itself made up to `own` of the new `commits`.
+    /// The pause after the build has worked for `work`. `commits` is the running total of commits. The build itself
+    /// made at most `own` of those since the last call.
     pub(super) fn pause_after(&mut self, work: Duration, now: Instant, commits: u64, own: u64) -> Option<Duration> {
         let (then, before) = std::mem::replace(&mut self.counted, (now, commits));
         let by_others = commits.saturating_sub(before + own) as f64;

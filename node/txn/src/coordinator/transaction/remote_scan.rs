@@ -4,8 +4,9 @@
 //! block caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the
 //! snapshot's log index tells any replica whether it has all the rows.
 //!
-//! The remote replica is never needed. A page that it does not deliver is read as usual. So are all further pages once
-//! the scan has lost too much time to the replica, or has moved too many bytes for the rows that it examined.
+//! A scan never depends on the remote replica. A page that it does not deliver is read as usual. So are all further
+//! pages once the scan has lost too much time to the replica, or has moved too many bytes for the rows that it
+//! examined.
 //!
 //! [`SetRouter::scan_instance`]: crate::traits::SetRouter::scan_instance
 
@@ -18,9 +19,9 @@ use super::Transaction;
 use crate::protocol::{ReadOp, ReadResult};
 use crate::traits::{RemotePage, RemotePageRequest};
 
-/// The network and the replica's queue may add the replica's working time divided by this.
+/// Each page may spend the replica's read time divided by this in the network and in the replica's queue.
 const OVERHEAD_SHARE: u32 = 2;
-/// The time that a scan may lose beyond that.
+/// The total delay that a scan may accumulate beyond the overhead that [`OVERHEAD_SHARE`] permits.
 const ALLOWANCE: Duration = Duration::from_millis(150);
 /// A refused page counts as at least this much lost time, so that a replica that always refuses is soon left alone.
 const REFUSAL_COST: Duration = Duration::from_millis(50);
@@ -35,12 +36,14 @@ const BYTES_ALLOWANCE: usize = 512 << 10;
 /// The remote replica of one scan in one replica set.
 pub(super) struct RemoteReplica {
     instance: u32,
-    /// The rest of [`ALLOWANCE`] and [`BYTES_ALLOWANCE`]. Zero is final.
+    /// The unused parts of [`ALLOWANCE`] and [`BYTES_ALLOWANCE`]. Once either is zero, the scan stops using the
+    /// replica.
     allowances: Mutex<(Duration, usize)>,
 }
 
 impl Transaction {
-    /// The replica that should answer this read and those that follow it, unless it is the usual one.
+    /// The remote replica that should serve this page of a scan and the following ones. `None` if the scan should be
+    /// routed as usual.
     pub(super) fn remote_replica(&self, at: usize, read: &ReadOp) -> Option<RemoteReplica> {
         let ReadOp::Scan { start, end, pushdown: Some(_), .. } = read else { return None };
         let link = &self.parts[at].link;

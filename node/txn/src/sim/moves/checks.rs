@@ -1,8 +1,8 @@
 //! Checks the history of a run, leaving out the data that was declared lost.
 //!
-//! Declared lost are a lost set's slots until their repair, and all its responses. So are the transactions in which it
-//! took part, if they ended after its failure or were resolved without it. Even these must have the same outcome in all
-//! surviving sets.
+//! When a replica set is lost, the check ignores its slots until they are repaired, and all reads that it served. A
+//! transaction in which the set took part counts as having an unknown result if it ended after the failure or was
+//! resolved without the set. Even such a transaction must have the same outcome in all surviving sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ use crate::protocol::{Outcome, TxnId};
 use crate::sim::history::{ClientResult, Key, Record, strictly_serializable};
 use crate::sim::world::{new_record, writer_of};
 
-/// How many sets had ended at the last recovery before this catalog version.
+/// The number of lost sets as of the last recovery before this catalog version. A recovery stores that number in the
+/// version's high 32 bits.
 fn generation(version: u64) -> u64 {
     version >> 32
 }

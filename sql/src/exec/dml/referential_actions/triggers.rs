@@ -23,7 +23,7 @@ struct StatementTriggers {
     positions: Vec<usize>,
 }
 
-/// Steps are named by their indexes in the round.
+/// The triggers of one round of referential actions on one table. A `step` argument is an index into the round's steps.
 pub(super) struct ActionTriggers<'a> {
     run: &'a Run,
     queue: &'a mut TriggerQueue,

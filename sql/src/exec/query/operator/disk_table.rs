@@ -107,7 +107,7 @@ impl DiskTable {
         self.rows.len()
     }
 
-    /// Some keys, from the row at `position` on, of a table whose rows have no other columns.
+    /// The next batch of keys, starting at the row at `position`. The table's rows must consist only of their keys.
     pub(super) fn keys_from(&self, position: usize) -> Result<Vec<Row>, Error> {
         Ok(self.rows.read(position)?.iter().map(|row| row[..row.len() - 1].to_vec()).collect())
     }

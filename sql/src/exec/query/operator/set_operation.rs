@@ -21,14 +21,14 @@ pub(crate) struct State {
     left: SelectStream,
     input: Input,
     counts: Counts,
-    /// The partitions that have had no table yet.
+    /// The spilled partitions that are still to be processed, each with its partitioning depth.
     pending: Vec<(Spool, u32)>,
 }
 
 enum Input {
     Right,
     Left,
-    /// Each row is followed by whether it is of the left side.
+    /// A spilled partition. Each row has an extra last column, which is true if the row came from the left side.
     Partition(Box<SpoolReader>),
 }
 
