@@ -51,7 +51,7 @@ pub enum FatalError {
     Command {
         /// The entry.
         index: LogIndex,
-        /// Which of its commands, from 0.
+        /// The command's position in the entry, from 0.
         number: usize,
     },
     /// A panic has left work half done.
@@ -96,7 +96,7 @@ pub(crate) enum Effect {
     Installed(usize),
     /// The rows of these ranges are gone.
     Discarded(Vec<Range<Bytes>>),
-    /// Rows are to be hashed as they are now.
+    /// A checkpoint command requests a hash of the rows in their current state.
     Checkpoint {
         nonce: u64,
     },
@@ -115,7 +115,7 @@ impl Effect {
     }
 }
 
-/// Applies one call's entries.
+/// Applies one sequence of log entries to the store.
 pub(crate) struct Applier<'a> {
     store: &'a Store,
     replicated: &'a mut ReplicatedState,
@@ -255,8 +255,8 @@ impl<'a> Applier<'a> {
             }
             Command::Discard { since, ranges } => self.discard(since, ranges, publish)?,
         };
-        // Only after the command: a batch that was written in the middle of it must carry the timestamp of the last
-        // complete command, like its position.
+        // Raise `max_timestamp` only after the command. A batch that is written in the middle of a command must carry
+        // the timestamp and the log position of the last complete command.
         self.replicated.max_timestamp = self.replicated.max_timestamp.max(at);
         self.effects.push(Effect::CommandApplied(at));
         Ok(applied)
@@ -304,7 +304,8 @@ impl<'a> Applier<'a> {
         }
         let staged = self.replicated.staged.get(&txn).cloned();
         if staged.as_ref().map_or(0, |staged| staged.batches) != record.staged || self.is_orphan(&record) {
-            // A batch is missing, or a participant has ended, so the writes must not become visible.
+            // A staged batch is missing, or a participating set was removed or lost, so the writes must not become
+            // visible.
             self.drop_staged(txn, publish)?;
             self.record_outcome(txn, (Outcome::Aborted, OutcomeKind::Local), record.at, Vec::new(), None);
             return Ok(ApplyResult::Ended(Outcome::Aborted));
@@ -457,8 +458,8 @@ impl<'a> Applier<'a> {
         Ok(ApplyResult::Done)
     }
 
-    /// Later commands may have a new meaning. The level is also the store's format version, so older binaries refuse
-    /// the store.
+    /// Raises the feature level, which may change the meaning of later commands. The level is also the store's format
+    /// version, so older binaries refuse the store.
     fn raise_level(&mut self, level: u32) -> Result<ApplyResult, FatalError> {
         if level > NEWEST_LEVEL {
             return Err(self.invariant_violation(format!("feature level {level} is for a newer program")));

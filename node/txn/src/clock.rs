@@ -27,7 +27,7 @@ pub struct Timestamp(pub u64);
 impl Timestamp {
     /// Before every timestamp ever assigned.
     pub const ZERO: Timestamp = Timestamp(0);
-    /// After everything.
+    /// After every timestamp ever assigned.
     pub(crate) const MAX: Timestamp = Timestamp(u64::MAX);
 
     /// The first timestamp of a millisecond since 1970.

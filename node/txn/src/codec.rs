@@ -56,7 +56,7 @@ impl Reader {
         self.rest.is_empty()
     }
 
-    /// What has not been read yet.
+    /// The input that has not been read yet.
     pub(crate) fn rest(self) -> Bytes {
         self.rest
     }

@@ -37,13 +37,13 @@ pub(crate) enum Command {
     Resolve { txn: TxnId, outcome: Outcome },
     /// Abort the transaction unless it is prepared or ended.
     Refuse { txn: TxnId },
-    /// Raises thresholds. Without any, it is a no-op.
+    /// Raises thresholds. With no threshold to raise, the command is a no-op.
     Maintenance(Maintenance),
     /// Hash the rows at this position.
     Checkpoint { nonce: u64 },
     /// Commands after this one are applied at this feature level, unless it was reached already.
     RaiseLevel { level: u32 },
-    /// The full list of ended sets. Ignored unless it is longer than the stored list.
+    /// The full list of ended (removed or lost) replica sets. Ignored unless it is longer than the stored list.
     ReplaceSets(Vec<SetReplacement>),
     /// The outcome of a transaction that has lost a participant. It counts only if the set's replacement count is still
     /// the one at which it was decided.
@@ -54,7 +54,7 @@ pub(crate) enum Command {
     MarkEpoch(Epoch),
     /// Records that all sets of the epoch have marked it.
     CompleteEpoch(Epoch),
-    /// Sets or replaces the hold with this id.
+    /// Sets or replaces the [`Hold`] with this id, which keeps epochs readable.
     HoldEpochs(u64, Hold),
     /// Installs or drops at most `writes` of the transaction's staged writes in the backlog.
     Install { txn: TxnId, writes: u32 },
@@ -65,7 +65,7 @@ pub(crate) enum Command {
 /// Thresholds to raise. A threshold that is already higher stays unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Maintenance {
-    /// The highest timestamp that a leader may promise to a reader.
+    /// The highest timestamp that a leader may give to a reader as a safe snapshot.
     pub(crate) horizon: Timestamp,
     /// The lowest timestamp that can be read.
     pub(crate) gc_threshold: Timestamp,
@@ -227,13 +227,13 @@ pub(crate) enum ApplyResult {
     Ignored,
     /// Done.
     Done,
-    /// The transaction's outcome, old or new.
+    /// The transaction's outcome, recorded by this command or an earlier one.
     Ended(Outcome),
     /// Prepared at this timestamp, now or before.
     Prepared(Timestamp),
     /// The transaction lies below its gateway's watermark.
     Forgotten,
-    /// A mark, a hold or a discard has not taken effect.
+    /// A `MarkEpoch`, `HoldEpochs` or `Discard` command has not taken effect.
     Declined,
 }
 

@@ -25,7 +25,7 @@ pub(super) const CHUNK_WRITES: usize = 8192;
 /// The most transactions in the backlog, since every read searches the list. One is drained before another joins.
 const BACKLOG_MAX: usize = 32;
 
-/// Fewer writes are not worth an iterator.
+/// The fewest writes that are installed with an iterator. For fewer, point lookups are cheaper.
 const SORTED_WRITES_MIN: usize = 64;
 
 /// A version that is about to be installed.
@@ -265,8 +265,8 @@ impl Applier<'_> {
             Ok(ControlFlow::Continue(()))
         })?;
         let buffer = Bytes::from(buffer);
-        // Prefer a range deletion. The next transaction whose keys surround single tombstones would walk them all in
-        // one apply.
+        // Prefer a range deletion. Deleting single keys leaves one tombstone each, and the next transaction whose key
+        // range covers them would have to scan them all while one command is applied.
         if ranges.len() < visited {
             ranges.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
         } else {
@@ -276,7 +276,8 @@ impl Applier<'_> {
             let head = backlog_entry.head(txn, value.is_none())?;
             Some(Version { key: buffer.slice(key), value: value.map(|value| &buffer[value]), head })
         });
-        // Readers already know the threshold, because the batch was written after it last rose.
+        // Skipping the history is safe for readers. They already know the GC threshold, because a batch was written and
+        // published after the threshold last rose.
         if backlog_entry.needs_no_history(self.replicated.ledger.readable_from(self.replicated.gc_threshold)) {
             versions.for_each(|Version { key, value, head }| self.put_version(&key, value, head));
         } else {

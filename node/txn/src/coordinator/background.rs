@@ -165,9 +165,10 @@ async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
     }
 }
 
-/// Determines a transaction's outcome by asking its participants. One that has no record of it refuses it permanently
-/// (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` has the prepare timestamps that are
-/// already known. Returns `Ok(None)` if the outcome was forgotten, a participant has ended, or `until` has passed.
+/// Determines a transaction's outcome by asking its participants. A participant that has no record of the transaction
+/// refuses it permanently (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` has the prepare
+/// timestamps that are already known. Returns `Ok(None)` if the outcome was forgotten, a participant has ended, or
+/// `until` has passed.
 pub(crate) async fn query_outcome(
     shared: &CoordinatorState,
     txn: TxnId,

@@ -9,8 +9,8 @@ use crate::failpoint::is_rule_disabled;
 /// The limits and timeouts of a coordinator.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// How long a set may lack a reachable leader before operations on it fail (58000). Also how long the outcome of a
-    /// lost commit is inquired before it is reported as unknown (40003).
+    /// How long a set may lack a reachable leader before operations on it fail (58000). Also how long the coordinator
+    /// queries the outcome of an unanswered commit before reporting it as unknown (40003).
     pub replica_set_timeout: Duration,
     /// How long a response may take beyond the request's wait limit, before it counts as lost.
     pub response_timeout: Duration,
@@ -26,8 +26,8 @@ pub struct Config {
     pub heartbeat: Duration,
     /// The interval of heartbeats to the other sets. They carry the watermark and the oldest snapshot.
     pub heartbeat_idle: Duration,
-    /// Computes when idle heartbeats are due next, from the time and their interval. Coordinators that agree on it
-    /// share one wake-up.
+    /// Computes when idle heartbeats are due next, from the current time and their interval. Coordinators that compute
+    /// the same instant share one timer wake-up.
     pub next_idle_heartbeat: fn(Instant, Duration) -> Instant,
     /// The most bytes that one transaction buffers. Beyond this, even the writes after a savepoint are staged.
     pub transaction_memory: usize,
@@ -35,12 +35,13 @@ pub struct Config {
     pub staged_batch: usize,
     /// The most outcomes and unlocks in flight to one set.
     pub outcomes_in_flight: usize,
-    /// Requests to at least this many sets are sent with one message per instance. With fewer sets, sharing snapshot
-    /// requests with other sessions gains more.
+    /// Requests to at least this many sets are sent with one message per instance. With fewer sets, it is cheaper to
+    /// combine snapshot requests with those of other sessions.
     pub batch_sets_min: usize,
-    /// How long such a message may take before its requests are sent one by one, which finds new leaders.
+    /// How long a batched message to an instance may take. Its requests are then resent one by one, so that each is
+    /// routed to its set's current leader.
     pub batch_timeout: Duration,
-    /// The runtime of lower priority on which scans read ahead. Without one they use the caller's.
+    /// The low-priority runtime on which scans read ahead. If `None`, they use the caller's runtime.
     pub background: Option<tokio::runtime::Handle>,
     /// Called when a background task has panicked. Outcomes would no longer be delivered, so the process must end.
     pub on_panic: fn(&str),
@@ -71,11 +72,11 @@ pub struct InjectedFaults {
     pub early_watermark: bool,
     /// Retry a conflicting commit with the same writes, without reading again.
     pub retry_without_reading: bool,
-    /// Complete an epoch that only its first set has marked (rule 20).
+    /// Complete an epoch that only its first set has marked (rule 20, epochs).
     pub mark_first_set_only: bool,
-    /// Return a read view's results from several sets without validation (rule 22).
+    /// Return a read view's results from several sets without validation (rule 22, read views).
     pub skip_view_validation: bool,
-    /// Lock a row that is newer than the transaction's read view (rule 22).
+    /// Lock a row that is newer than the transaction's read view (rule 22, read views).
     pub lock_newer_rows: bool,
     /// Do not validate rows that were read under a lock (rule 22, read views).
     pub skip_locked_validation: bool,
@@ -90,7 +91,7 @@ pub struct InjectedFaults {
     /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30,
     /// locks on scanned rows).
     pub ignore_view_snapshot: bool,
-    /// Commit although an explicit lock was lost, if its row is unchanged (rule 33).
+    /// Commit although an explicit lock was lost, if its row is unchanged (rule 33, explicit locks).
     pub ignore_explicit_locks: bool,
 }
 

@@ -30,8 +30,8 @@ impl CoordinatorState {
         join_all(responses).await.into_iter().flatten().flatten().collect()
     }
 
-    /// Completes when a waiting transaction must abort: in a deadlock, or with `aborts_on_doubt`, behind a transaction
-    /// in doubt.
+    /// Completes when the waiting transaction `txn` must abort: if it is the victim of a deadlock, or if
+    /// `aborts_on_doubt` is set and it waits for a transaction in doubt.
     pub(crate) async fn detect_deadlock(&self, txn: TxnId, aborts_on_doubt: bool) -> TxnError {
         let mut pause = self.config.deadlock_timeout;
         loop {

@@ -101,8 +101,8 @@ impl Coordinator {
         Ok(self.epoch_request_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, tracks_changes })).await?.0)
     }
 
-    /// The first page of the rows in a range that differ between the epochs `since` and `at`. Without `since`, of all
-    /// rows.
+    /// Returns the first page of the rows in a range that differ between the epochs `since` and `at`. Without `since`,
+    /// all rows count as changed.
     pub async fn changes(
         &self,
         set: SetId,

@@ -11,7 +11,7 @@ use crate::protocol::{Refusal, SetId, TxnId};
 /// Why a transaction must be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryCause {
-    /// Something it read has changed, or is about to.
+    /// Data that the transaction read has changed, or is about to change.
     Conflict,
     /// Its snapshot is below the GC threshold.
     SnapshotTooOld,

@@ -1,13 +1,13 @@
 //! Takes global read snapshots for read-only transactions (rule 17).
 //!
 //! One task takes them, one at a time. A snapshot serves all sessions that requested one before it began, so it
-//! includes everything acknowledged before their requests. The task freezes the first set, where gateways take turns,
-//! and then the others. It sends all of them the highest of their timestamps, which unfreezes them. If a set refuses,
-//! or its freeze has not lasted, the task tries again.
+//! includes everything acknowledged before their requests. The task freezes the first set, which serializes the
+//! gateways, and then the other sets. It sends all of them the highest of their timestamps, which unfreezes them. If a
+//! set refuses, or its freeze has ended early, the task tries again.
 //!
-//! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its last
-//! timestamp elsewhere, so the participants of such transactions are frozen too. The snapshot cannot be read in these
-//! further sets, because their own prepared transactions were not followed.
+//! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its highest
+//! prepare timestamp in another set, so the participants of such transactions are frozen too. The snapshot cannot be
+//! read in these further sets, because the participants of their own prepared transactions were not frozen.
 //!
 //! An unreachable set must not make the others freeze again and again. It is *suspect* until it responds to any
 //! request, and no snapshot includes it meanwhile. A transaction that gets no global snapshot validates its reads
@@ -42,7 +42,7 @@ pub(crate) struct GlobalSnapshot {
 #[derive(Debug)]
 pub(crate) struct GlobalSnapshotRequest {
     sets: Vec<SetId>,
-    /// Other sets may take part in commits too.
+    /// Whether sets other than `sets` may take part in commits too.
     is_partial: bool,
     sender: oneshot::Sender<Option<Arc<GlobalSnapshot>>>,
 }
@@ -140,7 +140,7 @@ impl CoordinatorState {
                 // Refused, or the leader is changing.
                 _ => None,
             },
-            // The set may be frozen, but that expires.
+            // The set may have been frozen, but the freeze expires by itself.
             Ok(Err(CallError::NotSent(_) | CallError::Lost(_))) => None,
             Ok(Err(CallError::Unavailable(_))) | Err(_) => {
                 link.suspect.store(true, Ordering::Release);
@@ -169,7 +169,8 @@ pub(crate) async fn serve(shared: Arc<CoordinatorState>, mut wanted: mpsc::Unbou
         while let Ok(next) = wanted.try_recv() {
             all.push(next);
         }
-        // Fail these requests now, or they would fail the snapshot for the sessions that need only other sets.
+        // Fail the requests that include a suspect set now. Otherwise the shared snapshot would also fail for the
+        // sessions that need only other sets.
         for refused in all.extract_if(.., |wanted| shared.is_any_suspect(&wanted.sets)) {
             drop(refused.sender.send(None));
         }

@@ -34,11 +34,11 @@ pub(crate) struct SetLink {
     pub(crate) last_response_ms: AtomicU64,
     /// Until this time, reads do not wait for the local element.
     lags_until: Mutex<Option<Instant>>,
-    /// Large scans use no other replica until then, because it was too slow.
+    /// Until this time, large scans do not read from a remote replica, because one was too slow.
     pub(super) remote_scans_paused_until: Mutex<Option<Instant>>,
     /// Batches requests for new snapshots.
     pub(crate) new_snapshots: SnapshotBatcher,
-    /// Batches requests to make another set's snapshot safe.
+    /// Batches requests that make a snapshot from another set safe to read in this set (rule 5, foreign snapshots).
     pub(crate) foreign_snapshots: SnapshotBatcher,
     pub(crate) jobs: mpsc::UnboundedSender<DeliveryJob>,
     /// Held by the one retried delivery that probes for the leader.

@@ -11,8 +11,8 @@
 //!
 //! Leaders validate, so correctness depends on the coordinator in only three ways:
 //!
-//! - A transaction that reads without a quorum check validates all its reads, with one, before it ends (rule 7,
-//!   ReadIndex; rule 11, validation before results).
+//! - A transaction that reads without a quorum check validates all its reads with a quorum check before it ends (rule
+//!   7, ReadIndex; rule 11, validation before results).
 //! - A commit that may have been executed is never reported as failed (rule 6, ambiguous proposals).
 //! - The watermark passes a transaction only when no participant can ask about it any more (rule 10, outcome
 //!   retention).

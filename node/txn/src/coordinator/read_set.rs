@@ -1,8 +1,9 @@
 //! The reads and locks of a transaction in one replica set, with an undo log for savepoints.
 //!
-//! Only transactions below SERIALIZABLE keep the log. Their reads serve constraints and locks, and so lose their
-//! purpose with the writes that are rolled back. System keys never enter the log. An entry that leaves the log becomes
-//! permanent, which is always safe. A key that stays locked for writing or in shared mode stays in the read set.
+//! Only transactions below SERIALIZABLE keep the log. They record reads only for constraints and locks, so a read needs
+//! no validation once the writes that depend on it are rolled back. System keys never enter the log. An entry that
+//! leaves the log becomes permanent, which is always safe. A key that stays locked for writing or in shared mode stays
+//! in the read set.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use super::spans::{SPANS_SEARCHED_MAX, SPANS_SMALL, SpanSet};
 use crate::protocol::{LockMode, LockRelease, LockSessionId, PredicateRead, RequiredLocks, Span, is_system_key};
 
-/// A longer log is made permanent.
+/// The most entries in the undo log. When it is full, its entries become permanent.
 const LOG_MAX: usize = 32_768;
 /// The most bytes of keys that a commit can claim in [`LockMode::KeyShare`], by listing them in its request.
 const KEY_SHARE_BYTES_MAX: usize = 256 << 10;
@@ -25,7 +26,7 @@ enum Entry {
     Locked(Bytes),
     /// The first key share on a key.
     KeyShare(Bytes),
-    /// The first guard on a key.
+    /// The first [`LockMode::Guard`] lock on a key.
     Guard(Bytes),
     /// A request that may have locked a key.
     Requested(Bytes, LockMode),
@@ -56,7 +57,7 @@ pub(crate) struct ReadSet {
     requested: Vec<(Bytes, LockMode)>,
     key_shares: BTreeSet<Bytes>,
     key_share_bytes: usize,
-    /// Key shares that the commit has no space to claim. No savepoint releases them.
+    /// Key share locks that do not fit into the commit request. No savepoint releases them.
     unclaimed: BTreeSet<Bytes>,
     unclaimed_bytes: usize,
     guards: BTreeSet<Bytes>,
@@ -141,7 +142,7 @@ impl ReadSet {
         self.permanent.finalize()
     }
 
-    /// Whether the commit can claim these keys too.
+    /// Whether the commit request has space to list key share locks on these keys too.
     pub(crate) fn can_claim_key_shares(&self, keys: &[Bytes]) -> bool {
         let new = keys.iter().filter(|key| !self.key_shares.contains(*key));
         self.key_share_bytes + new.map(Bytes::len).sum::<usize>() <= KEY_SHARE_BYTES_MAX
@@ -250,7 +251,8 @@ impl ReadSet {
         self.log = log;
     }
 
-    /// Sets the newest savepoint that can be rolled back to. It takes over the entries of later savepoints.
+    /// Sets the newest savepoint that can be rolled back to. The log entries of later savepoints then belong to this
+    /// one.
     pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
         self.log_pending_request();
         self.savepoint = savepoint;

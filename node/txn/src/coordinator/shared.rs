@@ -207,8 +207,9 @@ impl CoordinatorState {
         operation: Operation,
     ) -> Request {
         quorate_budget::Charge::current().add_requests(1);
-        // The voucher must not be read earlier: it has to follow the start of every session that shares this request,
-        // and every read that it validates.
+        // The voucher is the local element's current Raft vote, for the leader's quorum check. It must not be read
+        // earlier: it must be read after every session that shares this request has started, and after every read that
+        // the request validates.
         let voucher = operation.needs_quorum_check().then(|| self.router.voucher(link.set)).flatten();
         Request { sender, clock, voucher, operation }
     }

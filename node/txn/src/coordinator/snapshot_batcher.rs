@@ -87,7 +87,7 @@ impl SnapshotBatcher {
             }
             None => {
                 let _permit = SendPermit(self);
-                // Boxed, or every calling future would contain and copy it.
+                // Box this future. Otherwise every calling future would contain and copy it.
                 Box::pin(shared.snapshot(link, request)).await
             }
         }

@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next_key};
 
-/// Spans that one transaction keeps for one replica set.
+/// The most spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
 /// This many more spans are kept for locked keys. Most of those will be staged, which removes them.
 const LOCKED_MAX: usize = 1 << 19;
 /// See [`SpanSet::add_keys`].
 const KEYS_PER_MERGED_SPAN: usize = 32;
-/// Each predicate read is validated by a message of its own. Further ones become plain spans.
+/// The most predicate reads, since each is validated by a message of its own. Further ones become plain spans.
 const PREDICATE_READS_MAX: usize = 16;
 /// Beyond this many spans, searching for a key costs more than it can save.
 pub(super) const SPANS_SEARCHED_MAX: usize = 256;
@@ -31,7 +31,7 @@ pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SpanSet {
     spans: Vec<Span>,
-    /// The length after the last normalization. The next one happens at twice that.
+    /// The length after the last normalization. The spans are normalized again when their number has doubled.
     normalized_len: usize,
     /// About how many of the spans are locked keys.
     locked_keys: usize,
@@ -69,7 +69,8 @@ impl SpanSet {
         self.push(Span::key(key));
     }
 
-    /// Adds ascending single keys. If they would be joined anyway, neighbors in one table are joined at once.
+    /// Adds ascending single keys. If there are so many that they would be coarsened later anyway, adjacent keys of one
+    /// table are joined into ranges right away.
     pub(crate) fn add_keys(&mut self, points: &[Span]) {
         let joined = if self.spans.len() + points.len() >= 2 * SPANS_MAX { KEYS_PER_MERGED_SPAN } else { 1 };
         for table in points.chunk_by(|a, b| table_prefix(&a.start) == table_prefix(&b.start)) {

@@ -35,7 +35,8 @@ struct UndoLayer {
     before: BTreeMap<Bytes, Option<BufferedWrite>>,
 }
 
-/// A key in byte order. Its first bytes are compared as one integer, which decides most comparisons without a call.
+/// A key in byte order. Its first bytes are compared as one integer, which decides most comparisons without calling
+/// `memcmp`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     head: [u64; 2],

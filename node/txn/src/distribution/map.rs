@@ -17,7 +17,7 @@ pub type Slot = u16;
 /// The owner of a slot whose set has ended, until the slot is assigned to another set.
 pub(super) const NO_OWNER: SetId = 0;
 
-/// First byte of the row; the rest is postcard.
+/// The first byte of the map's catalog row. The rest is encoded with postcard.
 const FORMAT_VERSION: u8 = 1;
 
 /// The assignment of slots to replica sets.
@@ -33,7 +33,7 @@ pub struct Map {
     pub closed: BTreeSet<Slot>,
     /// Slots that have ever lost rows.
     pub lost: BTreeSet<Slot>,
-    /// How many losses there have been.
+    /// How often the map was changed because replica sets were lost.
     pub losses: u32,
     /// The findings of the repair, for the operator.
     pub(super) notes: Vec<String>,
@@ -108,7 +108,7 @@ impl Map {
         self.members.get(&set).is_none_or(|member| member.has_moved_rows)
     }
 
-    /// The row's value.
+    /// Encodes the map as the value of its catalog row.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         postcard::to_extend(self, vec![FORMAT_VERSION]).expect("a map has no unserialisable parts").into()

@@ -1,8 +1,9 @@
 //! Assigns slots to replica sets, and moves them while transactions continue (rule 16, online resharding).
 //!
-//! The [`Map`] is a catalog row, so slots move like an online schema change: through ordinary transactions, in steps of
-//! which any two consecutive ones can be in use at once. Replica sets know nothing of it. `map` defines what each step
-//! means for readers and writers, `mover` takes the steps, and `rows` copies and deletes rows between them.
+//! The [`Map`] is a catalog row, so slots move like an online schema change: through ordinary transactions, in steps.
+//! Any two consecutive versions of the map can be in use at once. Replica sets know nothing of the map. `map` defines
+//! what each step means for readers and writers, `mover` takes the steps, and `rows` copies and deletes rows between
+//! them.
 //!
 //! A [`Schema`] supplies the meaning of the keys.
 
@@ -31,7 +32,7 @@ pub type SlotOf = Box<dyn Fn(&[u8], &Bytes) -> Result<Slot, TxnError> + Send + S
 pub struct Extent {
     /// First key.
     pub start: Bytes,
-    /// First key after them.
+    /// First key after the range.
     pub end: Bytes,
     /// `None` if the rows are duplicated in every set.
     pub slot_of: Option<SlotOf>,
@@ -40,9 +41,9 @@ pub struct Extent {
 /// Which transactions must notice a change of the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionBump {
-    /// None. A transaction that uses the old map only does unnecessary work.
+    /// No transaction must notice it. A transaction that uses the old map only does unnecessary work.
     Quiet,
-    /// All. Every catalog row that transactions validate gets a new value.
+    /// All transactions must notice it. Every catalog row that transactions validate gets a new value.
     Announced,
     /// Like `Announced`, with values and versions above any that a lost set may have returned. Holds the number of
     /// ended sets.
@@ -58,7 +59,7 @@ pub trait Schema: Send + Sync {
     /// The key of the map's row.
     fn map_key(&self) -> Bytes;
 
-    /// The map as long as none is stored.
+    /// The map to use until one is stored.
     fn initial_map(&self) -> Map;
 
     /// The catalog's version. Higher is newer.
@@ -87,7 +88,7 @@ pub trait Schema: Send + Sync {
     /// All key ranges outside the catalog.
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError>;
 
-    /// Restores the invariants between rows after some slots have lost theirs. Only this call may use those slots
+    /// Restores the invariants between rows after some slots have lost their rows. Only this call may use those slots
     /// meanwhile. Returns notes for the operator. Must be idempotent.
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;
 }

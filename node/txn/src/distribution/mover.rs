@@ -28,7 +28,8 @@ use crate::protocol::{SetId, SetReplacement, any_ended, surviving_set};
 
 /// The interval between checks for the outcomes of prepared transactions.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often a change of the map is tried while writers are paused, if they took time to pause.
+/// The most attempts to change the map while writers are paused. If pausing them took less than [`POLL_INTERVAL`],
+/// there is only one attempt.
 const ATTEMPTS_IN_PAUSE: usize = 4;
 
 /// The desired assignment of slots.
@@ -45,7 +46,7 @@ pub struct Goal {
 
 /// Moves slots between replica sets.
 pub struct Mover<'a> {
-    /// Runs its transactions.
+    /// Runs the mover's transactions.
     pub coordinator: &'a Coordinator,
     /// Describes the stored data.
     pub schema: &'a dyn Schema,
@@ -160,8 +161,8 @@ impl Mover<'_> {
                 .map(|set| (*set, Member { filling: false, has_moved_rows: sources.contains(set) }))
                 .collect();
         } else if members.iter().any(|set| !goal.slots.contains(set)) {
-            // Remove a set without slots. It was being filled, and kept the catalog when all owners were lost.
-            // Management ends it next.
+            // Remove a set without slots. It was being filled, and kept the catalog when all owners were lost. The
+            // management plane ends the set afterwards.
             next.members.retain(|set, _| goal.slots.contains(set));
         } else if map.goal_version < goal.version {
             // Store the goal's version, so that movers with older goals stop.
@@ -255,7 +256,8 @@ impl Mover<'_> {
     ) -> Result<(), TxnError> {
         let mut sets: BTreeSet<SetId> = stored.map.complete_sets().filter(|set| !any_ended(ended, &[*set])).collect();
         sets.extend(map.members.keys().chain([&stored.source]));
-        // Wait now. A transaction in doubt would otherwise block the change while all writers are paused.
+        // Wait for outcomes before pausing the writers. A transaction in doubt would otherwise block the change while
+        // all writers are paused.
         try_join_all(sets.iter().map(|set| self.wait_for_outcomes(*set))).await?;
         self.observer.enter_phase(Phase::Switching);
         // The repair after a loss must not wait for clients.

@@ -23,7 +23,7 @@ const PAGE_BYTES: u32 = 512 << 10;
 const BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// The mover loses every deadlock.
+/// Transaction options that make the mover the victim of every deadlock.
 pub(super) fn background_options() -> Options {
     Options { inherited_age: Some(crate::protocol::BACKGROUND_AGE), ..Options::default() }
 }

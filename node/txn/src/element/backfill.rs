@@ -19,14 +19,15 @@ use crate::store::kv::Family;
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::Proposal;
 
-/// How often the store is read again if the recent commits no longer reach back to the previous read.
+/// The most attempts for one backfill. The store is read again if the leader's list of recent commits no longer covers
+/// the time since the previous read.
 const ROUNDS_MAX: usize = 8;
 /// The state of the key of one write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyState {
-    /// It has no version, and no transaction has an intent or a lock on it.
+    /// The key has no version, and no transaction has an intent or a lock on it.
     Unused,
-    /// It has the value of the write already.
+    /// The key already has the value of the write.
     Equal,
     Used,
 }
@@ -179,7 +180,7 @@ impl ReplicaSet {
         ))
     }
 
-    /// [`ReplicaSet::validate_then`], which first waits for conflicting backfills. These never wait, so there is no
+    /// [`ReplicaSet::validate_then`], which first waits for conflicting backfills. Backfills never wait, so there is no
     /// deadlock.
     pub(super) async fn validate_past_backfills<T>(
         &self,

@@ -16,9 +16,9 @@ use crate::protocol::{
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 
-/// Fewer keys are not worth an iterator.
+/// The fewest keys that are read with an iterator. For fewer, point lookups are cheaper.
 pub(super) const BULK_KEYS_MIN: usize = 32;
-/// A pass cannot stop when the response is full, so it covers only this many rows, which may be wide.
+/// The most keys in one `get_many` call. The call cannot stop when the response is full, and rows may be wide.
 const KEYS_PER_PASS: usize = 64;
 
 impl ReplicaSet {
@@ -116,7 +116,8 @@ impl ReplicaSet {
             return Ok(true);
         }
         let Some(own) = txn.and_then(|txn| self.state.lock().staged.get(&txn).cloned()) else { return Ok(false) };
-        // No iterator: it would walk all tombstones of an earlier rollback, however far beyond the keys they lie.
+        // Use point lookups. An iterator would scan all tombstones of an earlier rollback, however far beyond the keys
+        // they lie.
         for key in keys.iter().filter(|key| own.first[..] <= ***key && ***key <= own.last[..]) {
             if self.store.staged(key).map_err(|error| self.fatal(error))?.is_some() {
                 return Ok(true);

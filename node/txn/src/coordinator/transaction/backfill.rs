@@ -20,7 +20,8 @@ use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
 /// The limits of one batch. Applying it delays the set's other commits by a few milliseconds.
 const BATCH_WRITES: usize = 4096;
 const BATCH_BYTES: usize = 512 << 10;
-/// A batch is retried because a guard that has just been written may not be applied everywhere yet.
+/// The most attempts for one batch. Retries are needed because a new value of the `guard` key may not be applied in
+/// every set yet.
 const ATTEMPTS_MAX: usize = 6;
 
 impl Transaction {
@@ -87,8 +88,8 @@ async fn send(
                 let skipped: Option<_> = skipped.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
                 return skipped.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
             }
-            // The first response was lost, and with it the list of skipped writes. The next attempt finds the committed
-            // entries equal.
+            // The first response was lost, and with it the list of skipped writes. The next attempt finds that the
+            // committed entries already have their values, and does not report them as skipped.
             Ok(Reply::Committed(_)) => {}
             Ok(other) => return Err(unexpected("Backfilled", &other)),
             Err(TxnError::Retry { cause, .. }) if cause != RetryCause::SnapshotTooOld => backoff.pause().await,

@@ -26,8 +26,8 @@ pub struct SetReads {
 pub struct SetResults {
     /// One value for each key.
     pub values: Vec<Option<Bytes>>,
-    /// A page for each of the first ranges, at least one. The others did not fit into the response
-    /// ([`crate::protocol::RESPONSE_BYTES_MAX`]) and were not read.
+    /// One page for each of the leading ranges, at least for the first. The remaining ranges did not fit into the
+    /// response ([`crate::protocol::RESPONSE_BYTES_MAX`]) and were not read.
     pub pages: Vec<Page>,
 }
 

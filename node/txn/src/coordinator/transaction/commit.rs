@@ -117,8 +117,8 @@ impl Transaction {
         let id = Arc::clone(self.id_guard());
         // Unlock the sets where a lock was requested but nothing was read or written.
         self.unlock(|part| !part.is_participant());
-        // From here on, the outcome releases locks and staged writes. They are unlocked explicitly only after a certain
-        // failure.
+        // From here on, the outcome releases locks and staged writes. They are unlocked explicitly only if the commit
+        // has definitely failed.
         self.committing = true;
         let (ended, total) = match self.parts.iter().filter(|part| part.is_participant()).count() {
             1 if self.parts.iter().all(|part| part.staged == 0) => {
@@ -291,8 +291,8 @@ impl Transaction {
         let watermark_guard = if faults_of(&shared).early_watermark { id.detached() } else { Arc::clone(id) };
         for (part, vote) in self.parts.iter_mut().filter(|part| part.is_participant()).zip(&votes) {
             if let (Vote::Prepared(at), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
-                // The error is a result too. The client's next snapshot must meet these intents, and wait until they
-                // are gone.
+                // The client observes a duplicate key error like any result. Its next snapshot must therefore be high
+                // enough to see this transaction's intents, and wait until they are gone.
                 shared.last_acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
             }
             if !matches!(vote, Vote::No) {
@@ -303,8 +303,9 @@ impl Transaction {
                 part.lock_registration = None;
             }
         }
-        // Only the last duplicate is reported. The sets with earlier ones have not held their reads, and may have
-        // validated them before that key existed (rule 11, validation before results).
+        // Only the last duplicate is reported. The sets that found earlier duplicates have not prepared, so nothing
+        // protects their reads. They may have validated them before the reported key existed, so validate them again
+        // (rule 11, validation before results).
         if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &with_duplicates[..]) {
             // The outcome is known, so if the session goes away during the validation, it must release its remaining
             // locks.

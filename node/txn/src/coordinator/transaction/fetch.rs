@@ -1,8 +1,8 @@
 //! One attempt to read in one replica set: at this instance's own element if it has the rows, otherwise at the leader.
 //!
 //! A reader asks the leader which log index covers its snapshot, together with other sessions, and then reads at its
-//! own element. A writer never waits for its own element. If that may lack the rows, it reads at the leader, and skips
-//! the leadership check because the commit validates.
+//! own element. A writer never waits for its own element. If that element may lack the rows, the writer reads at the
+//! leader, and skips the leadership check because the commit validates.
 //!
 //! A [`Fetch`] only borrows the transaction, so that several sets can be read concurrently. The caller must hand its
 //! [`FetchState`] to [`Transaction::finish_fetch`] before it uses the rows.
@@ -81,7 +81,7 @@ impl Fetch<'_> {
         self
     }
 
-    /// Executes the reads. A full response may cover only the first of them.
+    /// Executes the reads. A response that reaches its size limit may cover only the leading reads.
     pub(super) async fn read(mut self, reads: &[ReadOp]) -> Result<ReadResponse, TxnError> {
         let (reader, set) = (self.reader, self.part.link.set);
         if reader.is_historical {
@@ -200,7 +200,7 @@ impl Fetch<'_> {
         !self.state.has_unconfirmed_reads
     }
 
-    /// Learns the index that covers the snapshot, which is a new one if there is none yet.
+    /// Requests the log index that covers the snapshot. Also obtains a snapshot if the transaction has none yet.
     async fn request_index(&mut self) -> Result<(), TxnError> {
         if self.state.snapshot.is_some() && self.state.index.is_some() {
             return Ok(());

@@ -23,7 +23,7 @@ pub struct KeyCheck {
     pub set: SetId,
     /// The rows to hold in [`LockMode::KeyShare`]; not empty.
     pub rows: Vec<Bytes>,
-    /// The keys to read once they are held. The commit validates them.
+    /// The keys to read once `rows` are locked. The commit validates them.
     pub reads: Vec<Bytes>,
 }
 
@@ -51,8 +51,8 @@ impl Transaction {
     }
 
     /// Holds rows against removal, and returns the newest values of each check's reads. For a check without reads, the
-    /// snapshot advances to the rows themselves. Earlier reads that their last writers have changed are then a
-    /// conflict.
+    /// snapshot advances to the rows themselves. The call then fails with a conflict if the last writers of these rows
+    /// have also changed something that this transaction read earlier.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
         for (number, response) in self.request_locks(checks, LockMode::KeyShare).await? {
@@ -86,8 +86,8 @@ impl Transaction {
         Ok(values)
     }
 
-    /// Keeps transactions that have read these keys from committing, until this one ends. Those that were committing
-    /// have ended when this returns. The commit fails if a guard is lost.
+    /// Keeps transactions that have read these keys from committing, until this one ends. Readers that were already
+    /// committing have ended when this returns. The commit fails if a guard is lost.
     pub async fn guard(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<(), TxnError> {
         for (number, response) in self.request_locks(&checks_of(batch), LockMode::Guard).await? {
             let (set, keys) = &batch[number];

@@ -17,8 +17,8 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::protocol::SetId;
 
-/// An optimistic start needs a response from the leader within this time. A commit sent to a leader that is gone would
-/// have an unknown outcome.
+/// A transaction begins optimistically only if the leader has responded within this many milliseconds. A commit sent to
+/// a leader that is gone would have an unknown outcome.
 const RECENT_RESPONSE_MS: u64 = 100;
 
 impl Transaction {
@@ -43,8 +43,8 @@ impl Transaction {
             return false;
         };
         let (snapshot, index) = local.newest_snapshot();
-        // Check again. After the lease has ended, the element may apply entries that a leader without leases does not
-        // show yet.
+        // Check again. After the lease has ended, the element may apply entries that a leader which grants no leases
+        // does not return to its readers yet.
         if by_lease && !local.is_current() {
             return false;
         }
@@ -55,9 +55,9 @@ impl Transaction {
         true
     }
 
-    /// Reads in other sets than the one that gave a local snapshot. That snapshot is as old as its set's last entry, so
-    /// it advances first. The earlier reads are validated in the same round trip, and the new ones count only if that
-    /// succeeds.
+    /// Reads in sets other than the one that issued the local snapshot. That snapshot is as old as its set's last log
+    /// entry, so it is advanced first. The earlier reads are validated in the same round trip, and the new ones count
+    /// only if that succeeds.
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let to = self.above_snapshot(self.shared.clock.now());
         let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].read_set.is_empty());

@@ -1,8 +1,8 @@
 //! Requests locks, waits for them, and advances the snapshot to the rows that were read under them.
 //!
 //! Locks can be lost with their leader, so locked keys join the read set. They are validated whenever the snapshot
-//! advances, and at the commit. The locks that must also have lasted are in [`super::key_shares`] and
-//! [`super::explicit_locks`].
+//! advances, and at the commit. Locks that must also be held without interruption until the commit are in
+//! [`super::key_shares`] and [`super::explicit_locks`].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::protocol::{
     Reply, SetId, Span, TxnId, WaitPolicy, is_system_key,
 };
 
-/// Further keys are locked exclusively instead, because a leader scans all shared locks for every lock that it grants.
+/// The most keys that a transaction locks in shared mode. Further keys are locked exclusively instead, because a leader
+/// scans all shared locks for every lock that it grants.
 const KEYS_SHARED_MAX: usize = 1024;
 /// How long the end of a transaction waits for the release of its locks.
 const UNLOCK_TIMEOUT: Duration = Duration::from_millis(250);
@@ -63,9 +64,9 @@ impl LockParams<'_> {
 /// The result of locking one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockResult {
-    /// Its newest value, own writes included.
+    /// The key's newest value, including the transaction's own writes.
     Value(Option<Bytes>),
-    /// Another transaction holds it.
+    /// Another transaction holds a lock on the key.
     Skipped,
 }
 
@@ -191,7 +192,8 @@ impl Transaction {
         self.record_locked(at, keys, params, response?, values).await
     }
 
-    /// Whether a row that was found absent since the last call had its key changed after the view's snapshot.
+    /// Whether a lock request since the last call found a row absent because another transaction had changed the row's
+    /// key after the view's snapshot.
     pub fn take_move_after(&mut self, view: &ReadView) -> bool {
         self.newest_move.take().is_some_and(|row| view.is_older_than(&row))
     }

@@ -1,8 +1,8 @@
 //! Locks the rows of several pipelined statements in one round trip, before these statements run.
 //!
 //! Only free keys are taken, and only those before the first key that another transaction holds are kept. The
-//! transaction then has the same locks as if it had asked for one after the other, so no new deadlock can arise.
-//! Each statement finds its row [remembered](super::lock_sets).
+//! transaction then has the same locks as if it had asked for one after the other, so no new deadlock can arise. Each
+//! statement then finds its row in the [cache of locked rows](super::lock_sets).
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ use super::{HELD_ROWS_MAX, LockParams, Transaction};
 use crate::coordinator::error::TxnError;
 use crate::protocol::{LockMode, SetId, is_system_key};
 
-/// Searching a larger read set for each key would take longer than the round trips that it saves.
+/// The largest read set that is searched for each key. A longer search would cost more than the round trips it saves.
 const SPANS_SEARCHED_MAX: usize = 4096;
 
 /// The keys to ask one set for.
@@ -38,8 +38,8 @@ impl SetKeys {
 }
 
 impl Transaction {
-    /// Locks the first keys in an exclusive mode, as far as they are free, and returns their number. The caller must go
-    /// on to lock them in this order, and must wait for no other lock meanwhile.
+    /// Locks the keys in an exclusive mode, up to the first that another transaction holds, and returns the number
+    /// locked. The caller must then request these locks in the same order, and must wait for no other lock meanwhile.
     pub async fn lock_ahead(&mut self, keys: &[(SetId, Bytes)], mode: LockMode) -> Result<usize, TxnError> {
         self.check_writable()?;
         if self.has_missed_ahead || !(self.options.batches && self.may_try_locks()) {

@@ -1,8 +1,8 @@
 //! Locks keys of several replica sets in one round trip, and remembers locked rows so that a second lock needs none.
 //!
 //! A transaction waits for locks only in the caller's order, and while it waits it holds no lock of this call that
-//! comes later in that order. The parallel round therefore takes only free keys. After a miss, the locks from that set
-//! on are released again and then awaited in order.
+//! comes later in that order. The parallel round therefore takes only free keys. If a key is not free, the new locks in
+//! its set and in all later sets are released again, and then awaited in order.
 //!
 //! A remembered row is in the read set, so it is validated whenever the snapshot moves, and at the commit.
 
@@ -55,7 +55,7 @@ struct HeldRow {
     key: Bytes,
     value: Option<Bytes>,
     mode: LockMode,
-    /// `None` if the response named none.
+    /// `None` if the leader's response had no lock session.
     lock_session: Option<LockSessionId>,
 }
 
@@ -181,7 +181,7 @@ impl Transaction {
         Ok(values)
     }
 
-    /// The values of the keys if all of them are known to be locked, and otherwise none.
+    /// The values of the keys if all of them are known to be locked. Otherwise an empty list.
     fn read_held(&mut self, set: SetId, keys: &[Bytes], params: LockParams<'_>) -> Values {
         let at = self.part(set);
         let part = &mut self.parts[at];
@@ -250,8 +250,8 @@ impl Transaction {
         self.releases += 1;
         self.round_trips += u64::from(!surplus.is_empty());
         let (txn, number) = (self.id(), self.releases);
-        // Without a number, a late duplicate could release a lock that was taken again, while the lock session stays
-        // intact.
+        // Number the release if possible. Otherwise a late duplicate of it could release a lock that was taken again,
+        // while the lock session stays intact.
         let release = |keys| match self.options.lock_sessions {
             true => Operation::ReleaseLocks(txn, Box::new(LockRelease { number, keys, ..LockRelease::default() })),
             false => Operation::UnlockKeys { txn, keys },

@@ -1,9 +1,9 @@
 //! Marks: reading the transaction's own writes as they were at an earlier point.
 //!
-//! A mark watches the keys with some prefixes. At the first write of such a key it keeps the key's buffered state as
-//! an image. Reads as of the mark take the image in place of the buffer. Where the key was not buffered they go to
-//! the replica set, so keys with an image must not be staged. If memory runs out nevertheless, the mark is *lost*:
-//! reads of its keys then fail, and everything else goes on.
+//! A mark watches the keys with some prefixes. At the first write of such a key it keeps the key's buffered state as an
+//! image. Reads as of the mark take the image in place of the buffer. If the key was not buffered at the mark, these
+//! reads go to the replica set, so keys with an image must not be staged. If memory runs out nevertheless, the mark is
+//! *lost*: reads of its keys then fail, and all other operations still work.
 
 use std::collections::BTreeMap;
 
@@ -160,7 +160,7 @@ impl Transaction {
         self.marks.iter().map(|mark| mark.bytes).sum()
     }
 
-    /// Gives up the marks that keep writes from being staged.
+    /// Makes the marks that have images *lost*, so that their keys can be staged.
     pub(super) fn lose_marks(&mut self) {
         self.marks.iter_mut().filter(|mark| mark.bytes > 0).for_each(Mark::lose);
     }

@@ -65,16 +65,16 @@ use crate::protocol::{LockedRow, LogIndex, SetId, TxnId, WaitPolicy};
 pub struct Options {
     /// The [`Transaction::age`] of the attempt that this one retries, so that it keeps its priority in lock waits.
     pub inherited_age: Option<u64>,
-    /// Read under shared locks. This lets a multi-set transaction finish whose validation has failed repeatedly, at the
-    /// cost of the writers.
+    /// Read under shared locks. This blocks writers, but lets a multi-set transaction finish after its validation has
+    /// failed repeatedly.
     pub shared_locks: bool,
     /// Wait for locks regardless of the holder's age, and check for deadlocks meanwhile. Needs feature level 2. All but
     /// the default [`LockParams`] need this option.
     pub detects_deadlocks: bool,
     /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
     pub batches: bool,
-    /// Leaders name [lock sessions](crate::protocol::LockSessionId), which [`LockParams::is_explicit`] needs, and
-    /// releases are numbered. Needs feature level 4 and `detects_deadlocks`.
+    /// Leaders return the ids of [lock sessions](crate::protocol::LockSessionId), which [`LockParams::is_explicit`]
+    /// needs, and releases are numbered. Needs feature level 4 and `detects_deadlocks`.
     pub lock_sessions: bool,
     /// The transaction stores its id here as soon as it has one, for monitoring.
     pub id: Option<Arc<AtomicU64>>,
@@ -153,14 +153,15 @@ pub struct Transaction {
     read_mark: Option<u64>,
     /// Commit or prepare requests were sent, so only the outcome may release the locks.
     committing: bool,
-    /// Set by [`Transaction::allow_new_id`]. Each closes when a participant has learned that the commit has aborted.
+    /// Set by [`Transaction::allow_new_id`]. Each channel closes when its participant has learned that the commit has
+    /// aborted.
     aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
     /// Whether an existing row was locked in a mode other than key share. The client may use that row as a mutex.
     has_locked_rows: bool,
     lock_wait_limit: LockWaitLimit,
     /// The number of keys that were requested in shared mode.
     keys_shared: usize,
-    /// [`Transaction::lock_ahead`] has met a held row, and is not tried again.
+    /// [`Transaction::lock_ahead`] has found a row that another transaction holds, and is not tried again.
     has_missed_ahead: bool,
     /// See [`ReadCounters::rows`].
     rows_read: u64,
@@ -255,7 +256,7 @@ impl Transaction {
         self.markers.default_marker = marker_of;
     }
 
-    /// Gives one key another marker for later reads, or with `None` its usual one again.
+    /// Overrides one key's marker for later reads. `None` restores the default marker.
     pub fn set_marker(&mut self, key: Bytes, marker: Option<Bytes>) {
         self.markers.overrides.retain(|(marked, _)| *marked != key);
         self.markers.overrides.extend(marker.map(|marker| (key, marker)));
@@ -266,27 +267,28 @@ impl Transaction {
         self.options.lock_sessions
     }
 
-    /// Whether it reads at an epoch.
+    /// Whether the transaction reads at an epoch.
     pub fn is_historical(&self) -> bool {
         self.is_historical
     }
 
-    /// Whether it has something to commit.
+    /// Whether the transaction has writes to commit.
     pub fn has_written(&self) -> bool {
         self.parts.iter().any(TxnPart::has_writes)
     }
 
-    /// Whether it has read or written in more than one set, so that its commit would be a two-phase commit.
+    /// Whether the transaction has read or written in more than one set, so that its commit would be a two-phase
+    /// commit.
     pub fn involves_several_sets(&self) -> bool {
         self.parts.iter().filter(|part| part.is_participant()).nth(1).is_some()
     }
 
-    /// The timestamp of its global snapshot, if it has one.
+    /// The timestamp of the transaction's global snapshot, if it has one.
     pub(super) fn global_snapshot_at(&self) -> Option<Timestamp> {
         self.global_snapshot.as_ref().map(|global_snapshot| global_snapshot.at)
     }
 
-    /// Its id, for `txid_current()`. Assigns one if it has none yet.
+    /// The transaction's id, for `txid_current()`. Assigns one if it has none yet.
     pub fn id(&mut self) -> TxnId {
         self.id_guard().txn()
     }
@@ -300,12 +302,12 @@ impl Transaction {
         })
     }
 
-    /// The snapshot it reads at, once it has one.
+    /// The snapshot that the transaction reads at, once it has one.
     pub fn snapshot(&self) -> Option<Timestamp> {
         self.snapshot
     }
 
-    /// The reads since the last call, without those of its views.
+    /// Returns and resets the read counters. They exclude the reads of the transaction's read views.
     pub fn take_read_counters(&mut self) -> ReadCounters {
         let was_read = |part: &mut TxnPart| std::mem::take(&mut part.was_read).then_some(part.link.set);
         ReadCounters {
@@ -372,7 +374,7 @@ impl Transaction {
         self.check_usable()
     }
 
-    /// Whether it has written or locked anything, so that its commit validates its reads.
+    /// Whether the transaction has written or locked anything, so that its commit validates its reads.
     fn has_writes_or_locks(&self) -> bool {
         self.parts.iter().any(|part| part.lock_registration.is_some() || part.has_writes())
     }

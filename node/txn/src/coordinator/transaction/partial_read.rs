@@ -12,7 +12,8 @@ use super::{ReadView, ScanRange, SetReads, SetResults, Transaction};
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::protocol::{TxnId, is_system_key, next_key};
 
-/// Longer than it takes to resolve a transaction whose participants all respond.
+/// How long a read waits for a write intent. This is longer than it takes to resolve a transaction whose participants
+/// all respond.
 const INTENT_WAIT_MS: u32 = 1000;
 
 /// The transactions that a reader no longer waits for, and those of their keys that it has met.
@@ -27,7 +28,7 @@ pub struct Omissions {
 pub enum PartialRead {
     /// One result for each set, without the omitted rows.
     Done(Vec<SetResults>),
-    /// This transaction's intent has outlasted the usual time. Nothing was read.
+    /// The read timed out on a write intent of the given transaction. Nothing was read.
     BlockedBy(TxnId),
 }
 
@@ -37,7 +38,7 @@ impl Omissions {
         self.transactions.insert(transaction);
     }
 
-    /// Whether a transaction's rows are being omitted.
+    /// Whether no transaction's rows are being omitted.
     pub fn is_empty(&self) -> bool {
         self.transactions.is_empty()
     }

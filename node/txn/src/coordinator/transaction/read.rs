@@ -155,8 +155,8 @@ impl Transaction {
         at.is_some_and(|at| self.own_write(at, key) == Some(&None))
     }
 
-    /// Like [`Transaction::get`], but allowed after staging has failed, to check whether that error is still valid.
-    /// Only for keys that the transaction does not write.
+    /// Like [`Transaction::get`], but allowed after staging has failed, so that the caller can check whether the
+    /// staging error is still valid. Only for keys that the transaction does not write.
     pub fn get_even_if_doomed<'a>(
         &'a mut self,
         set: SetId,
@@ -336,7 +336,7 @@ impl Transaction {
 
     async fn lock_requests(&mut self, requests: &[SetRequest<'_>]) -> Result<(), TxnError> {
         let mut in_order: Vec<&SetRequest<'_>> = requests.iter().collect();
-        // The same order everywhere avoids deadlocks.
+        // All transactions lock the sets in the same order, which avoids deadlocks.
         in_order.sort_unstable_by_key(|request| self.parts[request.at].link.set);
         for request in in_order {
             self.lock_shared(request.at, request.reads).await?;

@@ -5,7 +5,8 @@
 //! moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the prefetched
 //! one if the request and the snapshot are still the same, records its span, and overlays the write buffer.
 //!
-//! A task stops at any error or uncertain version and drops it. The scan meets it again if it gets that far.
+//! A task stops at any error or uncertain version and does not report it. The scan gets the same result from its own
+//! read if it reaches that page.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ pub enum ReadAheadExtent {
 #[derive(Default)]
 pub struct ReadAhead {
     streams: Vec<Stream>,
-    /// Chosen once for each set, since the tasks of an ordered scan last only for a page.
+    /// The remote replica to read each set from, if any. It is chosen once and kept here, since each task of an ordered
+    /// scan reads only one page.
     replicas: BTreeMap<SetId, Option<Arc<RemoteReplica>>>,
     hits: usize,
     misses: usize,
@@ -92,7 +94,8 @@ struct Stream {
 }
 
 impl Stream {
-    /// Whether it reads ahead for these reads. The parts of a forward scan differ in their ends.
+    /// Whether this stream reads ahead for these reads. If a forward scan is split into parts, their end keys tell them
+    /// apart.
     fn serves(&self, reads: &SetReads) -> bool {
         let is_other_part = matches!((&self.next, reads.ranges.first()), (ReadOp::Scan { end, reverse: false, .. }, Some(range)) if *end != range.end);
         self.set == reads.set && !(is_other_part && self.extent == ReadAheadExtent::Range)
@@ -180,8 +183,8 @@ impl PrefetchedPage {
 }
 
 impl Transaction {
-    /// Starts to read the first range of each entry ahead, in the transaction or in one of its views, unless that is in
-    /// progress. Ranges that depend on staged writes or need locks are left to the scan.
+    /// Starts read-ahead for the first range of each entry of `batch`, unless it is already in progress. It reads in
+    /// the transaction or in one of its views. Ranges that depend on staged writes or need locks are left to the scan.
     pub fn start_read_ahead(
         &mut self,
         mut view: Option<&mut ReadView>,
@@ -367,7 +370,7 @@ impl Transaction {
         Some(Box::new(PrefetchedPage { snapshot, read, result, index, has_unconfirmed_reads, round_trips }))
     }
 
-    /// A page without an error, and the round trips that it took.
+    /// Fetches a page, and returns it with the number of round trips that it took. `None` after any error.
     async fn fetch_page(&mut self, at: usize, read: &ReadOp) -> Option<(ReadResult, u64)> {
         let (wait_policy, mut state) = (self.wait_policy(PAGE_TIMEOUT), FetchState::default());
         let response = self.start_fetch(at, wait_policy, &mut state).read(std::slice::from_ref(read)).await;

@@ -37,12 +37,12 @@ impl ReadView {
         self.0.take_read_counters()
     }
 
-    /// Whether it has a snapshot yet.
+    /// Whether the view has a snapshot yet.
     pub fn has_begun(&self) -> bool {
         self.0.snapshot.is_some()
     }
 
-    /// The snapshot that it reads at, once it has one.
+    /// The snapshot that the view reads at, once it has one.
     pub(super) fn snapshot(&self) -> Option<Timestamp> {
         self.0.snapshot
     }
@@ -53,9 +53,9 @@ impl ReadView {
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.faults.lock_newer_rows
     }
 
-    /// Must be called after rows were locked in `set` that pass [`Self::is_older_than`]. Unless the view has read there
-    /// or its global snapshot covers the set, the set has not promised the view's snapshot, and may have committed
-    /// below it since. The rows then belong to the view only if all its reads are still valid.
+    /// Must be called after locking rows in `set` for which [`Self::is_older_than`] is false. Unless the view has read
+    /// there or its global snapshot covers the set, the set has not made the view's snapshot safe, and may have
+    /// committed below it since. The rows then belong to the view only if all its reads are still valid.
     pub(super) async fn validate_for_locks_in(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.read_set.is_empty());
@@ -92,7 +92,8 @@ impl Transaction {
         reader.snapshot.filter(|_| reader.global_snapshot.is_some())
     }
 
-    /// Gives a view, or else the transaction, the global snapshot of another view, unless it has begun to read.
+    /// Copies another view's global snapshot to `view`, or to the transaction if `view` is `None`. Does nothing if the
+    /// recipient has begun to read.
     pub fn share_global_snapshot(&mut self, view: Option<&mut ReadView>, ReadView(from): &ReadView) {
         let reader = view.map_or(self, |view| &mut view.0);
         if let Some(global_snapshot) = from.global_snapshot.clone().filter(|_| reader.may_take_global_snapshot()) {

@@ -3,8 +3,8 @@
 //! The first id has certainly aborted, so at most one commits. The new id holds no locks, as if every set had failed
 //! over. The same reads are validated from the same snapshot.
 //!
-//! A transaction that has locked rows, other than for foreign key checks, does not commit again. The abort admits the
-//! next holder of such a lock, and validation does not cover what the two clients have read under it.
+//! A transaction that has locked rows, other than for foreign key checks, does not commit again. The abort lets another
+//! transaction take such a lock, and validation does not cover what the two clients have read under it.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::Notification;
 
-/// The most commits after the first.
+/// The most commit attempts after the first.
 const RECOMMITS_MAX: usize = 2;
 /// How long the sets may take to drop the locks and intents of the old id, which would refuse the new one.
 const CLEANUP_MAX: Duration = Duration::from_secs(2);

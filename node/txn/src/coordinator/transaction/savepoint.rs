@@ -45,7 +45,7 @@ impl Transaction {
         self.sync_read_set_savepoints();
     }
 
-    /// Rolls back the writes since a savepoint. It stays, and later savepoints are forgotten.
+    /// Rolls back the writes since a savepoint. That savepoint stays, and later savepoints are forgotten.
     ///
     /// # Errors
     /// [`TxnError::Limit`] if some of these writes were staged. Nothing has changed then, and the caller should end the
@@ -74,7 +74,8 @@ impl Transaction {
         self.send_releases(|part| part.read_set.forget_locks()).await
     }
 
-    /// Stops validating system keys, which no savepoint does by itself. No remaining write may rely on them.
+    /// Stops validating these system keys. A rollback to a savepoint never does that. No remaining write may rely on
+    /// them.
     pub fn forget_system_keys(&mut self, keys: &BTreeSet<Bytes>) {
         self.parts.iter_mut().for_each(|part| part.read_set.forget_system_keys(keys));
     }

@@ -1,14 +1,14 @@
 //! The key ranges in which a transaction has staged writes in one set. Reads outside them need not wait for staging.
 //!
 //! Each table and index has a range of its own. One range over all of them would cover the rows that a large change has
-//! yet to read, since the entries of its indexes lie behind them.
+//! yet to read, since the entries of its indexes sort after those rows.
 
 use bytes::Bytes;
 
 use crate::coordinator::spans::table_prefix;
 use crate::protocol::{ReadOp, Write};
 
-/// Further keys widen the last range.
+/// The most ranges. The keys of further tables and indexes widen the last range.
 const RANGES_MAX: usize = 16;
 
 /// The lowest and highest key of each range.

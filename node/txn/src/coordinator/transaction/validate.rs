@@ -1,5 +1,5 @@
 //! Validates a transaction's reads at the leaders: before a result is returned, when the snapshot advances, and to
-//! prepare predicate reads for the commit (rule 25).
+//! prepare predicate reads for the commit (rule 25, predicate reads).
 
 use futures::future::{try_join, try_join_all};
 
@@ -15,8 +15,8 @@ use crate::protocol::{
 /// The most spans in one request.
 const SPANS_PER_REQUEST: usize = 4096;
 
-/// The most passes over the predicate reads before fences are set. Each pass covers only the changes during the
-/// previous one.
+/// The most passes over the predicate reads before fences are set, which briefly refuse other commits that write into
+/// their ranges. Each pass covers only the changes during the previous one.
 const PASSES_MAX: usize = 4;
 
 /// The changes that a validation has found in the ranges of predicate reads.
@@ -34,7 +34,7 @@ pub(super) struct Validation<'a> {
     pub(super) shared: &'a CoordinatorState,
     pub(super) txn: Option<TxnId>,
     pub(super) snapshot: Timestamp,
-    /// The timestamp to advance the snapshot to. Without one, the leaders do a quorum check instead.
+    /// The timestamp to advance the snapshot to. If `None`, the leaders do a quorum check instead.
     pub(super) advance_to: Option<Timestamp>,
 }
 

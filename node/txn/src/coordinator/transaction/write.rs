@@ -69,7 +69,8 @@ impl Transaction {
             }
             self.lose_marks();
         }
-        // This much would be staged at the commit anyway, so start now, in parallel with the session's work.
+        // Writes beyond this limit would be staged at the commit anyway, so start staging now, in parallel with the
+        // session's work.
         let stageable_limit = limit.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
         let stageable: usize = self.parts.iter().map(|part| part.writes.stageable_bytes()).sum();
         if stageable > stageable_limit || (stageable > 0 && self.buffered_bytes() > limit) {
@@ -103,7 +104,8 @@ impl Transaction {
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to: None });
             try_join_all(tasks.into_iter().map(|task| task.deliver(shared, txn, validation))).await.map(drop)
         };
-        // Run under the session's memory charge, because freed memory is credited to the current one.
+        // Run under the session's memory charge, because freed memory is credited to the charge of the task that frees
+        // it.
         self.staging.insert(JoinSet::new()).spawn(Charge::current().drive(delivery));
         Ok(())
     }
