@@ -150,7 +150,7 @@ pub fn is_rule_disabled(name: &'static str) -> bool {
 }
 
 /// Whether to check invariants that are too costly for production. True in the simulation of the whole grid, unless a
-/// rule is disabled: a canary must be detected by the anomaly that its rule prevents.
+/// rule is disabled: a test that disables a rule must detect the resulting anomaly, not a failed invariant check.
 pub fn should_check_invariants() -> bool {
     quorate_platform::is_simulated() && !RULE_POINTS.iter().copied().any(is_rule_disabled)
 }

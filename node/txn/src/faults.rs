@@ -5,7 +5,8 @@
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct InjectedFaults {
-    /// Issue the clock as a snapshot although entries at or below it are in flight (rule 1, safe snapshots).
+    /// Issue a snapshot at the current clock reading although entries at or below it are in flight (rule 1, safe
+    /// snapshots).
     pub unsafe_snapshots: bool,
     /// Treat no version as uncertain (rule 3, uncertainty interval).
     pub ignore_uncertainty: bool,
@@ -13,7 +14,8 @@ pub struct InjectedFaults {
     pub ignore_horizon: bool,
     /// Do not advance the clock past a snapshot that another set has issued (rule 5, foreign snapshots).
     pub ignore_foreign_snapshots: bool,
-    /// Do not wait for entries in flight below such a snapshot, whichever keys they write (rule 5, foreign snapshots).
+    /// Do not wait for entries in flight below another set's snapshot, whichever keys they write (rule 5, foreign
+    /// snapshots).
     pub ignore_in_flight_writes: bool,
     /// After an early lock release, return the row without the previous holder's update (rule 28).
     pub stale_early_release: bool,
@@ -23,7 +25,7 @@ pub struct InjectedFaults {
     pub skip_read_validation: bool,
     /// Forget the spans read once a prepare is validated.
     pub skip_read_locks: bool,
-    /// Read below pending intents without waiting.
+    /// Read the committed versions without waiting for pending intents.
     pub skip_intent_wait: bool,
     /// Let a duplicate prepare replace the first.
     pub replace_first_prepare: bool,
@@ -51,10 +53,11 @@ pub struct InjectedFaults {
     pub ignore_lost_freeze: bool,
     /// Keep accepting prepares and outcomes of transactions that have lost a participant (rule 18, lost participants).
     pub ignore_orphans: bool,
-    /// Resolve such transactions without waiting for all survivors (rule 18, lost participants).
+    /// Resolve transactions that have lost a participant without waiting for all survivors (rule 18, lost
+    /// participants).
     pub resolve_orphans_early: bool,
-    /// Forget commits in several sets as soon as their gateway has finished them (rule 19, outcome retention for
-    /// revived replicas).
+    /// Forget the outcomes of multi-set commits as soon as their gateway has finished them (rule 19, outcome retention
+    /// for revived replicas).
     pub forget_outcomes_early: bool,
     /// Drop the versions that pinned epochs need (rule 20).
     pub ignore_pins: bool,
@@ -68,7 +71,8 @@ pub struct InjectedFaults {
     pub skip_predicate_history: bool,
     /// Validate a predicate read without waiting for intents in its range (rule 25).
     pub skip_predicate_intents: bool,
-    /// Claim that any replica has the system rows as of a lock's snapshot (rule 7, ReadIndex).
+    /// Return a `system_index` of 0 for a lock, as if every replica had the system rows at the lock's snapshot (rule 7,
+    /// ReadIndex).
     pub zero_system_index: bool,
     /// Commit although the lock session has ended (rule 31, guards; rule 33, explicit locks).
     pub ignore_lock_session: bool,

@@ -43,7 +43,7 @@ struct PrepareParams {
 enum Dedup {
     /// The request is new, and now marked as in progress.
     New,
-    /// Another copy is in progress.
+    /// Another copy of the request is in progress. The channel delivers its result.
     InProgress(oneshot::Receiver<Result<Reply, Failure>>),
     /// The request must not be executed. It gets the transaction's recorded result, or `fallback` if there is none.
     Finished { fallback: Failure },
@@ -152,12 +152,12 @@ impl ReplicaSet {
             writes: &writes,
             purpose: ValidationPurpose::Committing,
         };
-        // Wait before the next check, because the transaction may be aborted meanwhile.
+        // Wait before reading the recorded result, because the transaction may be aborted meanwhile.
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
         if !self.options.faults.replace_first_prepare
             && let Some(applied) = self.recorded_result(txn)?
         {
-            // It was executed in an earlier term, and validation would conflict with its own writes.
+            // The request was executed in an earlier term, and validation would conflict with its own writes.
             return reply_for(applied);
         }
         if prepare.as_ref().is_some_and(|prepare| prepare.staged > 0)
@@ -311,8 +311,8 @@ impl ReplicaSet {
         applied
     }
 
-    /// Retires a lost proposal, since this element may still lead. Once a later command is applied, the lost one never
-    /// will be.
+    /// Proposes an empty command to clear a lost proposal from `in_flight`, since this element may still lead. Once a
+    /// later command is applied, the lost one never will be.
     fn propose_noop(&self) {
         let Ok(log) = self.log() else { return };
         if let Ok(mut leader) = self.lock_leader() {

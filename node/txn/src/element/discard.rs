@@ -26,7 +26,7 @@ const DEAD_STAGED_BYTES_MAX: u64 = 1 << 20;
 /// What a requested compaction removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReclaimScope {
-    /// The rows that were discarded since the last one, and the remains of staged writes.
+    /// The rows that were discarded since the last such compaction, and the remains of staged writes.
     Discarded,
     /// All garbage. This rewrites the whole store.
     Everything,
@@ -96,7 +96,7 @@ impl ReplicaSet {
             state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.has_staged)
         };
         let is_due = has_drained(&mut self.state.lock());
-        // Outside the mutex, because RocksDB may block on its own.
+        // Read the size outside the state's mutex, because RocksDB may block.
         let is_worth_compacting = is_due && self.store.kv().bytes_on_disk(Family::Staged) > DEAD_STAGED_BYTES_MAX;
         if is_worth_compacting {
             self.state.lock().has_staged = true;
@@ -117,7 +117,7 @@ impl ReplicaSet {
         let compact = |family, dead| self.store.kv().reclaim(ReclaimRequest { family, dead, may_write });
         let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
         let replicated = self.replicated.lock().clone();
-        // Compaction follows only durable thresholds.
+        // Flush first, because compaction uses only the thresholds that are on disk.
         let mut done = self.store.flush(&replicated);
         for range in &discarded {
             for family in [Family::Rows, Family::Staged] {

@@ -27,7 +27,7 @@ impl State {
         leader.released_early.get(&txn).copied().filter(|timestamps| leader.in_flight.contains_key(&timestamps.outcome))
     }
 
-    /// The latest such outcome in flight whose intents conflict with the validation.
+    /// The latest outcome in flight among the early-released commits whose intents conflict with the validation.
     fn blocking_outcome(&self, validation: &ValidationRequest<'_>) -> Option<Timestamp> {
         let txn =
             validation.txn.filter(|_| self.leader.as_ref().is_some_and(|leader| !leader.released_early.is_empty()))?;
@@ -65,8 +65,9 @@ impl ReplicaSet {
     /// Serves a request that has locked a single key from the intent of an early-released commit, if nothing else
     /// blocks it.
     ///
-    /// The request must have waited `since` before that commit was prepared. A later request may come from the commit's
-    /// own client. That client contends with no other, and must not fail because a leader change has lost the outcome.
+    /// The request must have begun to wait (at `since`) before that commit was prepared. A later request may come from
+    /// the commit's own client. That client contends with no other, and must not fail because a leader change has lost
+    /// the outcome.
     pub(super) fn read_early_released(
         &self,
         txn: TxnId,
@@ -126,8 +127,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Called before a transaction in doubt is refused. If its prepare only waits for the log, it goes first, as if it
-    /// were already proposed.
+    /// Called before a transaction in doubt is refused. If its prepare is waiting only for earlier proposals, this
+    /// waits for the prepare to finish, as if it were already proposed.
     pub(super) async fn wait_for_queued_prepare(&self, txn: TxnId) {
         let (sender, answered) = tokio::sync::oneshot::channel();
         {

@@ -40,7 +40,7 @@ impl RollbackTargets {
 }
 
 impl ReplicaSet {
-    /// The targets according to the applied log.
+    /// The epochs that this replica can roll back to, according to the applied log.
     pub fn rollback_targets(&self) -> RollbackTargets {
         let state = self.state.lock();
         RollbackTargets { ledger: state.ledger.clone(), gc_threshold: state.gc_threshold }

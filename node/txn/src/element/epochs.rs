@@ -62,7 +62,8 @@ impl ReplicaSet {
             }
             EpochOperation::Mark(epoch) => {
                 check_timestamp(epoch.at)?;
-                // The log up to the mark then has the whole epoch, and reading it never involves other participants.
+                // After this wait, the log up to the mark has the whole epoch, and reading it never involves other
+                // participants.
                 self.await_outcomes(epoch.at).await?;
                 Command::MarkEpoch(epoch)
             }
@@ -151,8 +152,8 @@ impl ReplicaSet {
         }
     }
 
-    /// How far the GC threshold may rise: to just below the oldest epoch within the retention, which pins the epoch
-    /// before it.
+    /// How far the GC threshold may rise: to just below the oldest epoch within the retention. A threshold there pins
+    /// the preceding epoch.
     pub(super) fn retained_from(&self, state: &State) -> Timestamp {
         let Retention { time, bytes } = self.options.retention;
         let time = if self.is_low_on_disk.load(Ordering::Relaxed) { Duration::ZERO } else { time };

@@ -19,8 +19,8 @@ struct Fence {
 }
 
 impl Fences {
-    /// The owner of a fence that keeps `txn` from writing a key. If both have fences the older one passes, or else
-    /// neither could commit.
+    /// The owner of a fence that keeps `txn` from writing a key. If `txn` has a fence too, only an older transaction's
+    /// fence blocks it. Otherwise neither could commit.
     pub(super) fn write_blocker(&self, key: &[u8], txn: TxnId) -> Option<TxnId> {
         let is_older =
             |other: TxnId, fence: &Fence| self.0.get(&txn).is_none_or(|own| (fence.age, other) < (own.age, txn));

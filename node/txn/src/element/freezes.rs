@@ -16,7 +16,7 @@ pub(crate) struct Freezes {
     active: BTreeMap<u64, Duration>,
     /// When the set became frozen.
     since: Duration,
-    /// Until then, no global snapshot starts with this set.
+    /// Until this time, no global snapshot starts with this set.
     cooldown_until: Duration,
 }
 
@@ -58,7 +58,7 @@ impl Freezes {
 
     /// Ends a freeze, and returns whether it has lasted until now.
     pub(super) fn end(&mut self, freeze_id: u64, now: Duration) -> bool {
-        // An expired freeze that is still listed has lasted, because no writer has passed it.
+        // An expired freeze that is still listed counts as unbroken, because any writer would have removed it.
         let held = self.active.remove(&freeze_id).is_some();
         if held {
             self.start_cooldown(now);
@@ -120,7 +120,7 @@ mod tests {
         assert!(matches!(freezes.begin(ms(1001), MAX, true), FreezeAttempt::Busy));
         assert!(freezes.end(first, ms(1004)));
         assert!(matches!(freezes.begin(ms(1005), MAX, true), FreezeAttempt::Cooldown(until) if until == ms(1008)));
-        // A snapshot that has its turn in the first set does not wait in the others.
+        // A snapshot that has already frozen its first set skips the cooldown in the other sets.
         let second = frozen(freezes.begin(ms(1005), MAX, false));
         let third = frozen(freezes.begin(ms(1006), MAX, false));
         assert!(freezes.end(second, ms(1007)) && freezes.is_frozen(ms(1007)));

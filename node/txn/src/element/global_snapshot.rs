@@ -6,8 +6,9 @@
 //! sets are frozen. At that instant, a transaction either has all its timestamps, which are at or below the snapshot,
 //! or lacks one, which will be above it. That instant is the reader's place in the serial order.
 //!
-//! The lowest set is frozen before the others. Snapshots take turns there, and after each one, writers run for as long
-//! as it took. Snapshots of the same sets therefore leave writers this time in all sets at once.
+//! The set with the lowest id is frozen before the others. Snapshots take turns there, and after each one, writers run
+//! for as long as it took. If the snapshots cover the same sets, all those sets are therefore open to writers during
+//! that pause.
 //!
 //! A freeze exists only in memory. It ends with its term, or expires if the gateway is too slow. The snapshot is then
 //! refused, and the gateway starts over. A gateway that dies delays writers by at most [`Options::freeze_max`].
@@ -40,7 +41,8 @@ impl ReplicaSet {
                 let leader = leader(&mut state);
                 leader.last_used = now;
                 match leader.freezes.begin(now, self.options.freeze_max, first) {
-                    // Stay within the horizon if possible. Otherwise the snapshot would have to wait for a higher one.
+                    // Stay within the horizon if possible. Otherwise the snapshot would have to wait for a higher
+                    // horizon.
                     FreezeAttempt::Frozen(freeze_id) => {
                         let at = leader.last_timestamp.max(max_timestamp).max(self.clock.now().min(horizon));
                         break (leader.term, freeze_id, at);
@@ -72,8 +74,8 @@ impl ReplicaSet {
         if !is_partial {
             return Ok(Reply::Frozen { term, freeze_id, at });
         }
-        // Outcomes are still applied during a freeze. Reading both under one lock ensures that each transaction is
-        // either listed as prepared, or covered by `at`.
+        // Outcomes are still applied during a freeze. Reading `prepared` and `max_timestamp` under one lock ensures
+        // that each transaction is either listed as prepared, or covered by `at`.
         let state = self.lock_leader_state()?;
         let participants = BTreeSet::from_iter(state.prepared.values().flat_map(|it| &it.participants).copied());
         let at = if self.options.faults.ignore_late_outcomes { at } else { at.max(state.max_timestamp) };
@@ -100,13 +102,14 @@ impl ReplicaSet {
                 state.wake();
                 return Err(Failure::Refused(Refusal::NotFrozen));
             }
-            // Under the same mutex, so that the writers that waited for the freeze get timestamps above the snapshot.
+            // Raise the timestamp under the mutex that ended the freeze, so that the writers that waited for the freeze
+            // get timestamps above the snapshot.
             leader.last_timestamp = leader.last_timestamp.max(at);
             self.clock.merge(at);
             state.wake();
         }
-        // The horizon binds later leaders. The quorum check shows that no other leader has assigned a timestamp since
-        // the freeze.
+        // The horizon keeps later leaders' timestamps above the snapshot. The quorum check shows that no other leader
+        // has assigned a timestamp since the freeze.
         let safe = self.safe_snapshot(Some(at)).await?;
         if safe.term != term && !self.options.faults.ignore_lost_freeze {
             return Err(Failure::Refused(Refusal::NotFrozen));

@@ -12,9 +12,9 @@ use crate::protocol::{Failure, TxnId, WaitEdge};
 /// One transaction's locks and waits at a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeldLockInfo {
-    /// How long this leader has known the transaction as prepared. Only its outcome can end it then.
+    /// How long this leader has known the transaction as prepared. A prepared transaction ends only with its outcome.
     pub prepared_for: Option<Duration>,
-    /// It has locks or staged rows, or is prepared.
+    /// The transaction has locks or staged rows, or is prepared.
     pub holds_locks: bool,
     /// The transactions whose locks or writes it waits for.
     pub waits_for: Vec<TxnId>,

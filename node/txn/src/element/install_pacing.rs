@@ -1,4 +1,5 @@
-//! Paces the installation of the backlog by the load of its replica set: fast when it is idle, slow when it is busy.
+//! Paces the installation of the backlog (the staged writes of ended transactions) by the load of the replica set: fast
+//! when the set is idle, slow when it is busy.
 
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl InstallPacing {
 mod tests {
     use super::*;
 
-    /// The chunks of three seconds of ticks, after two seconds at the same rate of transactions.
+    /// The total size of the chunks in three seconds of ticks, after a warm-up of two seconds at the same load.
     fn chunks(per_second: u32, waiting: usize) -> usize {
         let mut pacing = InstallPacing::default();
         let tick = |number: u32| {

@@ -27,10 +27,10 @@ const REFUSALS_MAX: usize = 10_000;
 /// The number of samples per GC age in `timestamp_history`.
 const HISTORY_STEPS: u32 = 8;
 
-/// A proposal that takes longer may be lost.
+/// A proposal that is in flight for longer than this may be lost.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Far more than are ever in flight.
+/// The most backfills that a leader remembers. This is far more than are ever in flight.
 const RECENT_BACKFILLS_MAX: usize = 256;
 
 /// The state of a leader. It is dropped when the term ends.
@@ -66,13 +66,13 @@ pub(crate) struct Leader {
     pub(crate) gateways: BTreeMap<GatewayId, GatewayInfo>,
     /// When this element began to lead, by its monotonic clock.
     pub(crate) since: Duration,
-    /// When it last checked for silent gateways.
+    /// When this leader last checked for silent gateways.
     pub(crate) silence_checked_at: Duration,
-    /// When it last checked after a long pause, during which it may have been stalled itself.
+    /// When that check last ran after a long gap, during which this leader may itself have been stalled.
     pub(crate) resumed_at: Option<Duration>,
     /// The highest horizon proposed.
     pub(crate) horizon_proposed: Timestamp,
-    /// The timestamp of that proposal.
+    /// The timestamp of the command that proposed `horizon_proposed`.
     pub(crate) horizon_proposal: Timestamp,
     /// When a request last needed a timestamp.
     pub(crate) last_used: Duration,
@@ -127,8 +127,8 @@ pub(crate) struct TransferPause {
 pub(crate) struct LockAdmission {
     /// From this monotonic time on, all transactions are admitted.
     pub(super) until: Duration,
-    /// Until then, each gateway's transactions are admitted up to its youngest one with a lock here. The lock holders
-    /// may be waiting for any of them in another set.
+    /// Each gateway's youngest transaction with a lock here. Before `until`, only that transaction and the gateway's
+    /// older ones are admitted, because the lock holders may be waiting for any of them in another set.
     pub(super) youngest: BTreeMap<GatewayId, TxnId>,
 }
 

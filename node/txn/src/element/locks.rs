@@ -1,5 +1,5 @@
 //! A leader's in-memory lock table: exclusive locks on keys, and shared locks on spans. Locks make transactions wait
-//! instead of fail. A commit relies on a lock only if it says so (see [`key_shares`]).
+//! instead of fail. A commit relies on a lock only if its request declares that (see [`key_shares`]).
 //!
 //! Each key has a holder and a queue in order of arrival. A shared span blocks later requests for its keys, and a
 //! commit that writes into another transaction's span is refused. A request bypasses the waiters that are blocked by
@@ -57,7 +57,7 @@ pub(crate) struct LockTable {
     queued: BTreeSet<Bytes>,
     spans: Vec<SpanLock>,
     owners: BTreeMap<TxnId, Owner>,
-    /// Guarded keys, each with its holder.
+    /// The keys in [`LockMode::Guard`], each with its holder.
     guards: BTreeSet<(Bytes, TxnId)>,
     moves: MovedKeys,
     arrivals: u64,
@@ -129,7 +129,7 @@ struct Owner {
     guards: BTreeSet<Bytes>,
     /// See [`LockTable::lock_session`].
     lock_session: Option<LockSessionId>,
-    /// The number of the last release that was executed.
+    /// The sequence number of the last partial release that was executed. See [`LockTable::release_once`].
     last_release: u64,
 }
 
@@ -169,7 +169,7 @@ impl LockTable {
         Acquisition::Queued(grant)
     }
 
-    /// Gives a key of a run an entry of its own.
+    /// Moves a key out of its run (see [`runs`]) into an entry of its own in `keys`.
     fn take_out_of_run(&mut self, key: &Bytes) {
         let Some(holder) = self.runs.holder(key, None) else { return };
         let excludes_key_shares = self.runs.excludes_key_shares(key);
@@ -178,7 +178,7 @@ impl LockTable {
         self.owners.entry(holder.0).or_default().keys.insert(key.clone());
     }
 
-    /// Records a lock that conflicts with none.
+    /// Records a granted lock. It must not conflict with any other lock.
     fn grant(&mut self, key: &Bytes, (txn, age): (TxnId, u64), mode: LockMode) {
         if mode == LockMode::Probe {
             return;
@@ -581,8 +581,8 @@ impl LockTable {
         }
     }
 
-    /// Grants the waiting spans that are no longer blocked. The others count as having made progress if `moved` is
-    /// true.
+    /// Grants the waiting spans that are no longer blocked. A span that still waits counts as having made progress if
+    /// `moved` returns true for it.
     fn grant_spans(&mut self, now: Duration, moved: impl Fn(&Span) -> bool) {
         for at in 0..self.spans.len() {
             if self.spans[at].waiting.is_some() && self.can_grant_span(&self.spans[at]) {

@@ -18,7 +18,8 @@ impl State {
 }
 
 impl ReplicaSet {
-    /// Waits until no such transaction may hold a key of the spans. No further ones can appear in this term.
+    /// Waits until no prepared transaction with lost locks may hold a key of the spans. No further transactions of that
+    /// kind can appear in this term.
     pub(super) async fn wait_for_lost_locks(
         &self,
         txn: TxnId,

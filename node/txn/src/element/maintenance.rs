@@ -23,7 +23,7 @@ const HORIZON_IDLE_AFTER: Duration = Duration::from_secs(10);
 /// A gateway that is silent for this long is forgotten, and no longer holds back garbage collection.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// After such a gap between two ticks, the messages of gateways may still be waiting to be read.
+/// After a gap this long between two ticks, the messages of gateways may still be waiting to be read.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// A chunk of the usual size delays other applies for about this long. See [`super::install_pacing`] for larger ones.
@@ -80,8 +80,8 @@ impl ReplicaSet {
     fn expire_silent_gateways(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let State { leader: Some(leader), prepared, staged, incarnations, .. } = state else { return };
         leader.fences.expire(now);
-        // After a stall, give gateways time to be heard. But not twice in a row, or a leader whose ticks are always
-        // late would never drop a lock.
+        // After a stall, allow time for the gateways' queued messages to be read. Do not allow it twice in a row, or a
+        // leader whose ticks are always late would never drop a lock.
         let checked = std::mem::replace(&mut leader.silence_checked_at, now);
         if now >= checked + STALL_MIN && leader.resumed_at != Some(checked) {
             leader.resumed_at = Some(now);
@@ -202,8 +202,8 @@ impl ReplicaSet {
         drop(leader.propose_now(log, &self.clock, Command::RaiseLevel { level }));
     }
 
-    /// Proposes one chunk of the backlog at a time, so that no commit queues behind more. Chunks are larger if the
-    /// backlog grows or the set is idle.
+    /// Proposes one chunk of the backlog at a time, so that no commit queues behind more than one chunk. Chunks are
+    /// larger if the backlog grows or the set is idle.
     fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let Some(leader) = &mut state.leader else { return };
         leader.install_pacing.observe(now, state.ended_count);
@@ -214,8 +214,8 @@ impl ReplicaSet {
         let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_MIN);
         let size = leader.install_pacing.next_chunk(now, leader.last_used, backlog.len());
         let writes = pace.saturating_mul(size as u32).min(self.options.install_writes);
-        // Without disk space for the replaced versions, a transaction stays in the backlog until they are no longer
-        // readable.
+        // Without disk space for the replaced versions, a transaction stays in the backlog until those versions are no
+        // longer readable.
         let is_low_on_disk = self.is_low_on_disk.load(Ordering::Relaxed);
         let next = backlog
             .iter()

@@ -73,7 +73,7 @@ use read_index::QuorumCheck;
 pub use set_loss::SurvivorState;
 use state::{State, Wait, WaitResult};
 
-/// Checkpoints whose hashes are kept.
+/// The number of checkpoints whose hashes are kept.
 const HASHES_MAX: usize = 16;
 
 /// The default of [`Options::lock_silence_max`]. It outlasts a stall of two seconds.
@@ -82,7 +82,8 @@ pub const LOCK_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The limits and timeouts of an element. All times are measured by the local monotonic clock.
 #[derive(Clone)]
 pub struct Options {
-    /// How far the horizon is moved ahead. It is renewed when half of this is left.
+    /// How far ahead the horizon is moved. The horizon is the highest timestamp that a leader may promise to a reader.
+    /// It is renewed when half of this is left.
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
     pub in_doubt_timeout: Duration,
@@ -173,7 +174,7 @@ pub struct ElementStatus {
     pub leader_term: Option<Term>,
     /// Transactions prepared and not resolved.
     pub prepared: usize,
-    /// How long the oldest of them has been prepared, as far as this element knows.
+    /// How long the oldest prepared transaction has been prepared, as far as this element knows.
     pub prepared_for: Duration,
     /// Sets that did not respond when a transaction in doubt was to be resolved.
     pub unreachable: Vec<SetId>,
@@ -322,7 +323,7 @@ impl ReplicaSet {
     /// there.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
         let (replicated, written) = {
-            // Apply holds the first lock during all its writes, so the two values are consistent.
+            // Apply holds the lock on `replicated` during all its writes, so the two values are consistent.
             let replicated = self.replicated.lock();
             (replicated.clone(), self.raft_state.lock().written.clone())
         };
@@ -442,8 +443,8 @@ impl ReplicaSet {
         Response { clock: self.clock.last(), term, result }
     }
 
-    /// A future is as large as its largest branch, and is copied when it is spawned. All but the smallest branches are
-    /// therefore boxed.
+    /// Runs an operation. A future is as large as its largest branch, and is copied when it is spawned. All but the
+    /// smallest branches are therefore boxed.
     async fn dispatch(
         self: &Arc<Self>,
         operation: Operation,

@@ -27,7 +27,7 @@ impl ReplicaSet {
         let since = self.now();
         while let Some(other) = self.predecessor(txn, (sent_at, since), validation)? {
             // An undecided predecessor may be waiting for this transaction in another set (see `aborting_prepares`).
-            // This one should then give up first.
+            // This transaction should then give up first, so it gets the shorter timeout.
             let is_decided = self.state.lock().prepared.get(&other).is_none_or(|other| other.is_outcome_proposed);
             let until = since
                 + if is_decided { OUTCOME_TIMEOUT } else { OUTCOME_TIMEOUT.min(self.options.in_doubt_timeout) / 2 };

@@ -1,5 +1,5 @@
-//! Validates predicate reads at the leader (rule 25), one page at a time. Also sets the fences that let their
-//! transaction commit in a range that others write constantly.
+//! Validates predicate reads at the leader (rule 25), one page at a time. Also sets the fences that let a transaction
+//! with predicate reads commit in a range that others write constantly.
 //!
 //! Commits and prepares do not handle predicates. The gateway first advances its snapshot past the changes that do not
 //! match, and then has the ranges validated as plain spans. A fence makes a change between these steps unlikely.

@@ -28,7 +28,7 @@ use crate::traits::LocalReads;
 /// How long a request waits for the log to advance, if its wait policy does not apply.
 pub(super) const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The highest age of a new snapshot, half the default `gc_age`. After an idle period the horizon is in the past, and
+/// The maximum age of a new snapshot, half the default `gc_age`. After an idle period the horizon is in the past, and
 /// the GC threshold could pass an older snapshot before its gateway has reported it as open.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(5);
 
@@ -62,7 +62,7 @@ impl ReplicaSet {
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
         let mut wanted = at;
-        // A reader without locks needs a real log index, so that it can continue at its local element.
+        // A reader without locks needs a log index other than `NO_INDEX`, so that it can continue at its local element.
         let spans: Option<Vec<Span>> = wait_policy.holds_locks.then(|| reads.iter().map(span_of).collect());
         loop {
             let safe = self.safe_snapshot_for_spans(wanted, spans.as_deref()).await?;
@@ -274,7 +274,8 @@ impl ReplicaSet {
             (pending, own_staged)
         };
         let (mut pending, own_staged) = pending;
-        // Likewise for staged writes. One that is installed during the read would otherwise be found in neither place.
+        // Collect the staged writes before reading too. One that is installed during the read would otherwise be found
+        // in neither place.
         for (pending, read) in pending.iter_mut().zip(reads) {
             pending.staged = self.first_staged(&pending.staged_writers, &span_of(read))?;
         }
@@ -388,7 +389,7 @@ impl PendingWrites {
     }
 
     /// The intent that blocks a read, given the span that its result covers. In a reverse scan, the first staged write
-    /// says nothing about later ones, so it blocks wherever it is.
+    /// says nothing about later ones, so it blocks the read even if it lies outside that span.
     fn conflict(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<KeyConflict> {
         let span = span_read(read, result);
         let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });

@@ -1,4 +1,5 @@
-//! The keys of recent commits, which validation checks first. Only a snapshot below the *floor* needs the store.
+//! The keys of recent commits, which validation checks first. The *floor* is the timestamp up to which commits may be
+//! missing here. Only a snapshot below it needs the store.
 //!
 //! Most transactions are so short that few commits follow their snapshot, and a linear search is enough. An index by
 //! key is built only when a validation has to cover many commits or many spans.
@@ -14,7 +15,7 @@ use crate::protocol::{Span, TxnId};
 /// Up to this many newer commits are searched linearly. Beyond that, the index by key is used.
 const WALK_MAX: usize = 256;
 
-/// After this many spans with the same snapshot, the index pays off even for few commits.
+/// After this many lookups in a row with the same snapshot, the index pays off even for few commits.
 const WALKS_MAX: usize = 128;
 
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! Handles the loss of replica sets (rule 18, lost participants), and keeps outcomes for replicas that may revive a set
 //! (rule 19, outcome retention for revived replicas).
 //!
-//! A prepared transaction with an ended participant is an *orphan*. Once a set has logged the loss, it accepts no
-//! prepares of orphans, and no outcomes for them from outside. Each participant's state at that point therefore stays
-//! fixed. Each survivor resolves the orphan itself, from the responses of all survivors. A replacement set responds for
-//! the set that it was bootstrapped from. All survivors reach the same outcome, because they use the same responses or
-//! each other's outcomes.
+//! A prepared transaction is an *orphan* if one of its participant sets has ended (was removed or lost). Once a set has
+//! logged the loss, it accepts no prepares of orphans, and no outcomes for them from outside. Each participant's state
+//! at that point therefore stays fixed. Each survivor resolves the orphan itself, from the responses of all survivors.
+//! A replacement set responds for the set that it was bootstrapped from. All survivors reach the same outcome, because
+//! they use the same responses or each other's outcomes.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -31,9 +31,9 @@ use crate::traits::ReplicaLog;
 /// The state that a surviving replica would give to a set that is bootstrapped from it.
 #[derive(Clone, Debug, Default)]
 pub struct SurvivorState {
-    /// The highest timestamp that it has.
+    /// The highest timestamp that the replica has.
     pub max_timestamp: Timestamp,
-    /// Its set may have forgotten the outcomes of commits up to this timestamp.
+    /// The replica's set may have forgotten the outcomes of commits up to this timestamp.
     pub outcomes_released: Timestamp,
     /// The rows of the requested range, assuming that all its prepared transactions commit.
     pub rows: BTreeMap<Bytes, Bytes>,
@@ -130,8 +130,8 @@ impl ReplicaSet {
                 return Ok(Reply::Status(TxnStatus::Prepared(prepared.at)));
             }
         }
-        // This holds even below the watermark. A commit's outcome would have been kept, and no prepare is accepted any
-        // more. A transaction without a record has therefore aborted.
+        // The stored outcome is reliable even below the gateway's watermark. A commit's outcome would have been kept,
+        // and no prepare is accepted any more. A transaction without a record has therefore aborted.
         let outcome = self.store.outcome(txn).map_err(|error| self.fatal(error))?;
         Ok(Reply::Status(TxnStatus::Ended(outcome.unwrap_or(Outcome::Aborted))))
     }

@@ -25,8 +25,8 @@ use crate::store::ReplicatedState;
 use crate::store::ledger::EpochLedger;
 use crate::store::record::{PrepareRecord, StagedRecord};
 
-/// The most keys and spans, and written bytes, of a transaction that releases its locks early. Each next holder decodes
-/// the prepare record on a consensus thread.
+/// A transaction releases its locks early only within these limits on its keys and spans, and on its written bytes.
+/// They are needed because each next lock holder decodes the prepare record on a consensus thread.
 const EARLY_RELEASE_KEYS_MAX: usize = 256;
 const EARLY_RELEASE_BYTES_MAX: usize = 64 << 10;
 
@@ -34,7 +34,7 @@ const EARLY_RELEASE_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct State {
     // The state that results from the log, up to `applied`.
     pub(crate) applied: LogIndex,
-    /// The log index that covers everything here. It is above `applied` while an entry is partly applied.
+    /// The log index that covers everything in this state. It is above `applied` while an entry is partly applied.
     pub(crate) covering_index: LogIndex,
     /// Like `covering_index`, but only for system rows and their intents, which rarely change.
     pub(crate) system_index: LogIndex,
@@ -83,7 +83,7 @@ pub(crate) struct PreparedTxn {
     pub(crate) staged: Option<Span>,
     /// The keys that it holds in [`crate::protocol::LockMode::KeyShare`], under any leader.
     key_shares: Vec<Bytes>,
-    /// See [`may_release_early`].
+    /// Whether it may release its locks before its outcome is applied. See [`may_release_early`].
     pub(crate) may_release_early: bool,
     /// This element has proposed its outcome.
     pub(crate) is_outcome_proposed: bool,
@@ -100,9 +100,9 @@ pub(crate) enum Wait {
     Ended(TxnId),
     /// No proposal at or below this timestamp is in flight.
     ProposalsDone(Timestamp),
-    /// The horizon is at or above this.
+    /// The horizon is at or above this timestamp.
     Horizon(Timestamp),
-    /// Nothing is frozen.
+    /// The set is not frozen for any global snapshot.
     Unfrozen,
 }
 
@@ -206,7 +206,7 @@ impl State {
         );
     }
 
-    /// Takes over the effects of a written batch, and wakes the requests that waited for them.
+    /// Updates this state with the effects of a written batch, and wakes the requests that waited for them.
     pub(crate) fn publish(&mut self, replicated: &ReplicatedState, effects: Vec<Effect>, now: Duration) {
         (self.applied, self.covering_index) = (replicated.applied, replicated.covering_index());
         (self.max_timestamp, self.superseded_bytes) = (replicated.max_timestamp, replicated.superseded_bytes);
@@ -385,7 +385,7 @@ impl State {
         self.watermarks.get(&txn.gateway()).is_some_and(|below| txn < *below)
     }
 
-    /// Whether a transaction is prepared here, and one of its participants has ended.
+    /// Whether a transaction is prepared here, and one of its participant sets was removed or lost.
     pub(crate) fn is_orphan(&self, txn: TxnId) -> bool {
         self.prepared.get(&txn).is_some_and(|prepared| any_ended(&self.set_replacements, &prepared.participants))
     }

@@ -18,7 +18,8 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
 use crate::store::StoreError;
 
-/// How often the prefetch is repeated because the in-memory state has changed too much meanwhile.
+/// The most attempts at a validation. Its prefetch (the read of the store) is repeated when the in-memory state has
+/// changed too much meanwhile.
 const ROUNDS_MAX: usize = 16;
 /// While other transactions stage constantly, a prefetch is always stale. Newly staged keys are then looked up under
 /// the mutex: at once for few writes, and for more writes after some failed rounds.
@@ -53,7 +54,7 @@ pub(super) enum ValidationPurpose {
 pub(super) struct Prefetched {
     /// The read spans are unchanged up to this timestamp.
     reads_valid_until: Timestamp,
-    /// The following fields hold up to this timestamp.
+    /// The fields below are valid up to this timestamp.
     max_timestamp: Timestamp,
     staged_changes: u64,
     /// Prepared transactions whose staged writes lie outside the spans read.
@@ -71,8 +72,8 @@ pub(super) enum ValidationResult {
 }
 
 impl ReplicaSet {
-    /// Reads from the store what the in-memory state cannot tell. Returns `Err(Ok(refusal))` if that is enough to
-    /// refuse.
+    /// Reads the store for the checks that the in-memory state cannot decide. Returns `Err(Ok(refusal))` if that is
+    /// enough to refuse.
     pub(super) fn prefetch_for_validation(
         &self,
         validation: &ValidationRequest<'_>,
@@ -257,7 +258,7 @@ impl ReplicaSet {
         let promise = |state: &mut State| {
             if let Some(advance_to) = advance_to {
                 // No timestamp at or below `advance_to` can be assigned or is in flight any more, so the spans stay
-                // unchanged there.
+                // unchanged up to `advance_to`.
                 let horizon = state.horizon;
                 let promised = leader(state).last_timestamp >= advance_to
                     && (horizon >= advance_to || self.options.faults.ignore_horizon);
@@ -273,9 +274,9 @@ impl ReplicaSet {
         Ok(Reply::Valid { index })
     }
 
-    /// Waits until no other transaction has staged writes in the spans. Must be called before they are locked. A staged
-    /// key counts as locked, and its transaction may request the real lock too. If the caller took that lock first, the
-    /// two would deadlock.
+    /// Waits until no other transaction has staged writes in the spans. Must be called before the spans are locked. A
+    /// staged key counts as locked, and its transaction may request the real lock too. If the caller took that lock
+    /// first, the two would deadlock.
     pub(super) async fn wait_for_staged_writers(
         &self,
         txn: TxnId,
@@ -285,8 +286,9 @@ impl ReplicaSet {
         self.wait_for_conflicts(wait_policy, || self.staged_by_others(txn, spans)).await
     }
 
-    /// Waits until no other transaction is about to write into the spans, or is committing after reading one of their
-    /// locked system keys or guarded keys. The caller holds the locks, so no new such transaction can appear.
+    /// Waits until no other transaction is about to write into the spans, or is committing after reading a system key
+    /// or guarded key among them that `txn` has locked. The caller holds the locks, so no new such transaction can
+    /// appear.
     pub(super) async fn wait_for_writers(
         &self,
         txn: TxnId,

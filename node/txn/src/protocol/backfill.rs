@@ -11,12 +11,12 @@ use crate::clock::Timestamp;
 /// Commits the writes whose keys no other transaction has written or is about to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
-    /// A transaction that does nothing else.
+    /// The id of a transaction that consists of only this request.
     pub txn: TxnId,
     /// The snapshot that the writes were derived from. The set must still have every deletion after it.
     pub snapshot: Timestamp,
     /// A key, and the value that it must have for anything to be written.
     pub guard: (Bytes, Bytes),
-    /// In strictly ascending order of their keys.
+    /// The writes, in strictly ascending order of their keys.
     pub writes: Arc<Vec<Write>>,
 }

@@ -23,7 +23,7 @@ pub struct Epoch {
 /// Selects among the complete epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochSelector {
-    /// The one with this number.
+    /// The epoch with this number.
     Number(u64),
     /// The newest epoch at or before this time, in milliseconds since 1970.
     Until(u64),
@@ -38,7 +38,8 @@ pub struct Hold {
     pub epochs: Vec<Timestamp>,
     /// The hold expires when the GC threshold passes this timestamp.
     pub until: Timestamp,
-    /// Changes since these epochs are read continuously. Older binaries track changed keys only for such a hold.
+    /// Whether the hold's owner continuously reads the changes since these epochs. Older binaries track changed keys
+    /// only for such a hold.
     pub tracks_changes: bool,
 }
 
@@ -93,7 +94,7 @@ pub struct EpochStatus {
     pub last_marked: u64,
     /// The newest epoch that the set knows to be complete.
     pub last_complete: Option<Epoch>,
-    /// No row was written after this.
+    /// No row was written after this timestamp.
     pub last_write: Timestamp,
     /// Every timestamp from here on can be read.
     pub gc_threshold: Timestamp,
@@ -135,7 +136,7 @@ pub struct Change {
 /// Changes in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangePage {
-    /// At most about 1 MiB.
+    /// The changes, at most about 1 MiB of them.
     pub changes: Vec<Change>,
     /// The next page's `start`, or `None` if the range is complete.
     pub resume: Option<Bytes>,

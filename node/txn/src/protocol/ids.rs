@@ -38,7 +38,7 @@ pub type LogIndex = u64;
 /// only in responses to transactions that have an id.
 pub const NO_INDEX: LogIndex = LogIndex::MAX;
 
-/// Bits of a transaction id that count within one incarnation of a gateway.
+/// Bits of a transaction id that number the transactions within one incarnation of a gateway.
 pub const TXN_COUNTER_BITS: u32 = 35;
 
 /// Bits of a gateway id that count the starts of one instance.

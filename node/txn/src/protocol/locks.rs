@@ -10,9 +10,9 @@ use crate::clock::Timestamp;
 /// favor of an older holder, because the sender detects deadlocks itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRequest {
-    /// Must have a transaction id.
+    /// The wait policy, which must have a transaction id.
     pub wait_policy: WaitPolicy,
-    /// Locked in key order, and returned in the given order.
+    /// The keys. They are locked in key order, and returned in the given order.
     pub keys: Vec<Bytes>,
     /// The mode for all keys.
     pub mode: LockMode,
@@ -30,12 +30,12 @@ pub struct LockScanned {
     pub txn: TxnId,
     /// Its [age](WaitPolicy::age).
     pub age: u64,
-    /// Ascending.
+    /// The keys to lock, in ascending order.
     pub keys: Vec<Bytes>,
     /// The rows must not have changed after this timestamp. It is at most `snapshot`, and at most the snapshot at which
     /// they were read.
     pub since: Timestamp,
-    /// The transaction's snapshot. Its commit validates the rows from here on.
+    /// The transaction's snapshot. Its commit validates the rows against changes after this snapshot.
     pub snapshot: Timestamp,
 }
 
@@ -59,7 +59,8 @@ pub enum LockMode {
     KeyShare,
     /// Takes no lock, but waits like [`LockMode::KeyShare`], and reads the newest version.
     Probe,
-    /// Refuses commits that have read the key (rule 31, guards). The request waits only for those in progress.
+    /// Refuses commits that have read the key (rule 31, guards). The request waits only for such commits that are
+    /// already in progress.
     Guard,
 }
 
@@ -80,7 +81,8 @@ impl LockMode {
 pub struct LockOptions {
     /// Keys without a row are neither waited for nor kept locked.
     pub existing_only: bool,
-    /// If not empty, these keys are read once the locks are held, and the response has their rows instead.
+    /// If not empty, these keys are read once the locks are held, and the response has their rows instead of those of
+    /// the locked keys.
     pub reads: Vec<Bytes>,
 }
 
@@ -100,11 +102,11 @@ pub struct LockedKeys {
     pub index: LogIndex,
     /// The log index that is enough to read system keys at `snapshot`.
     pub system_index: LogIndex,
-    /// `None` for a key that was skipped.
+    /// The rows, with `None` for a key that was skipped.
     pub rows: Vec<Option<LockedRow>>,
     /// The positions of the rows whose deletion was a [move](LockMode::Move), as far as the leader remembers.
     pub moved: Vec<u32>,
-    /// `None` if the transaction holds no lock here.
+    /// The transaction's lock session, or `None` if it holds no lock in this set.
     pub lock_session: Option<LockSessionId>,
 }
 
@@ -115,7 +117,7 @@ pub struct LockedKeys {
 pub struct LockSessionId {
     /// The term in which it began.
     pub term: Term,
-    /// Unique in the term.
+    /// A number that is unique within the term.
     pub number: u64,
 }
 
@@ -129,7 +131,7 @@ pub struct RequiredLocks {
 }
 
 impl RequiredLocks {
-    /// A commit or prepare that relies on these locks.
+    /// Wraps a commit or prepare so that it relies on these locks.
     pub fn attach(&self, commit: Operation) -> Operation {
         if *self == RequiredLocks::default() {
             commit
@@ -142,7 +144,8 @@ impl RequiredLocks {
 /// Locks that a transaction releases before its end. Its waiting requests for them end too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRelease {
-    /// Increases within the transaction, so that a late duplicate cannot release a lock that was taken again.
+    /// The release's sequence number. It increases within the transaction, so that a late duplicate cannot release a
+    /// lock that was taken again.
     pub number: u64,
     /// Keys that are held exclusively or in [`LockMode::Shared`].
     pub keys: Vec<Bytes>,

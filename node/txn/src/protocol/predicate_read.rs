@@ -32,7 +32,7 @@ pub struct ValidatePredicate {
     pub wait_policy: WaitPolicy,
     /// The snapshot at which the range was read.
     pub snapshot: Timestamp,
-    /// The part that is not validated yet.
+    /// The predicate read, limited to the part of its range that is not validated yet.
     pub predicate_read: PredicateRead,
     /// Advances the snapshot, as in [`Operation::Validate`](super::Operation::Validate).
     pub advance_to: Option<Timestamp>,

@@ -53,10 +53,10 @@ pub enum ReadResult {
     Output {
         /// The plan's output for the page, or its error for the page's first row.
         result: Result<Bytes, Bytes>,
-        /// As in a page. After an error, the scan resumes behind the failing row.
+        /// As in [`ReadResult::Page`]. After an error, the scan resumes after the failing row.
         resume: Option<Bytes>,
         /// The number of input rows, or 0 from a binary that does not report it. It is sent after the encoded
-        /// [`Response`], where those binaries ignore it.
+        /// [`Response`], where older binaries ignore it.
         #[serde(skip)]
         examined: u32,
     },

@@ -29,8 +29,8 @@ pub const COMMIT_BYTES_MAX: usize = 8 << 20;
 pub struct Request {
     /// The sender.
     pub sender: Sender,
-    /// The sender's clock, merged by the receiver. All prepares of one transaction have the same (rule 13, bounded
-    /// waiting).
+    /// The sender's clock, merged by the receiver. All prepares of one transaction carry the same value (rule 13,
+    /// bounded waiting).
     pub clock: Timestamp,
     /// The requested operation.
     pub operation: Operation,
@@ -91,8 +91,8 @@ pub enum Operation {
     /// [`Reply::Snapshot`].
     Snapshot {
         /// `None` requests a new snapshot, which includes everything acknowledged before the request. Otherwise the
-        /// leader makes this snapshot safe in its set. Another set has issued it, or it has advanced past an uncertain
-        /// version.
+        /// leader makes this snapshot safe in its set. Such a snapshot was issued by another set, or has advanced past
+        /// an uncertain version.
         at: Option<Timestamp>,
         /// Confirm leadership. If false, the transaction must validate every set with a quorum check before it ends
         /// (rule 11, validation before results).
@@ -143,15 +143,15 @@ pub enum Operation {
     /// Locks last until the transaction ends, so a refusal or timeout keeps those already granted. Idempotent. Returns
     /// [`Reply::Locked`].
     Lock {
-        /// Must have a transaction id.
+        /// The wait policy, which must have a transaction id.
         wait_policy: WaitPolicy,
-        /// Locked in key order, and returned in the given order.
+        /// The keys. They are locked in key order, and returned in the given order.
         keys: Vec<Bytes>,
     },
     /// Locks spans against writers, for a transaction whose validation has failed too often. A commit that writes into
     /// them is refused. Idempotent. Returns [`Reply::Done`].
     LockShared {
-        /// Must have a transaction id.
+        /// The wait policy, which must have a transaction id.
         wait_policy: WaitPolicy,
         /// The spans.
         spans: Vec<Span>,
@@ -204,7 +204,8 @@ pub enum Operation {
         txn: TxnId,
         /// Number of the batch in this set, from 0 without gaps.
         batch: u32,
-        /// They replace earlier staged writes of the same keys. Shared, because the sender keeps them for a retry.
+        /// The writes, which replace earlier staged writes of the same keys. They are in an `Arc` because the sender
+        /// keeps them for a retry.
         writes: Arc<Vec<Write>>,
     },
     /// Delivers a transaction's outcome. Idempotent, and resent until it succeeds. Returns [`Reply::Resolved`] once it
@@ -281,7 +282,7 @@ pub enum Operation {
     /// transaction's own commit, or after a short time. Idempotent. Returns [`Reply::Snapshot`], without a quorum
     /// check.
     Fence {
-        /// Must have a transaction id. Of two overlapping fences, the older transaction's wins.
+        /// The wait policy, which must have a transaction id. Of two overlapping fences, the older transaction's wins.
         wait_policy: WaitPolicy,
         /// The spans.
         spans: Vec<Span>,
@@ -291,7 +292,7 @@ pub enum Operation {
     UnlockKeys {
         /// The transaction.
         txn: TxnId,
-        /// Keys that it does not hold are ignored.
+        /// The keys to unlock. Keys that the transaction does not hold are ignored.
         keys: Vec<Bytes>,
     },
     /// Loads index entries. From feature level 3 on. Idempotent. Returns [`Reply::Backfilled`], or [`Reply::Committed`]
@@ -328,7 +329,7 @@ impl Operation {
             || matches!(self, Operation::LockKeys(request) if request.1.may_need_quorum_check(request.0.mode))
     }
 
-    /// The commit or prepare within an [`Operation::WithRequiredLocks`], and any other operation itself.
+    /// Unwraps the commit or prepare in an [`Operation::WithRequiredLocks`]. Returns any other operation unchanged.
     pub fn without_required_locks(&self) -> &Operation {
         if let Operation::WithRequiredLocks(inner) = self { &inner.1 } else { self }
     }

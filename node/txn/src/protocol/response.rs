@@ -90,16 +90,16 @@ pub enum Reply {
     },
     /// The result of [`Operation::Epochs`].
     Epochs(Box<EpochReply>),
-    /// As [`Reply::Locked`].
+    /// The result of [`Operation::LockRows`]. Like [`Reply::Locked`], but keys may have been skipped.
     LockedRows {
         /// A safe snapshot at which the rows are the newest. No quorum check covers it.
         snapshot: Timestamp,
         /// The log index that a replica must have applied to read at the snapshot, or [`NO_INDEX`].
         index: LogIndex,
-        /// `None` for a key that was skipped.
+        /// The rows, with `None` for a key that was skipped.
         rows: Vec<Option<LockedRow>>,
         /// The log index that is enough to read [system keys](is_system_key) at the snapshot. No later entry up to
-        /// `index` writes one or prepares to.
+        /// `index` writes a system key or prepares such a write.
         system_index: LogIndex,
     },
     /// The result of [`Operation::WaitGraph`].
@@ -142,7 +142,7 @@ pub enum Reply {
 pub enum Failure {
     /// This element is not the leader, or cannot confirm that it is. This copy of the request had no effect.
     NotLeader {
-        /// The instance that may be the leader. Filled in by the node.
+        /// The instance that may be the leader. This crate always leaves it `None`.
         hint: Option<u32>,
     },
     /// Refused.

@@ -2,7 +2,7 @@
 //!
 //! A transaction writes the [provisional key](unstamped_key), and apply replaces its zeros by the commit timestamp. A
 //! scan of [`STAMPED_PREFIX`] in all sets therefore finds the rows in an order that respects every conflict. Keys with
-//! any other timestamp are ordinary keys, so that a copy keeps its stamp. Needs feature level 4.
+//! any other timestamp are ordinary keys, so that a copied row keeps its original timestamp. Needs feature level 4.
 
 use bytes::Bytes;
 

@@ -31,7 +31,7 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
         }
         return lock_scanned(session, view).await;
     }
-    // System keys are locked one set after the other.
+    // Usually leave out system keys, because a batch with them is locked one set after the other.
     if rng.chance(80) {
         keys.retain(|key| !crate::protocol::is_system_key(&place(*key).1));
     }
@@ -62,8 +62,8 @@ async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key
     Ok(keys)
 }
 
-/// Reads the keys of one set, in a view or not, and locks some of them as a large change does. Returns those that are
-/// then locked and known to be unchanged.
+/// Reads some keys of one set, with or without a read view, and locks them as a bulk update does. Returns the keys that
+/// are then locked and known to be unchanged.
 async fn lock_scanned(session: &mut Session, mut view: Option<ReadView>) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());

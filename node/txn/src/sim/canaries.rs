@@ -1,9 +1,10 @@
-//! Canaries: each disables one rule, and the simulation must detect that. Otherwise it proves nothing about the rule.
+//! A canary is a simulation run with one protocol rule disabled. The simulation must detect an anomaly in it, or else
+//! it proves nothing about the rule.
 
 use super::run;
 use super::world::{Feature, SimFaults};
 
-/// A disabled rule, the features under which that shows soonest, and a seed that has shown it.
+/// A disabled rule, the simulation features that expose its anomaly soonest, and a seed that has exposed it.
 struct Canary {
     rule: &'static str,
     faults: SimFaults,

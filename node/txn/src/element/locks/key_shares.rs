@@ -1,7 +1,7 @@
 //! The locks that validation cannot replace: key shares and guards. Also the release of locks at a savepoint.
 //!
 //! A commit that relies on such a lock names the lock session in which it was granted. It is refused if the leader has
-//! dropped the transaction's locks since. Within a lock session, only a numbered release removes such a lock.
+//! dropped the transaction's locks since. Within a lock session, only a [`LockRelease`] removes such a lock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -106,7 +106,8 @@ impl LockTable {
 
     /// Executes a release, unless it or a later one was executed before.
     pub(crate) fn release_once(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
-        // Create the owner even without locks, so that the number is remembered when it takes some.
+        // Create the owner even without locks, so that a duplicate of this release cannot drop locks that the
+        // transaction takes later.
         let owner = self.owners.entry(txn).or_default();
         if release.number > owner.last_release {
             owner.last_release = release.number;

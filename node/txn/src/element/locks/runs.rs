@@ -18,7 +18,7 @@ type Holder = (TxnId, u64);
 pub(super) struct LockRun {
     holder: Holder,
     excludes_key_shares: bool,
-    /// A copy, since the keys of a request may be slices of much larger buffers.
+    /// The keys, concatenated. They are copied, since the keys of a request may be slices of much larger buffers.
     bytes: Vec<u8>,
     /// Where each key starts in `bytes`, and where the last one ends.
     offsets: Vec<usize>,
@@ -78,13 +78,13 @@ impl LockRun {
         self.bytes.len()
     }
 
-    /// Its holder's age, the keys that are still held, and whether they keep key shares out.
+    /// The age of the run's holder, the keys that are still held, and whether they keep key shares out.
     pub(super) fn export(&self) -> (u64, Vec<Bytes>, bool) {
         let held = (0..self.len()).filter(|at| self.is_held[*at]);
         (self.holder.1, held.map(|at| Bytes::copy_from_slice(self.key(at))).collect(), self.excludes_key_shares)
     }
 
-    /// Whether it holds a key of the span.
+    /// Whether the run holds a key of the span.
     pub(super) fn holds_any(&self, span: &Span) -> bool {
         let from = self.position(&span.start);
         (from..self.len()).take_while(|at| span.contains(self.key(*at))).any(|at| self.is_held[at])
@@ -95,7 +95,8 @@ impl LockRun {
 #[derive(Debug, Default)]
 pub(super) struct LockRuns {
     by_first_key: BTreeMap<Bytes, LockRun>,
-    /// The number of runs of each transaction that has any, so that the others end without a search.
+    /// The number of runs of each transaction that has any, so that releasing a transaction without runs needs no
+    /// search.
     counts: BTreeMap<TxnId, usize>,
 }
 

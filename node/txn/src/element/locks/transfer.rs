@@ -9,7 +9,7 @@ use super::runs::LockRun;
 use super::{LockTable, Owner, SpanLock};
 use crate::protocol::{LockMode, LockSessionId, Span, TxnId};
 
-/// The bytes of keys that one export holds. Transactions that do not fit lose their locks.
+/// The most bytes of keys that one export holds. Transactions that do not fit lose their locks.
 const EXPORT_BYTES_MAX: usize = 8 << 20;
 
 /// The locks of one transaction. The `u64` in each tuple is the transaction's age.

@@ -128,7 +128,7 @@ fn a_replay_from_any_flush_ends_in_the_same_state() {
         let first = open(1, &disk, &time(), &options());
         first.apply(&history[..flushed], state(flushed as u64)).unwrap();
         assert_eq!(first.flush().unwrap(), Some(state(flushed as u64)));
-        // More is applied, and lost with the process.
+        // The remaining entries are applied but not flushed, so the restart loses them.
         first.apply(&history[flushed..], state(6)).unwrap();
         let second = open(1, &disk, &time(), &options());
         assert_eq!(second.flushed_state(), Some(state(flushed as u64)));

@@ -1,4 +1,4 @@
-//! Rules 29 (bulk backfill) and 30 (locks on scanned rows), and lock requests with many keys.
+//! Tests rules 29 (bulk backfill) and 30 (locks on scanned rows), and lock requests with many keys.
 
 use super::*;
 use crate::protocol::{Backfill, LockMode, LockRequest, LockScanned, RESPONSE_BYTES_MAX};

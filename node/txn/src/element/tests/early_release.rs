@@ -28,7 +28,8 @@ fn update(term: Term, snapshot: Timestamp) -> Operation {
 }
 
 /// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two. Transaction 2 requested `wanted`
-/// before that prepare. Proposals are held. Returns the set, the request that commits 1, and the pending request of 2.
+/// before that prepare. Proposals are held. Returns the set, the request that commits transaction 1, and the pending
+/// lock request of transaction 2.
 async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Response>) {
     let set = TestSet::new();
     log(&set, Command::RaiseLevel { level: Feature::UnsettledReads.level() }).await;

@@ -5,7 +5,7 @@ use tokio::task::JoinHandle;
 use super::*;
 use crate::protocol::Outcome;
 
-/// Prepares transaction 1 with a staged, a read and a written key, and returns its timestamp.
+/// Prepares transaction 1 with a staged, a read and a written key, and returns the set and the prepare timestamp.
 async fn prepared() -> (TestSet, Timestamp) {
     let set = TestSet::new();
     set.call(stage(1, "staged")).await.unwrap();

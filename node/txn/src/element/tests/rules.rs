@@ -73,8 +73,8 @@ async fn rule_2_a_prepare_is_answered_when_applied_and_holds_its_keys_until_the_
     assert!(next > outcome, "what follows an outcome lies above it");
 }
 
-/// T1 blind-writes A1 and B1, and prepares only at A. R takes its snapshot at A and reads A2. T2 writes A2, and T3
-/// writes B1. Then T1 prepares at B and commits, and R reads A1.
+/// T1 blind-writes A1 and B1, and prepares only at A. The reader R takes its snapshot at set A and reads A2. T2 writes
+/// A2, and T3 writes B1. Then T1 prepares at B and commits, and R reads A1.
 #[tokio::test]
 async fn rule_3_a_version_prepared_before_a_snapshot_and_known_after_it_is_uncertain() {
     let (a, b1) = (TestSet::new(), TestSet::with(2, &Arc::default(), options()));
@@ -101,7 +101,7 @@ async fn rule_3_a_version_prepared_before_a_snapshot_and_known_after_it_is_uncer
     let raise =
         Operation::Validate { txn: None, snapshot, spans: spans(&["A2"]), advance_to: Some(moved), quorum_check: true };
     assert!(is_conflict(&a.call(raise).await));
-    // The leader itself advances a reader that has read nothing yet.
+    // The leader itself advances the snapshot of a reader that has read nothing yet.
     assert_eq!(a.get("A1").await, Some(b("T1")));
 }
 
@@ -267,7 +267,7 @@ async fn rule_6_a_resent_commit_returns_the_recorded_result() {
     let (snapshot, _) = set.snapshot().await;
     let first = committed(set.call(commit(1, 1, snapshot, &["k"], &[("k", Some("v"))])).await);
     set.start_term(2);
-    // Validating it again would find a conflict with its own write.
+    // Validating the resent commit again would find a conflict with its own write.
     assert_eq!(committed(set.call(commit(2, 1, snapshot, &["k"], &[("k", Some("v"))])).await), first);
     assert_eq!(committed(set.call(commit(1, 1, snapshot, &["k"], &[("k", Some("v"))])).await), first);
 }
@@ -290,7 +290,7 @@ async fn rule_7_requests_fail_if_their_quorum_check_fails() {
     assert!(set.call(validate(false)).await.is_ok());
     assert_eq!(set.call(Operation::Snapshot { at: None, quorum_check: true }).await, not_leader);
     assert_eq!(set.call(read(None, "k")).await, not_leader);
-    // A duplicate key depends on data, so it needs the check too.
+    // A duplicate-key refusal depends on data, so it needs the quorum check too.
     let write = vec![insert("there", "v")];
     let duplicate =
         Operation::Commit { term: 1, txn: id(1), snapshot: Timestamp::ZERO, reads: Vec::new(), writes: write };
@@ -399,7 +399,7 @@ async fn rule_10_outcomes_are_forgotten_below_the_watermark_and_never_called_abs
     assert_eq!(set.status(5, true).await, TxnStatus::Forgotten);
     let late = set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("late"))])).await;
     assert_eq!(late, Err(Failure::Refused(Refusal::Forgotten)), "also an id that was never heard of here");
-    // The record is dropped only once the watermark is on disk.
+    // The outcome record is dropped only once the watermark is on disk.
     set.element.compact().unwrap();
     assert!(set.element.store.outcome(id(5)).unwrap().is_some());
     set.element.flush().unwrap();
@@ -435,7 +435,7 @@ async fn rule_12_the_first_snapshot_after_idling_stays_readable() {
     };
     set.put(1, "k", "1").await;
     rest(30).await;
-    // Make a horizon the last log entry.
+    // Take a snapshot, so that the last log entry is an extension of the horizon.
     set.snapshot().await;
     rest(60).await;
     let (first, _) = set.snapshot().await;

@@ -138,7 +138,7 @@ fn compaction_follows_only_the_durable_gc_threshold() {
 fn deleted_row_stays_deleted_after_partial_compaction() {
     each_kind(|element| {
         apply(&element, &[put(1, 10, "k", Some("1")), put(2, 20, "k", None)]);
-        // The deletion is dropped while the version before it is still there.
+        // Simulate a compaction that drops the deletion but leaves the version before it.
         let mut batch = crate::store::kv::Batch::default();
         batch.delete(Family::Rows, b("k"));
         element.store.write(batch).unwrap();
@@ -212,7 +212,7 @@ fn store_recovers_its_last_flush_and_replays_the_log() {
     let state = element_1.flush().unwrap();
     apply(&element_1, &entries[20..]);
     apply(&element_1, &[entry(41, 1000, Command::Checkpoint { nonce: 1 })]);
-    // A crash leaves only the files. Without a write-ahead log, the rest is in memory.
+    // A crash leaves only the files. Without a write-ahead log, unflushed writes exist only in memory.
     loop {
         match crash_image(&path, &crashed) {
             Ok(true) => break,
