@@ -130,7 +130,7 @@ pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) ->
     postcard::from_bytes(bytes).map_err(|e| invalid(format!("decode {what}: {e}")))
 }
 
-/// Encodes `value`, followed by the sender's log mark if there is one.
+/// Encodes `value`, followed by the sender's [`LogMark`] (its count of durable log writes) if there is one.
 pub(crate) fn encode_with_mark<T: Serialize>(mark: Option<LogMark>, value: &T) -> Bytes {
     mark.map_or_else(|| to_bytes(value), |mark| to_bytes(&(value, mark)))
 }

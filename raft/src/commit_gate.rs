@@ -3,8 +3,8 @@
 //! The *commit gate* delays each follower's acknowledgement until all holders have the entry or their leases have
 //! expired. To Raft, that is only a late response.
 //!
-//! A lease rests on promises from a quorum of the current voters. So the commit of an entry that begins a change of
-//! voters is delayed until all leases have expired.
+//! A lease relies on a quorum of the current voters, which have promised not to change their votes. So the commit of an
+//! entry that begins a change of voters is delayed until all leases have expired.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

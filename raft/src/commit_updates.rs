@@ -91,7 +91,8 @@ impl CommitUpdates {
 
     /// Returns the append to send now, if any. `request` supersedes an update that was deferred earlier.
     pub(crate) fn filter(&mut self, request: AppendEntriesRequest<Types>) -> Option<AppendEntriesRequest<Types>> {
-        // Elections and membership changes wait until the followers have applied their entries, so never defer those.
+        // Elections and membership changes wait until the followers have applied their entries, so never defer the
+        // commit update for a blank or membership entry.
         if let Some(entry) = request.entries.iter().rfind(|entry| !matches!(entry.payload, EntryPayload::Normal(_))) {
             self.request.index.fetch_max(entry.log_id.index, Ordering::SeqCst);
         }

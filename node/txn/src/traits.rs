@@ -63,7 +63,7 @@ pub struct Proposal(oneshot::Receiver<Bytes>);
 pub struct ProposalSender(oneshot::Sender<Bytes>);
 
 impl Proposal {
-    /// A proposal and the end that resolves it.
+    /// Creates a proposal, and the sender that resolves it.
     pub fn channel() -> (ProposalSender, Proposal) {
         let (sender, receiver) = oneshot::channel();
         (ProposalSender(sender), Proposal(receiver))
@@ -142,7 +142,7 @@ pub trait SetRouter: Send + Sync {
         false
     }
 
-    /// The sets that have ended, as far as this instance knows, in the order in which that was decided.
+    /// The sets that were removed or replaced, as far as this instance knows, in the order in which that was decided.
     fn set_replacements(&self) -> Vec<SetReplacement> {
         Vec::new()
     }
@@ -154,7 +154,7 @@ pub trait SetRouter: Send + Sync {
     }
 
     /// The instance that should scan `[start, end)` of a set in place of this instance's own element, if the range is
-    /// large enough for that.
+    /// large enough to be worth scanning remotely.
     fn scan_instance(&self, set: SetId, start: &[u8], end: &[u8]) -> Option<u32> {
         let _ = (set, start, end);
         None

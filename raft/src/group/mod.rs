@@ -202,7 +202,7 @@ impl Group {
     /// Whether this element has recently received a message from its leader or, if it leads, from a quorum.
     pub fn has_recent_contact(&self) -> bool {
         let Inner { raft, element, failover_tracker, leader, quiescence, .. } = &*self.inner;
-        // An election would have begun within this time.
+        // After this much time without contact, an election would have begun.
         let limit = 2 * self.inner.leader_lease();
         let leader = *leader.borrow();
         match leader {

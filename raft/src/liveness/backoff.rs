@@ -25,8 +25,8 @@ const AFTER_STALL: u32 = 3;
 const DELAY_MAX: u32 = 4;
 /// The delay on an impaired host.
 const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
-/// See [`ElectionBackoff::series_gap`]. Longer than the four timeouts in which a leader without a quorum pauses and
-/// resumes.
+/// See [`ElectionBackoff::series_gap`]. Longer than one cycle of a leader without a quorum, which pauses for two
+/// timeouts and then sends for two (see `quorum_loss`).
 const SERIES_GAP: u32 = 6;
 
 impl ElectionBackoff {

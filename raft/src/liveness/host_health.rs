@@ -1,8 +1,9 @@
 //! Transfers leaderships away from a host with a failing disk or network. Such a host still sends heartbeats, so no
 //! election would replace it.
 //!
-//! Leadership moves only to healthier hosts, and less often if it keeps coming back. A false alarm costs one transfer,
-//! which restarts large transactions. Safety does not depend on this module.
+//! Leadership moves only to healthier hosts, and the pause between transfers grows if the leadership keeps returning to
+//! this host. A false alarm costs one transfer, which restarts large transactions. Safety does not depend on this
+//! module.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -32,8 +32,8 @@ pub(crate) enum Readiness {
     Ready = 0,
     Draining = 1,
     Unhealthy = 2,
-    /// Round trips to most peers are slow. A leader that is slow too may still transfer here, since all instances are
-    /// slow in a grid that spans continents.
+    /// Round trips to most peers are slow. A leader that is slow too may still transfer its leadership to this
+    /// instance, since all instances are slow in a grid that spans continents.
     Slow = 3,
 }
 

@@ -1,9 +1,9 @@
 //! Sends heartbeats. Idle groups share one heartbeat for each pair of instances, so that they cost almost no CPU time.
 //!
-//! A leader becomes *quiescent* when its log has not grown for [`IDLE_AFTER`] and all members have it. It stops its own
-//! heartbeats, and its instance lists it in the shared heartbeat instead. A follower that confirms its item in the
-//! shared heartbeat stops openraft's election timer. [`run_shared_heartbeats`] then watches the leader for it, with the
-//! same timeouts. A quiescent element also frees its cached log entries, since no member needs them.
+//! A leader becomes *quiescent* when its log has not grown for [`IDLE_AFTER`] and all members have the whole log. It
+//! stops its own heartbeats, and its instance lists it in the shared heartbeat instead. A follower that confirms its
+//! item in the shared heartbeat stops openraft's election timer. [`run_shared_heartbeats`] then watches the leader for
+//! it, with the same timeouts. A quiescent element also frees its cached log entries, since no member needs them.
 //!
 //! A proposal, a change of membership or leader, or a missing confirmation wakes the leader. Its next heartbeat wakes
 //! the followers.
@@ -262,8 +262,8 @@ pub(crate) async fn run_shared_heartbeats(
                 }
             }
         }
-        // Wait half a leader lease. That leaves the other half for the leader's own heartbeats, which another follower
-        // may answer.
+        // Wait at most half a leader lease for the confirmations. That leaves the other half for the leader's own
+        // heartbeats, which another follower may answer.
         calls.extend(heartbeats.into_iter().map(|(to, shared)| shared.send(&peers, to, leader_lease / 2)));
     }
 }

@@ -21,7 +21,7 @@ const PERIOD: u32 = 2;
 
 /// Decides when the leader of one group must not send.
 pub(crate) struct QuorumLoss {
-    /// Set as soon as openraft runs.
+    /// The group's metrics. Set as soon as openraft runs.
     pub(crate) metrics: OnceLock<WatchReceiverOf<Types, RaftMetrics<Types>>>,
     pub(crate) quiescence: Arc<Quiescence>,
     pub(crate) leader_lease: Duration,

@@ -1,7 +1,7 @@
 //! Leadership transfers: the mechanism behind every policy that moves a leader.
 //!
 //! A transfer cannot be undone, and a failed one costs an election. So the leader first checks the target, waits for
-//! read leases to expire, and sends the target its unreplicated state.
+//! read leases to expire, and sends the target the leader's unreplicated state, such as locks.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

@@ -122,7 +122,8 @@ impl GroupState {
             assert!(term_of(newest) <= vote.term, "{id}: no appended entry has a later term than the vote");
         }
 
-        // Only both ends are read, which bounds the cost. Every ordinary read detects holes between them.
+        // Read only the first and the last flushed entry, which bounds the cost. Every ordinary read detects holes
+        // between them.
         let Some(flushed) = tail.flushed.filter(|flushed| *flushed >= tail.first) else { return };
         for index in [tail.first, flushed] {
             let stored = store.read(id, index, index + 1, 0);

@@ -15,7 +15,7 @@ use super::torn_write;
 
 const PREALLOCATION_BYTES: usize = 256 << 10;
 
-/// Larger writes are not preallocated, because that would only write their bytes twice.
+/// No space is preallocated for writes larger than this, because that would only write their bytes twice.
 const SMALL_WRITE_BYTES: usize = 16 << 10;
 
 /// An estimate of the preallocated bytes that remain.

@@ -128,8 +128,8 @@ impl LogStore {
         db_options.set_max_open_files(OPEN_FILES);
         // With several shards, a file would be reopened for each read once its shard is full.
         db_options.set_table_cache_num_shard_bits(0);
-        // `find_torn_write` below validates the end of the log. It rules out recycling WAL files, because the end of a
-        // recycled file looks like corruption.
+        // `find_torn_write` below validates the end of the log. WAL files must therefore not be recycled, because the
+        // end of a recycled file looks like corruption.
         db_options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&Cache::new_lru_cache(8 << 20));
@@ -273,7 +273,8 @@ impl LogStore {
         self.db.get(MARKS_KEY).map_err(|e| db_error(&self.path, "read the log", e))
     }
 
-    /// Stores the log marks of other instances with the next synced write, so that they need no fsync of their own.
+    /// Stores the log marks of other instances (their counts of durable writes, see `peers::log_marks`) with the next
+    /// synced write, so that they need no fsync of their own.
     pub(crate) fn save_marks(&self, marks: Bytes) {
         self.writer.add_to_next(MARKS_KEY, marks);
     }

@@ -279,7 +279,8 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     let mut left = open(&torn).group(ONE).unwrap();
     assert_eq!(all(&mut left).await, entries(1, 0..19), "only the torn write is missing");
 
-    // The next start crashed too. It left a new WAL file with all or part of its first record, which is an empty write.
+    // Simulate a second crash, during the next start. That start left a new WAL file with all or part of its first
+    // record, which is an empty write.
     let number: u64 = last_wal(&twice).file_stem().unwrap().to_str().unwrap().parse().unwrap();
     let next = twice.join(format!("{:06}.log", number + 2));
     let write = [&[1][..], &21_u64.to_le_bytes(), &0_u32.to_le_bytes()].concat();

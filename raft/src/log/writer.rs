@@ -72,7 +72,7 @@ pub(super) struct Writer {
 /// The thread or task that executes the writes.
 enum Driver {
     Thread(Option<JoinHandle<()>>),
-    /// A simulation has only one thread.
+    /// Used in a simulation, which has only one thread.
     Task {
         batches: Arc<Mutex<BatchWriter>>,
         submitted: Arc<Notify>,
@@ -287,7 +287,8 @@ impl BatchWriter {
         if let Some(hook) = self.before_sync {
             hook();
         }
-        // Check before the write too, because it could extend a truncated file past its old length and hide the gap.
+        // Check before the write too, because the write could extend a truncated file past its old length and hide the
+        // gap.
         self.check_wal();
         let bytes = batch.size_in_bytes();
         self.preallocation.reserve(bytes, syncs, self.db.path());

@@ -1,9 +1,9 @@
-//! A simulated client that creates epochs and reads them later, and the checker for them (rule 20).
+//! A simulated client that creates epochs and reads them later, and the checker for them (rule 20, epochs).
 //!
 //! However and whenever an epoch is read, it must have exactly the commits at or below its timestamp. These include all
-//! that were acknowledged before it was requested. The last two epochs and the held ones must stay readable. Writers
-//! also leave a stamped row, and a scan at any consistent snapshot must find exactly those committed by then (rule 32,
-//! stamped writes).
+//! that were acknowledged before it was requested. The last two epochs and the held ones must stay readable. Each
+//! writer also inserts a stamped row, whose key contains its commit timestamp. A scan at any consistent snapshot must
+//! find exactly the stamped rows committed by then (rule 32, stamped writes).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) struct EpochHistory {
     made: Vec<(Epoch, u64, u64)>,
     held: Vec<Epoch>,
     rows: Vec<(Timestamp, Key, Value)>,
-    /// For two epochs and a key, the value at the later epoch if a change was reported.
+    /// Comparisons of two epochs: their timestamps, a key, and its value at the later epoch if a change was reported.
     changes: Vec<(Option<Timestamp>, Timestamp, Key, Option<Value>)>,
     /// For a snapshot, the stamps and writers of the stamped rows that were found.
     stamped: Vec<(Timestamp, BTreeSet<(u64, u32)>)>,
@@ -113,7 +113,7 @@ async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result
 async fn scan_stamped(world: &World, reader: &mut Transaction, at: Timestamp) -> Result<(), TxnError> {
     let mut found = BTreeSet::new();
     for set in sets_of(world) {
-        // Start after the provisional keys, like a reader that has already passed them.
+        // Skip the keys whose commit timestamp is not filled in yet, like a reader that has already passed them.
         let mut next = Some(Bytes::from([&STAMPED_PREFIX[..], &1u64.to_be_bytes()].concat()));
         while let Some(start) = next {
             let end = Bytes::from_static(b"k");
@@ -159,7 +159,7 @@ async fn compare(
     Ok(())
 }
 
-/// Lets a healed world collect all garbage, and then reads the epochs that must have been kept.
+/// Runs after the faults have ended. Waits for garbage collection, and then reads the epochs that must have been kept.
 pub(crate) async fn read_retained_epochs(world: &World) -> Result<(), String> {
     let coordinator = world.coordinator_of(0);
     let mut kept = BTreeMap::new();

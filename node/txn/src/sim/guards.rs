@@ -1,7 +1,8 @@
-//! Clients that rely on locks instead of validation (rule 31), and leadership transfers that pass the locks on.
+//! Clients that rely on locks instead of validation (rule 31, guards), and leadership transfers that pass the locks on.
 //!
-//! One key is a parent and another its child. Unvalidated reads are recorded as reads of their transaction, so the
-//! history is serializable only if every guard and key share has held, or its loss was noticed.
+//! Two keys act as the parent row and the child row of a foreign key. Unvalidated reads are recorded as reads of their
+//! transaction, so the history is serializable only if every guard and key-share lock has lasted, or its transaction
+//! noticed the loss.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +19,8 @@ const CHILD: Key = KEYS_PER_SET + 1;
 /// Written by clients that have only read the parent.
 const OTHER: Key = KEYS_PER_SET;
 
-/// No other kind of client may run beside these, since it would write the keys without their locks.
+/// Runs one random transaction. No other kind of client may run in the same simulation, since it would write the keys
+/// without their locks.
 pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
     let mut session = Session::begin(world, gateway, Options { detects_deadlocks: true, ..Options::default() });
     if world.has(Feature::NewIds) {
@@ -71,7 +73,8 @@ async fn share_parent(session: &mut Session) -> Result<(), TxnError> {
     session.write(OTHER, false).await
 }
 
-/// Transfers the leadership of a set again and again. An export may be lost, and a transfer late or abandoned.
+/// Transfers the leadership of a set again and again. The exported locks may be lost, and a transfer may be late or
+/// abandoned.
 pub(super) async fn transfer(world: Arc<World>, set: Arc<SimSet>) {
     let rng = &world.rng;
     let is_healed = || world.network.healed.load(Ordering::Relaxed);

@@ -1,8 +1,8 @@
 //! The history that simulated clients have observed, and the two checkers for it.
 //!
-//! [`strictly_serializable`] searches by brute force for an order of all committed and some unknown transactions that
-//! respects real time and explains every read. [`timestamp_order_is_serial`] replays the writers by commit timestamp.
-//! If that explains their reads, a snapshot at any timestamp is consistent.
+//! [`strictly_serializable`] searches by brute force for an order of all committed transactions and some with an
+//! unknown outcome. The order must respect real time and explain every read. [`timestamp_order_is_serial`] replays the
+//! writers by commit timestamp. If that explains their reads, a snapshot at any timestamp is consistent.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -68,8 +68,8 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     let must = (0..txns.len()).filter(|&i| txns[i].result == ClientResult::Committed).fold(0u128, |m, i| m | 1 << i);
     let end: Vec<u64> =
         txns.iter().map(|t| if t.result == ClientResult::Committed { t.respond } else { u64::MAX }).collect();
-    // An unknown transaction is worth ordering only while a committed one that may observe it is left. Otherwise the
-    // search would try all subsets of the unknown ones, and a lost set leaves dozens.
+    // A transaction with an unknown outcome is worth ordering only while a committed one that may observe its writes is
+    // still unordered. Otherwise the search would try all subsets of the unknown ones, and a lost set leaves dozens.
     let observers = |t: &Record| (0..txns.len()).filter(|&i| txns[i].may_observe(t)).fold(0u128, |m, i| m | 1 << i);
     let needed_by: Vec<u128> = (0..txns.len()).map(|i| must & (1 << i | observers(txns[i]))).collect();
     let mut seen = HashSet::new();

@@ -1,4 +1,4 @@
-//! Clients at the weaker isolation levels (rule 22).
+//! Clients at the weaker isolation levels (rule 22, read views).
 //!
 //! A transaction's locks, checks and writes form one record of the history, and each of its read views another. All
 //! records together must be strictly serializable. So no update is lost, and every view is consistent and not stale. At
@@ -68,7 +68,7 @@ async fn read_committed(session: &mut Session) -> Result<(), TxnError> {
                     }
                     recorder.statement(session).await
                 };
-                // The transaction survives a failed view.
+                // The transaction continues even if the reads in the view have failed.
                 if seen.await.is_ok() {
                     recorder.record(&world);
                 }
@@ -116,8 +116,8 @@ async fn repeatable_read(
     Ok(())
 }
 
-/// Locks a key in a random mode, and usually writes it. Returns the value that another transaction had written.
-/// Deletions are left out, because they may be garbage-collected.
+/// Locks a key in a random mode, and usually writes it. Returns the locked value if another transaction wrote it.
+/// Returns `None` for a deleted row, because the deletion may be garbage-collected.
 async fn change(session: &mut Session, key: Key, read_view: Option<&ReadView>) -> Result<Option<Value>, TxnError> {
     let (rng, (set, bytes)) = (Arc::clone(&session.world.rng), place(key));
     let mode =

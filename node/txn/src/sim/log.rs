@@ -84,7 +84,7 @@ pub(crate) struct SimReplicaLog {
 }
 
 impl SimSet {
-    /// A set without a leader or elements. [`SimSet::start`] starts these.
+    /// A set without a leader or elements. [`SimSet::start`] starts each element.
     pub(crate) fn new(set: SetId, replicas: usize, rng: Arc<Rng>, false_quorum_checks: bool) -> Arc<Self> {
         let replica = |_| SimReplica {
             running: None,

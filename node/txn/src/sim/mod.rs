@@ -87,13 +87,13 @@ fn random_grids_are_strictly_serializable() {
     assert!(committed > refused + unknown, "a simulation in which little happens proves little");
 }
 
-/// In this run, a leader grants a guard, and its deposed predecessor grants the next lock.
+/// In this run, a leader grants a guard, and a deposed earlier leader grants the next lock.
 #[test]
 fn a_lock_from_a_deposed_leader_is_requested_again() {
     assert_eq!(run(6744, &SimFaults::default(), None).map(drop), Ok(()));
 }
 
-/// In this run no leader lasts long enough to resolve a transaction in doubt, until the world is healed.
+/// In this run no leader lasts long enough to resolve a transaction in doubt, until the faults are turned off.
 #[test]
 fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
     runtime().block_on(async {

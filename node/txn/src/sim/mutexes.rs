@@ -15,7 +15,8 @@ const MUTEX: Key = 1;
 /// The keys that the mutex protects: one in its own set, for one-phase commits, and one in another.
 const PROTECTED: [Key; 2] = [0, KEYS_PER_SET + 1];
 
-/// No other kind of client may run beside these, since it would write the keys without the lock.
+/// Runs one random transaction. No other kind of client may run in the same simulation, since it would write the keys
+/// without the lock.
 pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
     let mut session = Session::begin(world, gateway, Options { detects_deadlocks: true, ..Options::default() });
     if world.has(Feature::NewIds) {
@@ -25,7 +26,7 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
     session.end(ended).await;
 }
 
-/// Returns whether the mutex is held. It is not if it was skipped.
+/// Locks the mutex row. Returns `false` if the row was skipped, as with SKIP LOCKED.
 async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
     let ((set, key), skip_locked) = (place(MUTEX), session.world.rng.chance(15));
     let locked = session
@@ -61,7 +62,7 @@ async fn read(session: &mut Session) -> Result<(), TxnError> {
         Some(mode) => lock(session, mode).await?,
         None => {
             let (set, key) = place(MUTEX);
-            // As with a table, the range begins before its rows.
+            // Like the range of a table lock, this range begins before the first row's key.
             session.txn.lock_range_explicitly(set, key.slice(..2), crate::protocol::next_key(&key)).await?;
             true
         }

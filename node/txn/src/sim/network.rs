@@ -19,7 +19,7 @@ use crate::protocol::{
 use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
-/// The network's faults, in percent of messages. A healed network has none.
+/// The network's faults, in percent of messages. They stop once [`Network::healed`] is set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkFaults {
     pub(crate) slow: usize,
@@ -43,7 +43,7 @@ pub(crate) struct Network {
     /// The number of executed messages.
     pub(crate) served: AtomicUsize,
     scripted: Mutex<ScriptedFaults>,
-    /// The sets that have ended, each with the time of that decision.
+    /// The sets that were removed or replaced, each with the time of that decision.
     pub(crate) set_replacements: Mutex<Vec<(Instant, SetReplacement)>>,
     router_count: AtomicUsize,
 }
@@ -245,9 +245,10 @@ pub(crate) struct SimRouter {
     pub(crate) false_leases: bool,
     /// An injected fault: each request carries the vote that was read for the previous one.
     pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
-    /// The number of set replacements that it knows from the start, and the delay before it learns of later ones.
+    /// The number of set replacements that this router knows from the start, and the delay before it learns of later
+    /// ones.
     pub(crate) replacement_lag: (usize, Duration),
-    /// Its outcomes are often delayed much longer than other messages.
+    /// Whether this router often delays `Resolve` requests (transaction outcomes) much longer than other messages.
     pub(crate) delays_outcomes: bool,
 }
 
@@ -316,7 +317,7 @@ impl SetRouter for SimRouter {
         let held = if let Some(MessageFault::Held(gate)) = &fault { Some(Arc::clone(gate)) } else { None };
         let executed = tokio::spawn(async move {
             if let Some(gate) = held {
-                // The gate is closed to release the message, which outlives its sender.
+                // Closing the semaphore releases the message. It is then delivered even if its sender has died.
                 let _ = gate.acquire().await;
             }
             let response = Arc::clone(&first).execute(set, request).await;

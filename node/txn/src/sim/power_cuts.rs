@@ -52,7 +52,7 @@ pub(crate) fn roll_back_to_epoch(world: &World) -> Option<(Epoch, Vec<(Key, Valu
             store.roll_back_to_epoch(epoch.at).expect("it has said that it can");
         }
         store.flush().expect("flushed");
-        // This includes prepared writes, of which none may be left.
+        // `survivor_state` includes prepared writes. The rollback must have left none.
         let left = store.survivor_state(Bytes::new()..Bytes::from_static(b"l")).expect("read").rows;
         rows.extend(keys.iter().map(|key| (*key, writer_of(left.get(&place(*key).1)))));
     }

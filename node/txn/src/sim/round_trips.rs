@@ -1,4 +1,4 @@
-//! Pins the round trips and messages of typical statements, without contention.
+//! Asserts the exact numbers of round trips and messages of typical statements, without contention.
 //!
 //! The gateway has a follower of every set, and three other instances lead them. The counts cover the gateway's own
 //! requests up to its response. A commit takes one more round trip for replication, and its outcomes follow later.
@@ -24,7 +24,7 @@ use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
 const INSTANCES: u32 = 3;
-/// The logs take a millisecond, which is lost in rounding.
+/// Long enough that the millisecond which a simulated log needs to commit does not change the count of round trips.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
 /// A network with a fixed delay that counts the requests which a statement waits for.
@@ -259,7 +259,7 @@ fn free_rows_of_any_number_of_sets_are_locked_in_one_round_trip() {
     }
 }
 
-/// The keys of this many pipelined statements, spread round-robin over the sets.
+/// One key for each of `statements` pipelined statements, spread round-robin over the sets.
 fn pipeline(statements: u32) -> Vec<(SetId, Bytes)> {
     (0..statements).map(|number| (number % 3 + 1, Bytes::from(format!("row {number}")))).collect()
 }
@@ -288,7 +288,7 @@ fn pipelined_statements_lock_64_rows_in_one_round_trip() {
     });
 }
 
-/// DDL does this while the table's writers wait.
+/// DDL locks a key in every set while the table's writers wait, so it must take few round trips.
 #[test]
 fn a_key_is_locked_everywhere_in_two_round_trips() {
     for sets in [3, 12, 48] {
@@ -323,7 +323,8 @@ fn locking_everywhere_waits_for_a_holder_in_any_set_and_reads_its_value() {
     });
 }
 
-/// Otherwise a transaction would wait for a row while it holds later ones, which could cause a deadlock.
+/// If `lock_ahead` kept the rows after one that it could not lock, the transaction would wait for that row while it
+/// holds later ones, which could cause a deadlock.
 #[test]
 fn lock_ahead_releases_rows_after_a_miss_and_keeps_earlier_locks() {
     super::runtime().block_on(async {

@@ -390,7 +390,8 @@ impl Script {
     fn rows(&mut self) -> Result<String, Box<dyn Error>> {
         let range = |set: SetId| Step::Scan { set, reverse: false, rows: 100 };
         let mut text = String::new();
-        // The sets' clocks are unrelated, so a snapshot of A may keep missing B's commits. Shared locks end that.
+        // The sets' clocks are unrelated, so a snapshot of A may keep missing B's commits. The second attempt takes
+        // shared locks, which prevent that.
         for shared_locks in [false, true] {
             let _guard = self.runtime.enter();
             let txn = self.gateways[0].1.begin(Options { shared_locks, ..Options::default() });

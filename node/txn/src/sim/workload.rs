@@ -54,18 +54,19 @@ pub(super) struct Session {
     at: usize,
     number: u32,
     pub(super) txn: Transaction,
-    /// Its writes so far, except those that were rolled back.
+    /// The transaction's writes so far, except those that were rolled back.
     pub(super) writes: Vec<(Key, Value)>,
     /// The number of its next savepoint.
     savepoint: u64,
-    /// Set if no single state explains its reads. It must then not commit.
+    /// Set if no single database state explains the transaction's reads. The transaction must then not commit.
     inconsistency: Option<String>,
-    /// It reads at a global snapshot, so no writer may make it fail.
+    /// The transaction reads at a global snapshot, so no writer may make it fail.
     has_global_snapshot: bool,
 }
 
 pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usize) {
-    // Errors with old versions show only after several writes.
+    // Run more transactions with these features, because bugs that involve old row versions show only after several
+    // writes.
     let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Gc));
     for _ in 0..transactions + more {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
@@ -135,7 +136,8 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
     if is_partial {
         sets = rng.sample(&sets, rng.within(1, sets.len().max(2) - 1));
     }
-    // Reads may leave a partial snapshot's sets. Batches always may, since they choose their own keys.
+    // Sometimes also read sets that the partial snapshot does not cover. Batch reads can always do so, since they
+    // choose their own keys.
     let leaves_snapshot = is_partial && (world.has(Feature::Batches) || rng.chance(10));
     reads.retain(|key| leaves_snapshot || sets.contains(&place(*key).0));
     let locks = world.has(Feature::Locks);

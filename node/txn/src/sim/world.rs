@@ -36,7 +36,7 @@ pub(crate) enum Feature {
     Lossy,
     /// Commit messages arrive twice.
     Duplicates,
-    /// Gateways read at local replicas, and send their votes as vouchers.
+    /// Gateways read at local replicas, and attach those replicas' Raft votes to their requests (`Voucher`).
     Follower,
     /// Leaders change, and deposed ones do not notice at once.
     Deposed,
@@ -68,17 +68,17 @@ pub(crate) enum Feature {
     Local,
     /// Keys and ranges of several sets are read or locked in one batch.
     Batches,
-    /// All clients rely on guards and key shares.
+    /// All clients rely on the locks of foreign keys: guards and key-share locks (rule 31, guards).
     Guards,
     /// Leadership is transferred together with the locks.
     Transfers,
     /// Transactions commit again under a new id after a leader change.
     NewIds,
-    /// Some global snapshots are partial. Odd seeds have this.
+    /// Some global snapshots are partial. Enabled for odd seeds.
     PartialSnapshots,
-    /// All clients use an explicit lock as a mutex. Every eighth seed has this.
+    /// All clients use an explicit lock as a mutex. Enabled for every eighth seed.
     Mutexes,
-    /// Leaders drop a gateway's locks between its heartbeats, as if it had stalled. Every 16th seed has this.
+    /// Leaders drop a gateway's locks between its heartbeats, as if it had stalled. Enabled for every 16th seed.
     SilentGateways,
 }
 
@@ -136,8 +136,8 @@ pub(crate) struct SimFaults {
 }
 
 impl SimFaults {
-    /// The default options with these faults. Invariants are checked only without any fault, because a canary must be
-    /// detected by the anomaly that its rule prevents.
+    /// The default options with these faults. Invariants are checked only without any fault, because a disabled rule
+    /// must be detected by the anomaly that it prevents, and not by an assertion.
     pub(crate) fn element_options(&self) -> element::Options {
         let checks_invariants = *self == SimFaults::default();
         element::Options { faults: self.element.clone(), checks_invariants, ..element::Options::default() }
@@ -430,7 +430,7 @@ impl World {
         }
     }
 
-    /// Runs the clients under faults, then heals the world and checks the result.
+    /// Runs the clients under faults, then turns the faults off and checks the result.
     pub(crate) async fn run(self: &Arc<Self>) -> Result<(), String> {
         let (mut drivers, rates) = (JoinSet::new(), self.rates());
         for set in &self.sets {
@@ -558,8 +558,8 @@ impl World {
                 if follows && (healed || per_mille(rates.follow)) {
                     set.catch_up(replica, rng.within(1, 4));
                 }
-                // The upgrade is finalized during the run. It is requested again at every step, for replicas that have
-                // restarted.
+                // The feature level is raised during the run. The request is repeated at every step, for replicas that
+                // have restarted.
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
                 let is_new = wants_backlog
                     || self.has(Feature::Transfers)
@@ -581,7 +581,7 @@ impl World {
                 }
             }
             if self.has(Feature::Gc) && per_mille(100) {
-                // Versions are dropped only once the threshold is on disk.
+                // Flush, because old versions are dropped only once the GC threshold is on disk.
                 set.flush(rng.below(set.replicas()));
             }
             if self.has(Feature::Restart) && !set.stalled() && per_mille(10) {

@@ -6,8 +6,8 @@
 //! `staged` first and `rows` second misses nothing.
 //!
 //! A transaction enters the [`Backlog`] before its outcome is published, and leaves it after its last write has left
-//! `staged`. A reader therefore gets the backlog first. A staged write whose transaction is not in it was not committed
-//! at that time.
+//! `staged`. A reader therefore fetches the backlog before it reads `staged`. A staged write whose transaction is not
+//! in that backlog was not committed when the backlog was fetched.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -35,9 +35,9 @@ const PREFETCH_BYTES: usize = 1 << 20;
 /// The remaining staged writes of one transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BacklogEntry {
-    /// The first key of their range.
+    /// The first key of the range that contains the writes.
     pub(crate) start: Bytes,
-    /// The first key after their range.
+    /// The first key after that range.
     pub(crate) end: Bytes,
     /// The prepare, commit and outcome timestamps. `None` if the transaction has aborted.
     pub(crate) committed: Option<[Timestamp; 3]>,
@@ -53,12 +53,13 @@ impl BacklogEntry {
         self.committed.is_some() && self.start <= key && key < self.end
     }
 
-    /// Whether the versions that it replaces are unreadable, given that nothing before `readable_from` can be read.
+    /// Whether the versions that the transaction's writes replace are unreadable, given that nothing before
+    /// `readable_from` can be read.
     pub(crate) fn needs_no_history(&self, readable_from: Timestamp) -> bool {
         self.committed.is_none_or(|[_, commit, _]| commit <= readable_from)
     }
 
-    /// The version head for one of its writes. `None` if the transaction has aborted.
+    /// The version head for one of the transaction's writes. `None` if the transaction has aborted.
     pub(crate) fn head(&self, txn: TxnId, deleted: bool) -> Option<VersionHead> {
         self.committed.map(|[prepare, commit, outcome]| VersionHead { prepare, commit, outcome, txn, deleted })
     }

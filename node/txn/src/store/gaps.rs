@@ -25,7 +25,8 @@ use crate::protocol::next_key;
 
 /// Walking fewer deletions than this is as fast as skipping them.
 const DELETIONS_MIN: usize = 64;
-/// Looking up a row costs about as much as walking this many deletions. A new gap needs twice as many for each row.
+/// Looking up a row costs about as much as walking this many deletions. A new gap needs twice as many deletions for
+/// each live row.
 const LOOKUP_COST: usize = 8;
 /// The most deletions that one scan verifies. The next scan continues from there.
 const VERIFIED_MAX: usize = 1 << 16;
@@ -36,7 +37,8 @@ const EXCEPTION_BYTES_MAX: usize = 2 << 20;
 const EXCEPTION_OVERHEAD: usize = 64;
 /// A scan fetches this many exceptions under one lock.
 const EXCEPTIONS_PER_FETCH: usize = 16;
-/// A gap serves no snapshot below its last deletion, so it absorbs only deletions and neighbors of at least this age.
+/// A scan can skip a gap only if its snapshot sees the gap's newest deletion. So a gap absorbs further deletions, and
+/// merges with adjacent gaps, only once their deletions are at least this old.
 const MERGE_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -72,7 +74,7 @@ struct ScanSegment {
 }
 
 enum Access {
-    /// Outside gaps, or in one that does not serve the snapshot.
+    /// Read every entry. The segment is outside all gaps, or in a gap that is unverified or too new for the snapshot.
     Walk { is_between_gaps: bool },
     /// Inside a gap, only these exceptions need to be read.
     LookUp(Vec<Bytes>),
@@ -170,7 +172,7 @@ impl Gaps {
         }
     }
 
-    /// Tries to turn the range into a gap, or its first part in scan order.
+    /// Tries to turn the range into a gap. If the range is too large, only its first part in scan order becomes one.
     fn verify(&self, kv: &dyn Kv, keys: Range<Bytes>, reverse: bool) -> Result<(), StoreError> {
         let Some(reservation) = self.index.lock().reserve(&keys) else { return Ok(()) };
         self.is_non_empty.store(true, Ordering::SeqCst);
@@ -251,7 +253,8 @@ fn walk(
     let (Some(start), Some(end), copy) = (range.start, range.end, Bytes::copy_from_slice) else {
         return Ok((flow, None));
     };
-    // Close a sparse range between two gaps, however short. Otherwise it would cost every later scan an iterator.
+    // Turn a range with few live rows between two gaps into a gap too, however short it is. Otherwise it would cost
+    // every later scan an iterator.
     if is_between_gaps && flow.is_continue() && visited - deletions <= 1 + deletions / (2 * LOOKUP_COST) {
         return Ok((flow, Some(copy(start)..copy(end))));
     }

@@ -4,8 +4,8 @@
 //! journal is complete above [`Journal::since`], except for staged writes that are still in the backlog. Changes that
 //! the journal does not cover are found by a scan of all rows.
 //!
-//! The journal's state is the tail of the position record. An older binary, which keeps no journal, rewrites that
-//! record without the tail and thereby ends the journal.
+//! The journal's state is stored at the end of the `position` record in `meta`. An older binary, which keeps no
+//! journal, rewrites that record without that state and thereby ends the journal.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{ControlFlow, Range};
@@ -29,7 +29,8 @@ const TRIM_BYTES: u64 = 1 << 20;
 /// The memory for the keys that one pass over the journal sorts, and the overhead of each key.
 const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
 const KEY_OVERHEAD: usize = 48;
-/// This many backups can page through a store at once without repeating their passes.
+/// This many backups can page through a store at once, each with a cached [`Window`]. With more, they must scan the
+/// journal again.
 const WINDOWS_MAX: usize = 3;
 const KEYS_PER_PAGE: usize = if cfg!(test) { 32 } else { 2048 };
 
@@ -71,7 +72,7 @@ impl ReplicatedState {
         journal.bytes += (KEY_OFFSET + key.len()) as u64;
     }
 
-    /// Starts, trims or ends the journal as the holds require. To be called between commands.
+    /// Starts, trims or ends the journal according to the oldest held epoch. To be called between commands.
     pub(crate) fn adjust_journal(&mut self, batch: &mut Batch) {
         match (&mut self.journal, self.ledger.oldest_held()) {
             (None, None) => {}

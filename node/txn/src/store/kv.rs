@@ -221,7 +221,8 @@ pub(crate) trait Kv: Send + Sync {
         false
     }
 
-    /// Drops the garbage below the durable thresholds. RocksDB also does so in its own compactions.
+    /// Drops the entries that are garbage according to the [`DurableThresholds`]. RocksDB also does so in its own
+    /// compactions.
     fn compact(&self) -> Result<(), StoreError>;
 
     /// Like [`Kv::compact`] for the flushed data, in steps that need little disk space.

@@ -1,4 +1,4 @@
-//! The epochs of a replica set, and which of them are *pinned*: readable even below the GC threshold (rule 20).
+//! The epochs of a replica set, and which of them are *pinned*: readable even below the GC threshold (rule 20, epochs).
 //!
 //! These epochs are pinned:
 //!
@@ -22,13 +22,13 @@ use crate::protocol::{Epoch, Hold};
 const KEY_LEDGER: &[u8] = b"ledger";
 const PREFIX_EPOCH: u8 = b'E';
 
-/// Complete epochs that are always kept.
+/// How many of the newest complete epochs are always kept.
 const KEPT_EPOCHS: usize = 2;
 
 /// The pinned epochs of a set, and its holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EpochLedger {
-    /// Ascending: the last complete ones, and all that were marked after the first of those.
+    /// The last [`KEPT_EPOCHS`] complete epochs, and all that were marked after the earliest of those; ascending.
     recent: Vec<MarkedEpoch>,
     /// The newest complete epoch at or below the GC threshold.
     floor: Option<Epoch>,
@@ -50,7 +50,7 @@ pub(crate) struct EpochRecord {
 }
 
 impl EpochLedger {
-    /// The highest number that was marked; 0 if none was.
+    /// The highest epoch number that was marked; 0 if none was.
     pub(crate) fn last_marked(&self) -> u64 {
         self.recent.last().map_or(0, |marked| marked.epoch.number)
     }
@@ -95,8 +95,8 @@ impl EpochLedger {
         self.holds.values().flat_map(|hold| &hold.epochs).min().copied()
     }
 
-    /// The GC threshold that would end all pins that can end `now`. It reaches the last complete epoch, which becomes
-    /// the new floor, and passes the expired holds.
+    /// The GC threshold that would unpin as many epochs as possible at `now`. It is at or above the last complete
+    /// epoch, which becomes the new `floor`, and above the expiry time of every expired hold.
     pub(crate) fn unpin_threshold(&self, now: Timestamp) -> Timestamp {
         let over = self.holds.values().filter(|hold| hold.until < now).map(|hold| hold.until.next());
         over.chain(self.complete().next_back().map(|epoch| epoch.at)).max().unwrap_or(Timestamp::ZERO)
@@ -139,7 +139,8 @@ impl EpochLedger {
         accepted
     }
 
-    /// Follows a rise of the GC threshold. `passed` is the newest complete epoch that the threshold has passed.
+    /// Updates `floor` and removes expired holds after the GC threshold has risen. `passed` is the newest complete
+    /// epoch that the threshold has passed.
     pub(crate) fn advance_gc_threshold(&mut self, gc_threshold: Timestamp, passed: Option<Epoch>) {
         passed.into_iter().for_each(|epoch| self.raise_floor(epoch));
         self.holds.retain(|_, hold| hold.until >= gc_threshold);

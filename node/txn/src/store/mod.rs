@@ -92,11 +92,11 @@ pub(crate) struct ReplicatedState {
     /// The feature level at which the log is applied. Apply's behavior may depend on this, but never on the binary's
     /// version.
     pub(crate) level: u32,
-    /// The highest timestamp that a leader may promise to a reader.
+    /// The highest snapshot timestamp that a leader may give to a reader.
     pub(crate) horizon: Timestamp,
     /// Reads and validations below this timestamp are refused.
     pub(crate) gc_threshold: Timestamp,
-    /// Low watermarks of gateways.
+    /// Each gateway's low watermark. The outcomes of its transactions with lower ids may be forgotten.
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
     /// The highest known incarnation of each instance. Lower ones have ended.
     pub(crate) incarnations: BTreeMap<u32, u32>,
@@ -106,19 +106,20 @@ pub(crate) struct ReplicatedState {
     pub(crate) backlog: Backlog,
     /// Prepare timestamps of prepared transactions.
     pub(crate) prepared: BTreeMap<TxnId, Timestamp>,
-    /// The sets that have ended.
+    /// The replica sets that were removed or replaced.
     pub(crate) set_replacements: Vec<SetReplacement>,
     /// The outcomes of multi-set commits above this timestamp are kept for lagging replicas.
     pub(crate) outcomes_released: Timestamp,
-    /// When a transaction that had lost a participant was last aborted. Its writes may have been read at any lower
-    /// snapshot (rule 28, early lock release).
+    /// The timestamp of the last abort of a transaction that involved a lost replica set. That transaction's writes may
+    /// have been read at any lower snapshot (rule 28, early lock release).
     pub(crate) last_orphan_abort: Timestamp,
     /// The pinned epochs and holds.
     pub(crate) ledger: EpochLedger,
     /// The approximate bytes of rows that were replaced or deleted since the first epoch was marked. It only guides the
     /// leader's retention, because it can differ between elements after a crash within a large transaction.
     pub(crate) superseded_bytes: u64,
-    /// Kept while an epoch is held. It may differ between elements, and decides no result.
+    /// The journal's state, while an epoch is held. It may differ between elements, and never affects a command's
+    /// result.
     pub(crate) journal: Option<Journal>,
 }
 

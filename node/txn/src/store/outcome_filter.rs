@@ -14,7 +14,8 @@ use super::kv::{Batch, Family, KeyRange};
 use super::{Store, StoreError, record};
 use crate::protocol::{GatewayId, TxnId};
 
-/// A transaction needs no lookup unless one that is at least this many ids later has ended first.
+/// The number of buckets per gateway. A transaction without an outcome needs a lookup only if another one, at least
+/// this many ids later, has ended first.
 const BUCKETS: usize = 256;
 
 /// The filter of one store. It must see all writes to that store.
@@ -26,7 +27,7 @@ impl OutcomeFilter {
         self.0.read().get(&txn.gateway()).is_some_and(|highest| txn <= highest[bucket(txn)])
     }
 
-    /// To be called before the batch is written.
+    /// Adds the batch's outcomes to the filter. Must be called before the batch is written.
     pub(super) fn record(&self, batch: &Batch) {
         let outcomes = batch.changes().filter(|(_, family, ..)| *family == Family::Outcomes);
         let mut gateways = self.0.write();

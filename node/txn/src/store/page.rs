@@ -17,8 +17,8 @@ use crate::traits::PushdownRunner;
 
 /// How long a pushdown plan may run on one page.
 const PUSHDOWN_TIME_MAX: Duration = Duration::from_millis(10);
-/// The clock is read after this many entries. A reading costs as much as a cheap row, so the larger interval applies
-/// while the entries between two readings take less than [`FAST_ENTRIES`].
+/// The short and the long interval between two clock reads, in entries. Reading the clock costs as much as processing a
+/// cheap row, so the long interval applies while the entries between two reads take less than [`FAST_ENTRIES`].
 const CLOCK_EVERY: (u32, u32) = (4, 32);
 const FAST_ENTRIES: Duration = Duration::from_micros(50);
 /// A plan yields the CPU this often. Otherwise the scheduler may delay a woken thread until its next tick, for
@@ -75,7 +75,7 @@ impl Timer {
         Timer { began: Instant::now(), countdown: CLOCK_EVERY.0, read_at: Duration::ZERO, yielded_at: Duration::ZERO }
     }
 
-    /// Counts an entry.
+    /// Counts an entry, and returns whether the plan has used up its time for this page.
     #[inline]
     fn has_expired(&mut self) -> bool {
         self.countdown -= 1;

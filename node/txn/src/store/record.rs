@@ -153,7 +153,7 @@ pub(crate) fn txn_key(txn: TxnId) -> [u8; 8] {
     txn.0.to_be_bytes()
 }
 
-/// The transaction of such a key.
+/// The inverse of [`txn_key`].
 pub(crate) fn decode_txn(key: &[u8]) -> Option<TxnId> {
     Some(TxnId(u64::from_be_bytes(key.try_into().ok()?)))
 }
@@ -175,14 +175,16 @@ pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, DecodeError> {
     decode_stored_outcome(value).map(|(outcome, _)| outcome)
 }
 
-/// How an outcome was decided. This determines how long it is kept, and whether it may differ from a delivered one.
+/// How an outcome was decided. This determines how long it is kept, and whether it may differ from an outcome that this
+/// set receives later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutcomeKind {
-    /// No other set needs it once the gateway has finished the transaction.
+    /// No other set needs the outcome once the gateway has finished the transaction.
     Local = 0,
     /// The transaction involved other sets too, whose replicas may lag.
     Distributed = 2,
-    /// Decided without a lost participant, which may have known another outcome.
+    /// A participating set was lost, and the outcome was decided without it. That set may have recorded a different
+    /// one.
     Orphan = 4,
 }
 

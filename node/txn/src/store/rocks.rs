@@ -47,26 +47,27 @@ const METADATA_BLOCK: usize = 4 << 10;
 /// The smallest and the default target size of a compaction's output files.
 const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 
-/// Shared by all stores of the process. A flush mostly waits for the disk, once for each family. If it queued behind
-/// the flushes of other stores, its own store's writes would stall.
+/// The number of flush threads, which all stores of the process share. A flush mostly waits for the disk, once for each
+/// family. If it queued behind the flushes of other stores, its own store's writes would stall.
 const FLUSH_THREADS: i32 = 4;
 
 /// Flushes and compactions start writeback after this many bytes. If a whole file reached the disk only with its final
 /// fsync, the Raft log's fsyncs would queue behind it, and all commits with them.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
-/// This many flushes of staged writes are compacted at once. RocksDB slows writes down at 20.
+/// The `staged` family is compacted once it has this many level-0 files. RocksDB slows writes down at 20.
 const STAGED_FILES: i32 = 10;
 
 /// Most lookups in these families are for absent keys: inserts, and unknown transactions. Their write buffers therefore
 /// have Bloom filters, which take `FILTER_SHARE` of a full buffer.
 const FILTERED_FAMILIES: [Family; 3] = [Family::Rows, Family::Outcomes, Family::Prepared];
 const FILTER_SHARE: f64 = 0.025;
-/// A filter allocates all its memory at once. Filters are sized for only this many bytes, until the store receives more
-/// between two flushes.
+/// A write buffer's Bloom filter allocates all its memory at once. So filters are sized for only this many bytes of
+/// writes, until the store receives more than that between two flushes.
 const SMALL_FILTER_BYTES: usize = 1 << 20;
 
-/// The disk space that a MANIFEST takes at a time. RocksDB's default is most of what an empty store needs.
+/// The disk space that is preallocated for a MANIFEST at a time. With RocksDB's default, it would be most of an empty
+/// store's size.
 const MANIFEST_STEP_BYTES: usize = 64 << 10;
 
 /// RocksDB compacts a file with this share of tombstones into the next level.
@@ -255,7 +256,8 @@ impl RocksKv {
         threads.set_high_priority_background_threads(FLUSH_THREADS);
         options.set_env(&threads);
         options.set_max_open_files(memory.open_files);
-        // RocksDB would start 15 threads for each family, whose few lasting allocations pin a memory page each.
+        // By default, RocksDB starts 15 threads for each family to open its files. Each thread leaves a few long-lived
+        // allocations, which keep memory pages from being freed.
         options.set_max_file_opening_threads(1);
         // With RocksDB's default of 64 shards, a few files fill a shard permanently, and any further file in it is
         // reopened for each lookup.
@@ -319,7 +321,8 @@ impl RocksKv {
             }
             iterator.next();
         }
-        // After an error, the caller's point lookups report it, unless it only meant too many tombstones.
+        // After an error, the caller looks up the remaining keys one by one. Those lookups report the error again,
+        // unless the iterator had only reached its limit of skipped tombstones.
         if iterator.status().is_ok() { keys.len() } else { done }
     }
 
@@ -376,8 +379,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     // Automatic compactions run on other threads, at times that a simulation's seed does not determine.
     options.set_disable_auto_compactions(quorate_platform::is_simulated());
     options.set_compression_type(DBCompressionType::Lz4);
-    // One full buffer flushes all families, so no family may have a smaller one. Their total size is limited
-    // separately.
+    // When one family's write buffer is full, all families are flushed. So each gets the store's whole limit as its
+    // size. The total size of the buffers is limited separately.
     options.set_write_buffer_size(memory.write_buffer_bytes);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(5);
@@ -395,7 +398,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         options.set_memtable_factory(MemtableFactory::HashLinkList { bucket_count: HISTORY_BUCKETS });
     }
     if matches!(family, Family::Rows | Family::History) {
-        // Above the lowest level, the filter turns garbage into tombstones, which no sweep can see.
+        // Above the lowest level, the compaction filter turns garbage into tombstones. `sweep` cannot see those, so
+        // RocksDB must compact them by itself.
         options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_SHARE);
     }
     if family == Family::Staged {
@@ -556,8 +560,8 @@ impl Kv for RocksKv {
         self.flush()?;
         let checkpoint = Checkpoint::new(&self.db).map_err(|e| self.damaged(&e))?;
         checkpoint.create_checkpoint(target).map_err(|error| {
-            // A checkpoint links the store's files into the target. Only the kind of error shows which side is at
-            // fault.
+            // A checkpoint links the store's files into the target. Only the kind of error shows whether the store or
+            // the target is at fault.
             let gone = error.to_string().contains("No such file") && target.parent().is_some_and(Path::exists);
             let own = error.kind() == rocksdb::ErrorKind::Corruption || gone;
             damaged(if own { &self.path } else { target }, &error)
@@ -565,7 +569,8 @@ impl Kv for RocksKv {
     }
 
     fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
-        // The snapshot borrows the store, so the thread has to take it. The caller waits for that.
+        // The snapshot borrows the store, so the new thread must create the snapshot itself. The caller waits until it
+        // exists.
         let (taken, wait) = mpsc::channel();
         quorate_platform::spawn_thread(move || {
             let snapshot = self.db.snapshot();
@@ -692,7 +697,7 @@ mod tests {
             kv.write(batch).unwrap();
             assert_eq!(kv.is_flush_due(), bytes > SMALL_FILTER_BYTES);
             kv.flush().unwrap();
-            // The property changes only with a write.
+            // RocksDB updates the reported size of the write buffer only with a write.
             let mut batch = Batch::default();
             batch.put(Family::Rows, [1], [1]);
             kv.write(batch).unwrap();

@@ -2,7 +2,8 @@
 //!
 //! Only *durable* thresholds count. If a crash undid a threshold that compaction had followed, the log would be
 //! replayed over a store that lacks data which the older threshold protects. That could be an outcome, without which a
-//! duplicate would prepare again, or a version that the replica must serve while it catches up.
+//! duplicated request would prepare its transaction again, or a version that the replica must serve while it catches
+//! up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::protocol::{GatewayId, Outcome, TxnId};
 pub(crate) struct Thresholds {
     /// Reads and validations below this timestamp are refused.
     pub(crate) gc_threshold: Timestamp,
-    /// Epochs that stay readable even below the threshold, ascending (rule 20).
+    /// Epochs that stay readable even below the threshold, ascending (rule 20, epochs).
     pub(crate) pinned: Vec<Timestamp>,
     /// Outcomes of a gateway below its watermark are forgotten.
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
@@ -31,8 +32,8 @@ impl Thresholds {
     /// Whether compaction may drop an entry.
     pub(crate) fn is_garbage(&self, family: Family, key: &[u8], value: &[u8]) -> bool {
         match family {
-            // Reads at or above the threshold find no row with or without an old deletion. But a pinned epoch may need
-            // older versions, which are found only through the deletion's entry.
+            // Reads at or above the threshold find no row, whether or not an old deletion is kept. But a pinned epoch
+            // may need older versions, which are found only through the deletion's entry.
             Family::Rows => VersionHead::decode(value).is_some_and(|version| {
                 version.deleted
                     && version.changed_at() <= self.gc_threshold

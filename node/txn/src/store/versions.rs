@@ -1,8 +1,8 @@
 //! Reads rows: at a snapshot, in their newest version, or only to see whether they have changed.
 //!
-//! A version is visible at a snapshot if its commit and its outcome are at or below it. It is uncertain if only its
-//! prepare is (rule 3, uncertainty interval). At a global snapshot, the commit timestamp alone decides (rule 17, global
-//! read snapshots).
+//! A version is visible at a snapshot if its commit and its outcome are at or below it. It is uncertain if its prepare
+//! is at or below the snapshot, but its commit or its outcome is above (rule 3, uncertainty interval). At a global
+//! snapshot, the commit timestamp alone decides (rule 17, global read snapshots).
 //!
 //! `rows` has every key with a readable version. A scan therefore walks only `rows`, and looks into `history` for keys
 //! whose newest version is too new. The two need no common RocksDB snapshot: a version moves to `history` in the batch
@@ -77,8 +77,8 @@ impl Store {
     ) -> Result<ReadResponse, StoreError> {
         let mut results = Vec::with_capacity(reads.len());
         let mut bytes = 0;
-        // Share a cursor only without a backlog. It may not see later writes, so it would miss rows that are installed
-        // meanwhile.
+        // Share a cursor only without a backlog. A cursor may not see later writes, so it would miss rows that are
+        // installed meanwhile.
         let scans = reads.iter().filter(|read| matches!(read, ReadOp::Scan { .. })).count();
         let mut cursor =
             (scans >= SHARED_CURSOR_SCANS && self.backlog().is_none()).then(|| self.kv.cursor(Family::Rows));

@@ -23,7 +23,7 @@ use crate::sim::{TRACE, number, runtime, trace};
 const ROWS: u8 = 12;
 /// A catalog row that no change of the map touches.
 const UNRELATED: Bytes = Bytes::from_static(&[0, 0, 0, 2, 0]);
-/// The third byte of a key.
+/// The third byte of a key shows whether it is a row or an index entry.
 const ROW: u8 = 0;
 const ENTRY: u8 = 1;
 
@@ -32,9 +32,9 @@ const ENTRY: u8 = 1;
 enum BackfillFault {
     /// Writers delete only entries that exist.
     Tombstones,
-    /// The guard does not change when slots move.
+    /// The backfill is guarded by a catalog row that does not change when slots move.
     Guard,
-    /// The builder ignores the entries that were skipped.
+    /// The builder does not reread the rows whose entries the backfill has skipped.
     Rereading,
 }
 
@@ -381,7 +381,7 @@ fn an_index_built_in_bulk_equals_its_rows() {
     assert!(is_covered || only.is_some(), "a path was hardly taken: {counts:?}");
 }
 
-/// Each fault tries its known seed first, and then up to 2,000 others.
+/// For each fault, tries a seed that is known to expose it, and then up to 2,000 others.
 #[test]
 fn every_injected_backfill_fault_is_detected() {
     for (fault, known) in [(BackfillFault::Tombstones, 1), (BackfillFault::Guard, 146), (BackfillFault::Rereading, 6)] {

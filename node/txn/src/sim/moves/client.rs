@@ -36,7 +36,7 @@ pub(super) struct Session {
     number: u32,
     catalog: Arc<CatalogSnapshot>,
     txn: Transaction,
-    /// Set if no single state explains its reads. It must then not commit.
+    /// Set if no single database state explains the transaction's reads. The transaction must then not commit.
     inconsistency: Option<String>,
 }
 
@@ -248,7 +248,7 @@ impl Session {
         Ok(())
     }
 
-    /// Writes `bytes` in the sets that hold `key`.
+    /// Writes `value` under the encoded key `bytes`, in every set that stores the simulated key `key`.
     async fn put(&mut self, key: Key, bytes: Bytes, value: Value) -> Result<(), TxnError> {
         let map = &self.catalog.map;
         let sets: Vec<SetId> = match key {

@@ -1,8 +1,8 @@
-//! The change feed while slots move. With [`Feature::Epochs`], each writer adds a stamped record, which moves like a
-//! row, and a consumer follows the records through either gateway.
+//! The change feed while slots move. With [`Feature::Epochs`], each writer adds a change record whose key contains its
+//! commit timestamp. Records move with their slot like rows, and a consumer follows the records through either gateway.
 //!
 //! Until a set is lost, replaying the records in key order must give the rows of the same snapshot at every step, and
-//! the consumer must end with each committed writer exactly once.
+//! in the end the consumer must have received each committed writer's record exactly once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::sim::world::Feature;
 /// A record's key is the prefix, the commit timestamp, a slot, and the number of its writer.
 const SLOT_OFFSET: usize = STAMPED_PREFIX.len() + 8;
 pub(super) const RECORDS_END: Bytes = Bytes::from_static(&[0, 0, 1, 1]);
-/// Each step is a transaction of the history, whose check gets slow with many.
+/// How often the consumer reads. Each read adds a transaction to the history, and long histories are slow to check.
 const STEPS: usize = 12;
 
 pub(super) fn record_key(slot: usize, writer: u32) -> Bytes {
@@ -56,7 +56,7 @@ impl Grid {
     }
 
     /// Reads the records after the last one received. Returns false if it must be retried. The final call takes no
-    /// global snapshot, because in some worlds a freeze expires before a message can arrive.
+    /// global snapshot, because with some seeds the snapshot's freeze of a set expires before a message can arrive.
     pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize, takes_global_snapshot: bool) -> bool {
         if !self.has_feed() {
             return true;

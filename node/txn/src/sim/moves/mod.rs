@@ -1,6 +1,6 @@
 //! Simulates changing replica sets. An operator adds, removes, evicts and revives sets, and cancels changes, at any
-//! moment. Meanwhile clients run, and real movers are killed. A set that is declared lost may keep running, and each
-//! router learns of the loss at a different time.
+//! moment. Meanwhile clients run, and the production code that moves slots ([`Mover`]) is killed and restarted. A set
+//! that is declared lost may keep running, and each router learns of the loss at a different time.
 //!
 //! `client` has the sessions, `checks` the checker, `feed` a change feed, and `backfill` an index build.
 //! `QUORATE_MOVES_SEED` runs one seed. `QUORATE_RUNS` and `QUORATE_FIRST` apply here too.
@@ -287,7 +287,7 @@ impl Grid {
         }
     }
 
-    /// Keeps releasing outcomes and compacting them away.
+    /// Repeatedly lets the sets forget old transaction outcomes, and flushes the leaders' stores, which drops them.
     async fn release_outcomes(self: Arc<Self>) {
         loop {
             sleep(self.world.rng.ms(10, 100)).await;
@@ -301,7 +301,7 @@ impl Grid {
         let (world, rng) = (&self.world, &self.world.rng);
         for set in &world.sets {
             self.drive(set.set);
-            // Sets can end only after the upgrade is finalized.
+            // Wait until the set has raised its feature level. Before that, no set can be removed or replaced.
             while world.coordinator_of(0).oldest_prepared(set.set).await.is_err() {}
         }
         let mut others = JoinSet::new();
@@ -385,12 +385,13 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
     assert!(committed as u64 > 5 * runs, "a simulation in which little happens proves little");
 }
 
-/// In this run both owners are lost while a third set is being filled, and other sets replace them.
+/// In this run both sets that own slots are lost while a third set is being filled, and other sets replace them.
 #[test]
 fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
     use OperatorAction::*;
     runtime().block_on(async {
-        // The seed reaches this case only without these waits, which matter only to explicit locks.
+        // The seed reaches this case only if a new leader grants locks without waiting for the transactions that were
+        // prepared under earlier leaders. That wait matters only to explicit locks.
         let mut faults = SimFaults::default();
         faults.element.ignore_lost_locks = true;
         let grid = Grid::new(7369, &faults, None);
@@ -405,7 +406,7 @@ fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
     });
 }
 
-/// Each canary tries its known seed first, and then up to 3,000 others.
+/// Each canary disables one rule. The test tries a seed that is known to expose it, and then up to 3,000 others.
 #[test]
 fn every_disabled_resharding_and_loss_rule_is_detected() {
     use {Feature::*, OperatorAction::*};

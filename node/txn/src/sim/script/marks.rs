@@ -1,4 +1,5 @@
-//! Tests marks against a model that copies all rows, with savepoints and with staging.
+//! Tests marks ([`Transaction::mark`]), which let a transaction read its own writes as of an earlier point. The
+//! expected results come from a copy of all rows at each mark. Savepoints and staged writes are covered too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ struct State {
     log: Vec<Bytes>,
 }
 
-/// Marks watch the first of two tables.
+/// The key of a row in table 0 or 1. The test's marks cover only table 0.
 fn key(table: u8, row: usize) -> Bytes {
     vec![b'k', b'k', b'k', table, row as u8].into()
 }

@@ -32,7 +32,7 @@ impl Table {
         self.gaps.wrap_write(batch, |batch| self.kv.write(batch)).unwrap();
     }
 
-    /// Returns the first keys that matter at the snapshot, and the number of entries visited.
+    /// Returns the first `limit` keys that are not deleted as of `at`, and the number of entries visited.
     fn scan(
         &self,
         gaps: &Gaps,

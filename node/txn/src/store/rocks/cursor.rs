@@ -96,7 +96,7 @@ impl Cursor for RocksCursor<'_> {
         if iterator.status().is_ok() {
             return Ok(());
         }
-        // Fall back to a bounded scan. It reports the error, unless that only meant too many tombstones.
+        // Fall back to a bounded scan. It reports the error again, unless the iterator had only reached `SKIPPED_MAX`.
         let resume = has_visited.then(|| resume_after(&self.last, range.reverse));
         let rest = resume.as_deref().map_or(range, |resume| range.split(resume).1);
         if rest.is_empty() { Ok(()) } else { self.kv.scan(self.family, rest, visit) }

@@ -1,15 +1,15 @@
 //! Accounts for the memory that an open store takes even while it is idle.
 //!
 //! The allocator does not count what RocksDB takes. So each store is charged a fixed amount, and the block cache
-//! shrinks by that much. No work is refused for it, and the cache keeps at least half of its size.
+//! shrinks by that much. The charge never causes work to be refused, and the cache keeps at least half of its size.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rocksdb::Cache;
 
-/// Empty write buffers, the metadata of column families, the readers of a few files, and the allocator's gaps between
-/// them. `bench/objects databases` compares it with the resident memory.
+/// The memory of an idle store: empty write buffers, the metadata of column families, the readers of a few files, and
+/// the allocator's gaps between them. `bench/objects databases` compares this estimate with the resident memory.
 const STORE_BYTES: usize = 1536 << 10;
 
 /// The stores that share one block cache.

@@ -10,7 +10,7 @@ use crate::protocol::next_key;
 use crate::store::StoreError;
 use crate::store::kv::{Family, ReclaimRequest};
 
-/// Less garbage is not worth rewriting a file. The next regular compaction removes it.
+/// A file is not worth rewriting for fewer bytes of garbage than this. The next regular compaction removes it.
 pub(super) const DEAD_BYTES_MIN: u64 = 256 << 10;
 
 pub(super) struct File {

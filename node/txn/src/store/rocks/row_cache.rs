@@ -104,7 +104,8 @@ impl RowCache {
         self.generations.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Loads a bucket into the CPU's cache. The cache misses of several plain loads overlap, unlike those of locking.
+    /// Loads a bucket into the CPU's cache. It reads the mutex without locking it, because the CPU can overlap the
+    /// cache misses of plain loads, but not those of lock operations.
     fn prefetch(&self, name: &CacheKey<'_>) {
         std::hint::black_box(self.bucket(name).is_locked());
     }

@@ -10,7 +10,8 @@ use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, Visitor};
 use crate::store::page::resume_after;
 
-/// Any scan caches its first this many entries. A table that is scanned often therefore enters a full cache gradually.
+/// Every scan caches the blocks of this many entries, even if the cache is full. A table that is scanned often
+/// therefore enters a full cache gradually.
 const CACHED_ENTRIES: usize = 1024;
 /// The cache counts as full from this percentage on.
 const FULL_PERCENT: usize = 90;

@@ -17,11 +17,11 @@ use crate::protocol::next_key;
 use crate::store::StoreError;
 use crate::store::kv::Family;
 
-/// The others use universal compaction, which merges all files in turn.
+/// The families that are swept. The others use universal compaction, which merges all files in turn.
 const FAMILIES: [Family; 4] = [Family::Rows, Family::History, Family::Staged, Family::Meta];
-/// At least this many neighbors are merged, if none of them is larger than the others together.
+/// A merge needs at least this many neighboring files, none of which is larger than the others together.
 const MERGED_FILES_MIN: usize = 4;
-/// Smaller files count as this large.
+/// When files are chosen for a merge, a smaller file counts as having this size.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 /// A range is compacted when at least one in this many bytes is garbage.
 const DEAD_SHARE: u64 = 3;
@@ -30,7 +30,7 @@ const RANGES_PER_CALL: usize = 8;
 /// A range is split into about this many pieces of equal size on disk, and the first entries of each are read.
 const PIECES: u64 = 16;
 const ENTRIES_SAMPLED: u64 = 32;
-/// Bounds the search for the pieces.
+/// The most times that a range is bisected to find its [`PIECES`].
 const SPLITS_MAX: usize = 4096;
 
 /// The progress of the current round.
@@ -59,8 +59,8 @@ fn midpoint(low: &[u8], high: &[u8]) -> Vec<u8> {
     middle
 }
 
-/// The first neighbors in one level that are worth merging. Each merge at least doubles the size of its files, so a
-/// byte is rewritten only a few times.
+/// The first run of neighboring files in one level that is worth merging. Each merge at least doubles the size of its
+/// files, so a byte is rewritten only a few times.
 fn small_neighbours(files: &[File], bytes_max: u64) -> Option<&[File]> {
     let weight = |file: &File| file.bytes.max(FILE_BYTES_MIN);
     (0..files.len()).filter(|start| files[*start].level > 0).find_map(|start| {
@@ -179,7 +179,8 @@ impl RocksKv {
             }
             entries.status().map_err(|error| self.damaged(&error))?;
             if visited == 0 {
-                // A block's size is attributed to its end, which can lie after its only row.
+                // RocksDB attributes a block's size to the block's end key. If the block has one large row, that row
+                // can lie before this piece.
                 entries.seek_for_prev(&piece.start);
                 if let Some((key, value)) = entries.item().filter(|(_, value)| 2 * value.len() as u64 >= size) {
                     (visited, garbage) = (1, thresholds.is_garbage(family, key, value).into());
