@@ -38,7 +38,7 @@ impl Group {
         let caught_up = |metrics: &RaftMetrics<Types>| {
             let matched_index =
                 metrics.replication.as_ref().map(|all| all.get(&add).and_then(|id| id.as_ref()).map(|id| id.index));
-            // Without replication metrics, this element no longer leads, and the change below is refused.
+            // Missing replication metrics mean that this element no longer leads. The change below is then refused.
             matched_index.is_none_or(|index| index >= Some(joined))
         };
         raft.wait(None).metrics(caught_up, "the new element has caught up").await.map_err(|e| fail(&e))?;

@@ -71,7 +71,8 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     let (ack, term) = (slow_disk::acknowledged_position(&request), request.vote.leader_id.term);
     let last = request.last_log_id();
     let writing = || group.inner.host.log().current_write_duration();
-    // Set the timer only when it can help, because it costs a system call.
+    // A timer costs a system call. Set it only for an empty append that arrives during a log write, because only such
+    // an append can be answered by repeating an earlier acknowledgement.
     let may_wait = request.entries.is_empty() && writing().is_some();
     let can_repeat_ack = async {
         tokio::time::sleep(slow_disk::APPEND_WAIT).await;

@@ -46,7 +46,8 @@ const OFFERS_MAX: usize = 2;
 /// How long a checkpoint is retained for an interrupted transfer to resume.
 const CHECKPOINT_RETENTION: Duration = Duration::from_secs(120);
 
-/// A transfer that is idle for this long counts as abandoned. A new leader may have found that its log is enough.
+/// A transfer that is idle for this long counts as abandoned. A new leader may be catching the follower up from its log
+/// instead.
 const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The disk space that a snapshot must leave free. The process aborts if the log or a store cannot write.

@@ -63,8 +63,8 @@ pub trait StateMachine: Send + Sync + 'static {
     fn is_abandoned(&self) -> bool {
         false
     }
-    /// Whether followers may apply entries up to a heartbeat late. Their readers must then call
-    /// [`crate::Group::request_commit_update`].
+    /// Whether followers may apply entries up to one heartbeat interval late. Code that reads from a follower must then
+    /// call [`crate::Group::request_commit_update`].
     fn may_lag(&self) -> bool {
         false
     }

@@ -20,7 +20,7 @@ pub type ElementId = u64;
 /// A member counts as up to date if it lags by at most this many entries.
 pub(crate) const UP_TO_DATE_LAG_MAX: u64 = 64;
 
-/// How long a voter keeps its vote unchanged after it has promised that for a read lease.
+/// How long a voter promises to keep its vote unchanged, in support of a read lease.
 pub(crate) const PROMISE_DURATION: Duration = Duration::from_millis(400);
 
 /// One Raft group. `database` 0 is the management group.

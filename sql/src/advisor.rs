@@ -1,9 +1,10 @@
 //! The placement advisor: proposes distributions that lower the load of the busiest instance.
 //!
 //! It replays the gateways' [sampled transactions](crate::statistics::traces) under other placements. [`groups`] finds
-//! the tables that are used together and the choices for each, [`cost`] prices one assignment, and [`search`] picks
-//! one. [`slots`] evens out the load of tables that have spread. Those four are pure functions of the traces and the
-//! table statistics, and know no names. The advisor itself changes nothing, and no result of a statement depends on it.
+//! the tables that are used together and the possible layouts of each. [`cost`] estimates the cost of one assignment of
+//! layouts to tables, and [`search`] picks an assignment. [`slots`] evens out the load of tables that are spread over
+//! the replica sets. These four modules are pure functions of the traces and the table statistics, and do not use the
+//! names of tables or columns. The advisor itself changes nothing, and no result of a statement depends on it.
 
 mod cost;
 mod groups;
@@ -27,14 +28,15 @@ use crate::statistics::traces::{ACCESSES_MAX, Trace};
 use crate::storage::Database;
 use crate::table_statistics::{Purpose, TableStatistics};
 
-/// Fewer traces say too little about a database's workload.
+/// The minimum number of traces for any advice. Fewer would not represent the database's workload.
 const TRACES_MIN: usize = 100;
-/// Advice on slots replays each trace only once, and needs many for each slot.
+/// The limit on sampled accesses for advice on slot moves. It is higher, because that advice replays each trace only
+/// once, and needs many traces for each slot.
 const SLOT_ACCESSES_MAX: usize = 8 * ACCESSES_MAX;
 
-/// The limits of the advice.
+/// Restricts what the advisor may propose.
 pub(crate) struct Constraints<'a> {
-    /// The number of replica sets of equal size to advise for; `None` for those that the database has.
+    /// The number of replica sets of equal size to advise for; `None` for the database's current replica sets.
     pub(crate) sets: Option<NonZeroU16>,
     pub(crate) may_duplicate: bool,
     pub(crate) may_place_indexes: bool,
@@ -42,13 +44,13 @@ pub(crate) struct Constraints<'a> {
 }
 
 impl Constraints<'_> {
-    /// For advice that a person reviews.
+    /// No restrictions. Used for advice that a person reviews before it is applied.
     pub(crate) const NONE: Constraints<'static> =
         Constraints { sets: None, may_duplicate: true, may_place_indexes: true, may_move: &|_, _| true };
 }
 
-/// The replica sets, and the groups of the sampled transactions, which are thinned to `accesses_max`. `None` if there
-/// is nothing to advise on.
+/// Returns the replica sets, and the groups of tables that the sampled transactions use together. The sample is reduced
+/// to about `accesses_max` accesses. `None` if there is nothing to advise on.
 async fn sampled_groups(
     database: &dyn Database,
     catalog: &Catalog,
@@ -96,7 +98,7 @@ pub(crate) async fn advise_slots(
     Ok(slots::propose(&groups, &homes, &sets).await)
 }
 
-/// The proposals, with those of each group together.
+/// Returns the proposed placement changes, ordered by group of tables.
 pub(crate) async fn advise(
     database: &dyn Database,
     catalog: &Catalog,
@@ -121,7 +123,7 @@ pub(crate) async fn advise(
         });
         let indexes = group.indexes.iter().zip(&layouts.indexes).filter(|(it, new)| it.index.placement != **new);
         let indexes = indexes.filter_map(|(index, new)| Some((index.member, index_advice(group, index, (*new)?))));
-        // An index of a table that is not hashed yet gets its placement without a rebuild.
+        // Indexes come first: while a table is not hashed yet, its indexes can be placed without a rebuild.
         for (at, (statement, reason)) in indexes.chain(tables) {
             let table = &group.members[at].table;
             advice.push(PlacementAdvice {
@@ -180,7 +182,8 @@ fn index_advice(group: &Group, member: &MemberIndex, placement: IndexPlacement) 
     )
 }
 
-/// `shares` has each set's fraction of the database's work, now and after all changes.
+/// Explains why `layout` is proposed for the table at position `at`. `shares` has each replica set's fraction of the
+/// database's work, now and after all changes.
 fn reason(group: &Group, at: usize, layout: &Layout, shares: &[Vec<f64>; 2], sets: &ReplicaSets) -> String {
     let member = &group.members[at];
     match layout {

@@ -92,8 +92,8 @@ impl Coordination {
         self.is_used().then(|| self.state())
     }
 
-    /// Set once the running statement has committed a transaction. The statement cannot be retried then, so its
-    /// functions wait for advisory locks themselves.
+    /// Makes lock functions wait for advisory locks, instead of failing the statement for a retry. Set it once the
+    /// running statement has committed a transaction, because the statement can then no longer be retried.
     pub(crate) fn set_waits_inline(&self, waits: bool) {
         self.waits_inline.store(waits, Ordering::Relaxed);
     }

@@ -109,8 +109,9 @@ impl Client {
         self.network.peers.send(self.instance, Class::Consensus, service, message)
     }
 
-    /// Refuses a heartbeat or a new append stream while a leader without a quorum pauses. An open stream needs no
-    /// check: such a leader accepts no proposals, so the stream has nothing new to send.
+    /// Refuses a heartbeat or a new append stream while the leader pauses replication because it has lost its quorum
+    /// (see `liveness::quorum_loss`). An open stream needs no check: such a leader accepts no proposals, so the stream
+    /// has nothing new to send.
     fn refuse_during_quorum_loss(&self) -> Result<(), RPCError<Types>> {
         if self.network.quorum_loss.is_pausing(self.since) {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the leader has lost its quorum"))));
@@ -369,7 +370,8 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // The back-off may refuse the pre-vote. openraft then retries after its next election timeout.
+        // The instance's election back-off may suppress this pre-vote. openraft then retries after its next election
+        // timeout.
         let (backoff, is_impaired) = (&self.network.backoff, self.network.peers.is_impaired());
         if self
             .network

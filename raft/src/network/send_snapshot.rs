@@ -33,8 +33,8 @@ pub(super) async fn send(
         return Err(io::Error::other("a witness has no copy to give"));
     }
     let receiver = Target { network, element: target, instance };
-    // Pin the log first: if it were purged beyond `min_log_id` meanwhile, the target would need another snapshot. An
-    // absent target pins only recent entries, because each attempt begins at the newest applied entry.
+    // Pin the log first: if it were purged beyond `min_log_id` meanwhile, the target would need another snapshot. A
+    // target that is down pins only recent entries, because each attempt begins at the newest applied entry.
     network.outgoing.record_resume_point(target, &min_log_id);
     let with_files = receiver.wants_files().await?;
     let token = network.tasks.token();

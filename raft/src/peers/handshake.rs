@@ -10,10 +10,11 @@
 //! - A process runs on a *stale copy* of its data directory, which lacks votes and entries that other instances rely
 //!   on.
 //!
-//! An instance counts its starts, and that count is its *incarnation*. A stale copy counts on from where it was made,
-//! so each start also gets a random number. Every instance remembers the newest start of each peer, and sends it back
-//! to that peer in the handshake. If a process receives a start that its directory has not recorded, it runs on a stale
-//! copy, and exits before it exchanges anything else. The same applies if its log was rolled back (see `log_marks`).
+//! An instance counts its starts, and that count is its *incarnation*. A stale copy continues from its old count and
+//! can repeat an incarnation, so each start also gets a random number. Every instance remembers the newest start of
+//! each peer, and sends it back to that peer in the handshake. If a process receives a start that its directory has not
+//! recorded, it runs on a stale copy, and exits before it exchanges anything else. The same applies if its log was
+//! rolled back (see `log_marks`).
 //!
 //! Peers record a start only if its process continues after the handshake. A starting process also checks with all
 //! peers before it does anything else (see [`Peers::check_startup`](super::Peers::check_startup)). Otherwise the peers
@@ -122,8 +123,8 @@ impl Handshake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) instance: InstanceId,
-    /// The peer's start. Without a handshake, it has only the incarnation if the peer called us, and is `None` if we
-    /// called the peer.
+    /// The peer's start. If the peer sent no handshake, only its incarnation is known on an inbound connection, and the
+    /// start is `None` on an outbound one.
     start: Option<ProcessStart>,
     level: u32,
 }
@@ -170,8 +171,8 @@ struct State {
 struct PeerRecord {
     newest: Option<ProcessStart>,
     level: Option<u32>,
-    /// The incarnation of a caller that sent no handshake. If it must be refused, that is done in response to its next
-    /// hello, because such a binary reports refusals only there.
+    /// The incarnation of a caller that sent no handshake. If that caller must be refused, the refusal goes into the
+    /// response to its next hello, because such an old binary reports no other refusals.
     incarnation_without_handshake: Option<u32>,
 }
 

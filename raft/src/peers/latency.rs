@@ -60,8 +60,8 @@ impl Latencies {
         })
     }
 
-    /// Whether the round trips to most peers were recently slow. One slow peer is not enough, because it could be the
-    /// cause.
+    /// Whether the round trips to most peers were recently slow. One slow peer is not enough, because the fault could
+    /// be with that peer instead of this host.
     pub(super) fn are_most_slow(&self) -> bool {
         let State { peers, slow_at, heartbeat } = &mut *self.0.lock();
         let limit = LIMIT_MIN.max(*heartbeat);

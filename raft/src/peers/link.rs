@@ -297,7 +297,8 @@ impl Task {
         let mut detour: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut sent_long: Option<Instant> = None;
-        // The bytes sent since the last ping, and those between each unanswered ping and the one before it.
+        // `unpinged_bytes` counts the bytes sent since the last ping. `bytes_ahead` has, for each unanswered ping, the
+        // bytes sent between the previous ping and that one.
         let (mut unpinged_bytes, mut bytes_ahead) = (0, VecDeque::new());
         loop {
             buffer.reserve(READ_RESERVE);

@@ -8,8 +8,8 @@
 //! mark counts, the process runs on a stale copy, and exits before it exchanges anything else. So an instance can form
 //! a quorum only with peers that have confirmed its log.
 //!
-//! Received marks are saved with the next write of the local log. Losing one loses a check, but never causes a false
-//! alarm.
+//! Received marks are saved with the next write of the local log. If a mark is lost, a rollback may go undetected, but
+//! there is never a false alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

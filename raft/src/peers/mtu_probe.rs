@@ -1,4 +1,4 @@
-//! Detects peers with which small packets get through but large ones do not, as happens with a wrong MTU.
+//! Detects network paths to peers that carry small packets but lose large ones, as happens with a wrong MTU.
 //!
 //! TCP hides such a fault: a connection stalls at its first large message, and a new connection works until it carries
 //! one too. No probes are sent while all connections make progress. After a stall, this instance probes that peer and a

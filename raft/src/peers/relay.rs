@@ -36,7 +36,7 @@ const DIRECT_RESPONSE_LAG: Duration = Duration::from_millis(200);
 /// The size of the target and the service number that precede a relayed message.
 const HEADER_BYTES: usize = 5;
 
-/// The query that asks about a connection from the target instead of to it.
+/// The query that asks whether the relay has an inbound connection from the target, instead of an outbound one to it.
 const INCOMING: &[u8] = b"<";
 
 /// The first byte of a relay's refusal. It tells how the relay's call to the target failed.

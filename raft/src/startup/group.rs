@@ -33,7 +33,8 @@ impl Group {
         let applied = machine::decode(machine.raft_state().map_err(|e| std::io::Error::other(e.0))?)?.0;
         let applied = applied.map(|id| id.index);
         if log.purged_index() > applied {
-            // The entries in between are gone: the store was lost, or replaced by an older one.
+            // The entries between the applied index and the start of the log are gone: the store was lost, or replaced
+            // by an older one.
             return Err(std::io::Error::new(
                 std::io::ErrorKind::InvalidData,
                 format!(

@@ -36,10 +36,10 @@ impl RaftHost {
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             install_snapshot_timeout: 600_000,
-            // `quiescence::send_heartbeats` sends them instead.
+            // `quiescence::send_heartbeats` sends the heartbeats instead.
             enable_heartbeat: false,
             enable_pre_vote: Some(true),
-            // `liveness::quorum_loss` implements these pauses instead.
+            // `liveness::quorum_loss` pauses a leader that has lost its quorum, so openraft need not.
             quorum_loss_probe_interval: None,
             // A restarted leader has lost its in-memory transaction state, such as locks, so it must win a new term.
             enable_leader_restore: Some(false),

@@ -11,22 +11,22 @@ use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Tabl
 use crate::statistics::traces::{AccessKind, IndexRead, KEY_COLUMNS_MAX, Trace, TracedAccess};
 use crate::table_statistics::TableStatistics;
 
-/// A part of a key can spread a table if it has this many values for each replica set.
+/// A table can be hashed by some of its key columns if they have this many distinct values per replica set.
 const VALUES_PER_SET: f64 = 2.0;
-/// A larger table is not duplicated.
+/// The size of the largest table that may be duplicated.
 const DUPLICATE_BYTES_MAX: i64 = 64 << 20;
 /// A table is not duplicated if more than this fraction of its transactions write it.
 const DUPLICATE_WRITES_MAX: f64 = 0.01;
-/// A larger table that is already distributed is not moved into one replica set.
+/// The size of the largest distributed table that may be moved into one replica set.
 const GATHER_BYTES_MAX: i64 = 1 << 30;
-/// With fewer replica sets, a placed index saves its readers too little.
+/// The minimum number of replica sets for proposing an index placement. With fewer, reads would gain too little.
 const INDEX_SETS_MIN: usize = 6;
 
 /// Where a table's rows are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
     Home(u16),
-    /// With positions in the table's row key.
+    /// Hashed by the columns at these positions of the table's row key.
     Hash(Vec<usize>),
     RowId,
     Duplicate,
@@ -58,22 +58,22 @@ pub(super) struct Member {
     pub(super) table: Arc<Table>,
     pub(super) rows: f64,
     pub(super) present: Layout,
-    /// The layouts that it could be given, the hash of its whole key last. Empty if it cannot move.
+    /// The table's possible layouts. The last is the hash of its whole key. Empty if the table cannot move.
     pub(super) choices: Vec<Layout>,
-    /// The positions of the group's traces that use it.
+    /// The positions in [`Group::traces`] of the traces that use this table.
     pub(super) traces: Vec<usize>,
     /// The positions of its indexes in the group.
     pub(super) indexes: Range<usize>,
 }
 
-/// An index of a member whose entries lie with their rows unless it has a placement.
+/// An index of a table in a group. Its entries are stored with their rows, unless the index has its own placement.
 pub(super) struct MemberIndex {
     /// The position of its table in the group.
     pub(super) member: usize,
     pub(super) index: Index,
-    /// The rows that have one value in its first column.
+    /// The average number of rows per distinct value of the index's first column.
     pub(super) rows_per_value: f64,
-    /// The placements that it could be given, the hash first. Empty if a user has chosen one.
+    /// The index's possible placements. A hash placement comes first. Empty if a user has chosen one.
     pub(super) choices: Vec<IndexPlacement>,
 }
 
@@ -97,7 +97,8 @@ pub(super) struct Assignment {
     pub(super) indexes: Vec<Option<IndexPlacement>>,
 }
 
-/// The slot of one part of an access's key. Parts that were not recorded go with the last one that was.
+/// The slot of the value that an access gives for the key column at position `part`. A trace records only
+/// `KEY_COLUMNS_MAX` columns, so later columns use the slot of the last recorded one.
 pub(super) fn part_slot(access: &TracedAccess, part: usize) -> Option<u16> {
     access.key[part.min(KEY_COLUMNS_MAX - 1)]
 }
@@ -122,7 +123,7 @@ impl Group {
         })
     }
 
-    /// The fraction of a member's accesses that bind these parts of its key.
+    /// The fraction of a member's accesses that give values for the key columns at the positions `parts`.
     pub(super) fn share_binding(&self, member: usize, parts: &[usize]) -> f64 {
         let binds = |access| parts.iter().all(|part| part_slot(access, *part).is_some());
         let bound: f64 = self.accesses(member).filter(|(access, _)| binds(access)).map(|(_, weight)| weight).sum();
@@ -163,7 +164,8 @@ impl Group {
             choices.push(Layout::Duplicate);
         }
         let values = |part: &usize| estimates.columns.get(&table.columns[key[*part]].id).map_or(1.0, |it| it.distinct);
-        // A nearly empty table, such as a queue, shows nothing about its values. The traces still show a skew.
+        // The statistics of a nearly empty table, such as a queue, do not show how many distinct values it gets, so any
+        // key columns qualify. The traces would still reveal a skew.
         let spreads =
             |parts: &Vec<usize>| estimates.rows < needed || parts.iter().map(values).product::<f64>() >= needed;
         let columns = (0..key.len()).filter(|_| key.len() > 1).map(|part| vec![part]);
@@ -179,7 +181,7 @@ impl Group {
             return Vec::new();
         }
         let reads = || self.accesses(*member).filter_map(|(access, _)| access.index).filter(|it| it.id as usize == at);
-        // The set of a very common value would take more than its share of the writes.
+        // The replica set that stores a very common value would take more than its share of the writes.
         let spreads = index.keys[0].column().and_then(|id| estimates.columns.get(&id)).is_some_and(|column| {
             column.distinct >= VALUES_PER_SET * sets as f64
                 && column.most_common.first().is_none_or(|(_, share)| share * sets as f64 <= 1.0)
@@ -192,7 +194,7 @@ impl Group {
     }
 }
 
-/// Each table's group, named by the least id in it.
+/// Maps each table's id to its group, which is identified by the lowest table id in it.
 fn connect(traces: &[Trace]) -> BTreeMap<u32, u32> {
     let mut neighbors: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for pair in traces.iter().flat_map(|trace| trace.accesses.iter().map(|it| (trace.accesses[0].table, it.table))) {
@@ -209,7 +211,8 @@ fn connect(traces: &[Trace]) -> BTreeMap<u32, u32> {
     roots
 }
 
-/// The groups of `traces`, none of which is empty. `tables` has every table that they name.
+/// Splits `traces` into groups that share no table. No trace may be empty, and `tables` must contain every table that
+/// the traces use.
 pub(super) fn split(
     traces: Vec<Trace>,
     tables: &BTreeMap<u32, (Arc<Table>, Arc<TableStatistics>)>,

@@ -1,8 +1,9 @@
 //! Picks the layouts of each group, and then the replica sets of the groups that lie whole in one.
 //!
-//! Moving one table of a group rarely pays by itself, so the search changes one table or index at a time from three
-//! starts: the present layouts, one home, and the key column that the tables share, also with placed indexes. A change
-//! must gain clearly, so that noise in the sample proposes nothing, and advice that was followed is not reversed.
+//! Moving one table of a group rarely pays by itself, so the search changes one table or index at a time from each of
+//! three starting points: the present layouts, all tables in one home slot, and all tables hashed by the key column
+//! that they share. The last is tried with and without index placements. A change must gain clearly, so that noise in
+//! the sample proposes nothing, and advice that was followed is not reversed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,13 @@ use crate::cancel::yield_now;
 use crate::catalog::{HOME_SLOT, IndexPlacement, SLOTS};
 use crate::statistics::traces::Trace;
 
-/// A group with fewer traces stays as it is.
+/// The minimum number of traces that a group needs before any change is proposed for it.
 const TRACES_MIN: usize = 10;
 /// A proposal must lower the cost to this fraction.
 const GAIN: f64 = 0.8;
-/// A table stays as it is if that raises the cost by less than this factor.
+/// A table keeps its layout unless a change lowers the cost by at least this factor.
 const TOLERANCE: f64 = 1.02;
-/// A home stays in a replica set whose work is at most this multiple of the mean.
+/// A group's home slot is not moved out of a replica set whose work is at most this multiple of the mean.
 const IMBALANCE_MAX: f64 = 1.2;
 const ROUNDS_MAX: usize = 4;
 
@@ -80,7 +81,7 @@ impl<'a> Search<'a> {
         for _ in 0..ROUNDS_MAX {
             let mut has_changed = false;
             for (at, member) in self.group.members.iter().enumerate() {
-                // Indexes first: without their placements, a home may be better for the table.
+                // Indexes first: until they are placed, a home slot may look better for the table than hashing.
                 let indexes = member.indexes.clone().flat_map(|index| {
                     let choices = &self.group.indexes[index].choices;
                     let with_rows = (!choices.is_empty()).then_some(None);
@@ -127,8 +128,8 @@ fn common_slot(trace: &Trace) -> Option<u16> {
     tables.into_iter().max_by_key(|(_, count)| *count).map(|(slot, _)| slot)
 }
 
-/// Hashes each member by the key column that most often has its transaction's common value. A member without such a
-/// column is duplicated if it can be, and else hashed by its whole key.
+/// Hashes each member by the key column whose value most often falls into the [`common_slot`] of its trace. A member
+/// without such a column is duplicated if it can be, and else hashed by its whole key.
 fn by_common_column(group: &Group) -> Vec<Layout> {
     let common = Vec::from_iter(group.traces.iter().map(common_slot));
     let layouts = group.members.iter().enumerate().map(|(at, member)| {
@@ -176,7 +177,8 @@ fn whole_home(group: &Group, layouts: &[Layout]) -> Option<u16> {
     layouts[0].home().filter(|_| can_move && layouts.iter().all(|layout| *layout == layouts[0]))
 }
 
-/// A slot of a set. Groups get different slots, so that a later change of the replica sets can separate them.
+/// Picks a slot of replica set `set` as the group's home. Groups get different slots, so that a later change of the
+/// replica sets can separate them.
 fn slot_in(set: usize, group: &Group, sets: &ReplicaSets) -> u16 {
     let first = cost::mix(group.members[0].table.id.into(), 0) as u16 % SLOTS;
     (first..SLOTS).chain(0..first).find(|slot| sets.owner(*slot) == set).unwrap_or(HOME_SLOT)
@@ -195,7 +197,7 @@ fn balance_homes(groups: &[Group], proposals: &mut [Assignment], sets: &ReplicaS
         }
     }
     let limit = IMBALANCE_MAX * before.iter().sum::<f64>() / sets.count as f64;
-    // Large ones first. A finer order would let noise decide which of two similar groups moves.
+    // Groups with much work come first. A finer order would let noise decide which of two similar groups moves.
     homes.sort_by_key(|(_, _, work)| *work < limit / 2.0);
     homes.retain(|&(_, set, work)| {
         let stays = after[set] + work <= limit || after[set] == 0.0;

@@ -5,9 +5,10 @@
 //! not registered there, or if the gateway is presumed dead. That presumption can be wrong, so a writing transaction
 //! also reads the rows of its session's locks: nothing commits under a lock that was revoked.
 //!
-//! Lock functions only count, and do not wait. If a lock is unavailable, the statement fails, and the session retries
-//! it after acquiring the lock. Locks whose count is zero are released between statements. So a retry never takes a
-//! lock twice. A routine that has committed cannot be retried, and waits inside the function instead.
+//! The SQL lock and unlock functions change the session's hold count for a lock, and do not wait. If a lock is
+//! unavailable, the statement fails, and the session retries it after acquiring the lock. Locks whose count is zero are
+//! released between statements. So a retry never takes a lock twice. A routine that has committed cannot be retried,
+//! and waits inside the function instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -274,7 +275,8 @@ impl Coordination {
         self.check_rows(ReadMode::EXCLUSIVE, transaction).await
     }
 
-    /// The same check for read-only transactions, at most once a second. A check that cannot complete is ignored.
+    /// Like [`Self::check_locks`], but for read-only transactions, and at most once a second. A check that cannot
+    /// complete is ignored.
     pub(super) async fn check_locks_periodically(&self) -> Result<(), Error> {
         let now = self.timer.now().timestamp();
         if std::mem::replace(&mut self.state().locks.checked_at, now) == now {

@@ -57,13 +57,14 @@ impl Coordination {
 
     async fn read_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
         let mut transaction = self.begin()?;
-        // Any replica set that responds has the row.
+        // The row is duplicated in every replica set, so any set that responds can serve the read.
         transaction.statement().declare(Declarations { allows_partial: Some(true), ..Default::default() });
         let all = SystemRow::defaults().read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| all.unwrap_or_default())
     }
 
-    /// Sets or removes a default for one role or for all. Without a `name`, removes all that the user may change.
+    /// Sets or removes a default for one role or for all. Without a `name`, removes all settings that the user may
+    /// change.
     pub(crate) async fn change_default(
         &self,
         role: Option<&str>,

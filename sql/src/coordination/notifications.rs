@@ -26,12 +26,13 @@ const RING_BATCHES: u64 = 16_384;
 const BATCH_BYTES: usize = 32 << 10;
 /// Batches that a listener reads at once.
 const BATCHES_AT_ONCE: u64 = 128;
-/// PostgreSQL's limit.
+/// The maximum size of a payload, as in PostgreSQL.
 const PAYLOAD_BYTES_MAX: usize = 7999;
 /// The maximum size of one transaction's notifications, a small part of the ring.
 const OUTBOX_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of channels that a sender names when it wakes listeners, and that one session listens on.
+/// The maximum number of channels that a sender names when it wakes listeners. With more, it wakes all listeners.
 const NAMED_CHANNELS_MAX: usize = 100;
+/// The maximum number of channels that one session listens on.
 const CHANNELS_MAX: usize = 100_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -54,7 +55,7 @@ impl Notification {
 
 enum Subscription {
     Listen(String),
-    /// `None` for all.
+    /// Stops listening on one channel, or on all channels if `None`.
     Unlisten(Option<String>),
 }
 

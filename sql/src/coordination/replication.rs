@@ -19,12 +19,13 @@ use crate::storage::HistoricalSnapshot;
 use crate::storage::changes::Entry;
 use crate::value::{Row, Value};
 
-/// How long a session tries to drop its own slots. Maintenance removes them once it has ended.
+/// How long a session tries to drop its own slots. Maintenance removes any that remain after the session has ended.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct SlotState {
-    /// The current attempt's calls with lasting effects, and those of earlier attempts that it has not replayed yet.
+    /// The calls with lasting effects that the statement's current attempt has made, with their results. `to_replay`
+    /// has the calls of earlier attempts that the current attempt has not made again yet.
     done: Vec<(ReplicationCall, Vec<Row>)>,
     to_replay: VecDeque<(ReplicationCall, Vec<Row>)>,
     /// The creation of a slot has begun, and has not succeeded.
@@ -38,7 +39,7 @@ impl SlotState {
     }
 }
 
-/// 42501 unless a user may use slots.
+/// Fails with 42501 unless the user may use replication slots.
 pub(crate) fn require_replication(rights: &Rights) -> Result<(), Error> {
     if rights.replicates() {
         Ok(())
@@ -60,8 +61,8 @@ impl Coordination {
         }
     }
 
-    /// Creates a slot, and returns its start and a snapshot at that point. `has_written` refers to the session's open
-    /// transaction, which the creation would wait for.
+    /// Creates a slot, and returns its start and a snapshot at that point. Fails if the session's open transaction
+    /// `has_written`, because creating the slot would wait for that transaction.
     pub(crate) async fn create_slot(
         &self,
         name: &str,

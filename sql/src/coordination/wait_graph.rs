@@ -28,11 +28,12 @@ async fn all_sessions(gateways: &dyn Gateways) -> BTreeMap<SessionToken, Session
     sessions.map(|session| (session.token, session)).collect()
 }
 
-/// Pairs of transaction ids: each that waits for an advisory lock, with each that it waits for, even indirectly.
+/// Returns pairs of transaction ids `(waiter, holder)`, where the waiter waits for an advisory lock and is blocked by
+/// the holder, directly or indirectly.
 pub async fn advisory_waits(gateways: &dyn Gateways) -> Vec<(u64, u64)> {
     let (graph, mut waits) = (WaitGraph { sessions: all_sessions(gateways).await, lock_waits: Vec::new() }, Vec::new());
     for waiter in graph.sessions.values().filter(|it| it.transaction != 0 && it.waiting_for.is_some()) {
-        // The sessions in between may have no transaction.
+        // Follow indirect waits too, because a session in the middle of a chain may have no transaction.
         let holders = reachable(graph.blockers(waiter.token), |token| graph.blockers(token));
         let transactions = holders.iter().map(|token| graph.sessions[token].transaction).filter(|id| *id != 0);
         waits.extend(transactions.map(|holder| (waiter.transaction, holder)));
@@ -90,9 +91,9 @@ impl WaitGraph {
         waiter.flat_map(|waiter| self.blockers(waiter.token)).map(|token| self.sessions[&token].process_id).collect()
     }
 
-    /// The process id of the next session in a cycle whose victim is the session with this token. Of the sessions in a
-    /// cycle that wait for advisory locks, the victim has the highest token. A cycle through a queued DDL lock needs no
-    /// victim, because the waiter passes that lock.
+    /// If the session with this token is the victim of a deadlock, returns the process id of the next session in the
+    /// cycle. Of the sessions in a cycle that wait for advisory locks, the victim has the highest token. A cycle
+    /// through a queued DDL lock needs no victim, because the waiter moves ahead of that lock in the queue.
     pub(super) fn find_deadlock(mut self, token: SessionToken) -> Option<i32> {
         self.lock_waits.retain(|wait| !wait.is_queued);
         let ranks_lower = |other: SessionToken| other < token || self.sessions[&other].waiting_for.is_none();

@@ -103,7 +103,7 @@ pub(crate) struct SessionState {
     has_temporary: AtomicBool,
     /// Whether an earlier statement of the transaction has written, or has taken locks that DDL waits for.
     pub holds_tables: AtomicBool,
-    /// The version of the rows that the transaction writes; zero until it needs one.
+    /// The `xmin` of the rows that the transaction writes; zero until it is first needed.
     xmin: AtomicU32,
     /// False while the following fields are empty, so that most transactions need not lock them.
     has_transaction_state: AtomicBool,
@@ -147,8 +147,8 @@ impl SessionState {
         Spool::new(self.cursor_space.get_or_init(|| SpoolSpace::new(self.scratch.clone(), self.work_memory)))
     }
 
-    /// Whether the session has tried to create a temporary object. Its transactions are then wrapped for temporary
-    /// tables.
+    /// Whether the session has tried to create a temporary object. Its transactions then get a wrapper that handles
+    /// temporary tables.
     pub(crate) fn has_temporary(&self) -> bool {
         self.has_temporary.load(Ordering::Relaxed)
     }
@@ -519,7 +519,7 @@ impl CatalogInfo for StatementContext {
     fn relation_is_visible(&self, oid: u32) -> Option<bool> {
         let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
         let found = virtual_tables::resolve(&self.catalog, &self.search_path().ok()?, None, &name);
-        // Primary keys of one schema may share a name, so the schema decides.
+        // Compare schemas instead of OIDs, because primary keys in one schema may share a name.
         let found = found.and_then(|found| virtual_tables::relation_name(&self.catalog, found.oid()));
         Some(found.is_some_and(|(found, _)| found == schema))
     }
@@ -643,7 +643,7 @@ impl StatementContext {
         self.nesting.trigger_depth
     }
 
-    /// Changes the settings for the rest of the top-level statement, and for the session if that succeeds.
+    /// Changes the settings for the rest of the top-level statement, and for the session if that statement succeeds.
     pub(super) fn change_settings(
         &self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
@@ -711,7 +711,8 @@ impl StatementContext {
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };
         // The right to write a table includes the use of its identity sequences.
         let fills = |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
-        // A historical transaction has an old catalog, but current privileges apply. It has just refreshed the cache.
+        // A historical transaction has an old catalog, but current privileges apply. The cached catalog has them,
+        // because the transaction has just refreshed it.
         let newer = Some(self.database.cached_catalog())
             .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
@@ -745,7 +746,8 @@ impl StatementContext {
         self.session_state.deferred()
     }
 
-    /// The `wanted` columns of a system table, for the selected objects or for all. Some tables [wait](waits).
+    /// The `wanted` columns of a system table, for the selected objects or for all. Some system tables have to
+    /// [wait for other instances](waits).
     pub(super) fn virtual_rows(
         &self,
         table: &VirtualTable,

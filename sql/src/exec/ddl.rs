@@ -150,14 +150,14 @@ pub(crate) async fn run(
 }
 
 struct Editor<'a> {
-    /// Its catalog includes the edits so far.
+    /// The statement's context. Its catalog includes the edits so far.
     context: StatementContext,
     rights: Arc<Rights>,
     /// The semantics that new objects record.
     semantics: Semantics,
     transaction: &'a mut dyn Transaction,
     notices: &'a mut Vec<Notice>,
-    /// The stamp of the catalog that the transaction has.
+    /// The [`Catalog::stamp`] of the transaction's catalog. If the edited catalog has another, it must be published.
     published: u64,
     /// The statement is its whole transaction.
     single_statement: bool,
@@ -171,7 +171,7 @@ impl Editor<'_> {
         self.context.catalog.clone()
     }
 
-    /// An editable copy of a table, or of the shape of a type.
+    /// An editable copy of a table, or of a type's *shape*: the [`Table`] that holds its attributes and constraints.
     fn table(&self, id: u32) -> Table {
         self.context.catalog.object(id).and_then(Object::shape).expect("ids come from this catalog").clone()
     }
@@ -183,7 +183,8 @@ impl Editor<'_> {
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
         let old = self.context.catalog.table_by_id(table.id);
         if let Some(old) = old.filter(|old| self.cancels_move(old)) {
-            // Cancelling waits for the writers, which a change of privileges or comments must not do.
+            // Cancelling the table's automatic move waits for its writers, which a change of privileges or comments
+            // must not do.
             if **old != (Table { acl: old.acl.clone(), comments: old.comments.clone(), ..table.clone() }) {
                 table.shadow_table.take_if(|shadow_table| shadow_table.is_automatic());
             }
@@ -294,7 +295,8 @@ impl Editor<'_> {
         Ok(snapshot)
     }
 
-    /// As [`Self::snapshot`], but also in a block that has changed neither rows nor this table so far.
+    /// As [`Self::snapshot`], but also available in a transaction block that has changed neither rows nor this table so
+    /// far.
     async fn snapshot_of(&mut self, table: u32) -> Result<Option<Box<dyn Transaction>>, Error> {
         if self.single_statement || self.transaction.has_written() {
             return self.snapshot();
@@ -314,7 +316,7 @@ impl Editor<'_> {
         self.notice("00000", format!("{feature} has no effect, and is not kept"));
     }
 
-    /// Turns the error for a missing object into a notice, if IF EXISTS was `written`.
+    /// Turns the error for a missing object into a notice, if the statement has IF EXISTS (`written`).
     fn if_exists<T>(&mut self, written: bool, found: Result<T, Error>) -> Result<Option<T>, Error> {
         match found {
             Err(error) if written && error.code != SqlState::INSUFFICIENT_PRIVILEGE => {

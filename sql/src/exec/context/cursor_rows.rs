@@ -47,7 +47,7 @@ impl CursorRows {
         }
     }
 
-    /// Whether a later statement than this one has changed the row.
+    /// Whether a statement with a higher number than `statement` has changed the row.
     pub(crate) fn is_changed_after(&self, statement: u64, key: &[u8]) -> bool {
         self.changes().get(key).and_then(|statements| statements.last()).is_some_and(|last| *last > statement)
     }

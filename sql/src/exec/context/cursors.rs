@@ -71,11 +71,12 @@ struct Cursor {
     columns: Arc<[Column]>,
     /// Each row has its columns, followed by the keys of the stored rows that it was made of.
     rows: Arc<Vec<Row>>,
-    /// Set if its rows are computed on demand. Checkpoints share it, since a query cannot be rewound.
+    /// Set if the cursor's rows are computed on demand. The copies of the cursor that are saved for a retry share this
+    /// state, because a query cannot be rewound.
     lazy: Option<Arc<Mutex<LazyRows>>>,
     /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
     position: usize,
-    /// The position at which another row got the key of the current one.
+    /// The cursor's position at the time when another row took over the key of its current row.
     replaced_at: Option<usize>,
     may_scroll: bool,
     /// The number of savepoints made before it was opened.
@@ -85,19 +86,21 @@ struct Cursor {
 /// The query of a cursor that computes its rows on demand.
 #[derive(Default)]
 struct LazyRows {
-    /// `None` at the end, while it runs, and after an error. Its type is erased because it belongs to a higher layer.
+    /// The suspended query. `None` after its last row, while it runs, and after an error. Its type is erased because it
+    /// belongs to a higher layer.
     query: Option<Box<dyn Any + Send>>,
     is_complete: bool,
     /// All rows so far, including those of attempts that were retried.
     rows: Vec<Row>,
     /// The value of `State::writes` when the query last resumed.
     writes_before: u64,
-    /// The number of rows after the last batch whose functions wrote. A retry undoes such writes.
+    /// The length of `rows` after the last batch during which the query's functions wrote data. A retry undoes such
+    /// writes.
     written_until: usize,
 }
 
 impl Cursor {
-    /// The number of rows that have yet to be computed before it can move.
+    /// The number of rows that have yet to be computed before the cursor can make this movement.
     fn rows_missing(&self, movement: CursorMove) -> usize {
         let from = self.position as i128;
         let target = match movement {
@@ -110,7 +113,8 @@ impl Cursor {
         usize::try_from((target - self.rows.len() as i128).max(0)).unwrap_or(usize::MAX)
     }
 
-    /// Returns the indexes of the rows that it passes. A jump passes only the row that it lands on.
+    /// Moves the cursor, and returns the indexes of the rows that it passes. A jump passes only the row that it lands
+    /// on.
     fn advance(&mut self, movement: CursorMove) -> Result<Range<usize>, Error> {
         let (from, after_last) = (self.position as i128, self.rows.len() as i128 + 1);
         let target = match movement {
@@ -192,7 +196,8 @@ impl RoutineState {
         cursor
     }
 
-    /// The key of the row of `table`, or of a table below it, that a cursor is on. Errors: 34000, 24000.
+    /// The key of the row of `table`, or of one of its partitions or child tables, that a cursor is on. Errors: 34000,
+    /// 24000.
     pub(crate) fn cursor_key(&self, name: &str, table: &Table, catalog: &Catalog) -> Result<Arc<[u8]>, Error> {
         let invalid = |state: &str| Error::new(SqlState::new("24000"), format!("cursor \"{name}\" {state}"));
         let position = self.state().cursors.position(name)?;

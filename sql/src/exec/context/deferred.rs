@@ -8,7 +8,8 @@ use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Timing, TriggerEvent};
 use crate::value::Row;
 
-/// Beyond this many pending values, each statement checks its own at once and queues only those without a parent.
+/// Beyond this many pending values, each statement checks its own values at once, and queues only those that have no
+/// parent row.
 const UNCHECKED_MAX: usize = 65_536;
 
 /// The modes chosen by SET CONSTRAINTS; `true` is DEFERRED.
@@ -38,7 +39,8 @@ pub(crate) struct Deferred {
     pending: Vec<Pending>,
     /// The number of events plus the number of values in checks.
     size: usize,
-    /// Indexes into `pending`. Each is either here or in `cleared`, which is in the order of completion.
+    /// The indexes of the entries of `pending` that are not completed yet. All other indexes are in `cleared`, in the
+    /// order of completion.
     open: BTreeSet<usize>,
     cleared: Vec<usize>,
 }
@@ -120,10 +122,11 @@ impl Deferred {
         Some((at, event))
     }
 
-    /// Returns to the state at the start of a transaction. Most transactions never leave it.
+    /// Returns to the state at the start of a transaction. Most transactions never change that state.
     pub(crate) fn reset(&mut self) {
         let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, cleared: _ } = self;
-        // The other fields describe `pending`, whose memory a rollback to a savepoint keeps.
+        // The ignored fields change only together with `pending`. Test its capacity instead of its length, because a
+        // rollback to a savepoint can empty it without freeing its memory.
         if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
             *self = Deferred::default();
         }

@@ -1,9 +1,9 @@
 //! Hides the writes of routines from the statements that are in progress around them.
 //!
 //! Each statement that calls routines, and each suspended query, has a read point. It reads as of a [`WriteMark`],
-//! which hides the transaction's later writes. A mark keeps writes from being staged, so a point takes one only when a
-//! routine is about to write a table that its statement reads. A statement whose routines may read its own writes takes
-//! the mark at once instead.
+//! which hides the transaction's later writes. A mark keeps buffered writes from being staged (sent to their replica
+//! sets before the commit), so a read point takes a mark only when a routine is about to write a table that its
+//! statement reads. A statement whose routines may read its own writes takes the mark at once instead.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::plan::Plan;
 use crate::storage::{Transaction, WriteMark};
 
-/// The point of its transaction as of which a statement reads.
+/// Determines which of its transaction's own writes a statement sees.
 pub(crate) struct ReadPoint {
     plan: Arc<Plan>,
     watch: Mutex<Watch>,
@@ -24,9 +24,9 @@ pub(crate) struct ReadPoint {
 
 #[derive(Clone, Copy)]
 enum Watch {
-    /// No routine has written its tables yet.
+    /// No routine has written the statement's tables yet.
     Unmarked,
-    /// With the number of savepoints made before the mark.
+    /// The statement reads as of this mark. The number counts the savepoints that were made before the mark.
     Marked(WriteMark, u64),
     /// The statement needs no such mark. The point only records that its tables are in use.
     Off,
@@ -86,7 +86,7 @@ impl ReadPoint {
             ids.extend(plan.shared_storage.iter().flatten());
             return ids;
         }
-        // These interleave their reads, calls and writes only under a mark.
+        // These statements need a mark in order to interleave their reads, routine calls and writes row by row.
         let is_row_by_row = match &plan.body {
             Body::Insert(insert) => insert.reads_target && insert.has_calls(),
             Body::Change(change) => change.any_call_outside_assignments(|_| true),

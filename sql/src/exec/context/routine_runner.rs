@@ -30,7 +30,7 @@ pub(crate) struct TriggerCall<'a> {
 ///
 /// Each method that takes a transaction runs the routine's statements in it, nested in the `caller`'s statement.
 pub(crate) trait RoutineRunner: Sync {
-    /// Runs a function or a procedure. Returns its value, or the rows of a set.
+    /// Runs a function or a procedure. Returns its value, or the rows of a set-returning function.
     fn call<'a>(
         &self,
         call: &'a RoutineCall,

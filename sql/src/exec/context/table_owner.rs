@@ -12,8 +12,8 @@ use crate::context::SessionInfo as _;
 use crate::error::Error;
 
 impl StatementContext {
-    /// The context for the indexes and checks of `table`, whose functions are those of `catalog`. Its changes of
-    /// settings do not reach the session.
+    /// The context for evaluating the index expressions and checks of `table` as its owner. Functions are looked up in
+    /// `catalog`. Settings that they change do not affect the session.
     pub(crate) fn for_table(&self, table: &Table, catalog: &Arc<Catalog>) -> Result<Cow<'_, Self>, Error> {
         if !catalog.has_routines() {
             return Ok(Cow::Borrowed(self));

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::settings::Mark;
 
-/// The transactions of one top-level CALL or DO that may end them.
+/// The successive transactions of one top-level CALL or DO that may run COMMIT or ROLLBACK.
 pub(crate) struct TransactionChain {
     /// The cell through which the session publishes the id of its transaction.
     pub id: Arc<AtomicU64>,
@@ -18,7 +18,7 @@ pub(crate) struct TransactionChain {
 }
 
 pub(crate) struct ChainState {
-    /// The number of transactions that have been replaced.
+    /// The number of transactions that the statement has committed or rolled back.
     pub ended: u64,
     /// `now()` of the current transaction; `None` in the first.
     pub began: Option<i64>,

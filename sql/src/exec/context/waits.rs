@@ -1,6 +1,6 @@
 //! Lets built-in functions and system tables wait for other instances without holding a thread.
 //!
-//! Both are synchronous code, which asks its context for such a value through [`StatementContext::awaited`]. The
+//! Both are synchronous code, which requests a value from other instances through [`StatementContext::awaited`]. The
 //! executor runs that code as an *attempt*, which must have no other effects:
 //!
 //! ```text

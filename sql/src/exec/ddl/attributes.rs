@@ -70,7 +70,8 @@ impl Editor<'_> {
         // An SQL-standard body names attributes in its text, and must keep its meaning.
         let (after, renames) = (self.catalog(), matches!(changes, [AttributeChange::Rename { .. }]));
         for routine in affected.iter().filter_map(|id| after.routine(*id)) {
-            // An attribute of a function in FROM would hide the parameter.
+            // If the body calls a function in FROM that returns this type, a new attribute would hide a parameter of
+            // the same name.
             let is_parameter = |name: &String| routine.parameters.iter().any(|it| it.name.as_ref() == Some(name));
             let statements = match &routine.body {
                 RoutineBody::Text(text) | RoutineBody::Return(text) => std::slice::from_ref(text),
@@ -96,8 +97,8 @@ impl Editor<'_> {
             .with_hint("Create a new type and change the dependent object to use it, or drop that object first.")
     }
 
-    /// The ids of a type and of the types and routines that use it, directly or not. 0A000 if a relation or an
-    /// expression of a domain does.
+    /// The ids of a type and of the types and routines that use it, directly or not. Fails with 0A000 if a relation, or
+    /// a domain's check or default, uses the type.
     fn require_unstored(&self, shape: &Table) -> Result<BTreeSet<u32>, Error> {
         let catalog = &self.context.catalog;
         let (mut found, mut unvisited) = (BTreeSet::from([shape.id]), vec![shape.id]);

@@ -1,8 +1,8 @@
 //! The collations of columns, and of the keys of indexes and range partitions.
 //!
-//! In a database with a default collation, a key follows the collation of its column or expression. In any other it is
-//! in byte order unless its definition has COLLATE. Rows are always stored in the byte order of their primary key, so a
-//! collated primary key has an index of its own.
+//! In a database with a default collation, a key follows the collation of its column or expression. In other databases,
+//! a key is in byte order unless its definition has COLLATE. Rows are always stored in the byte order of their primary
+//! key, so a collated primary key has an index of its own.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::parse::is_byte_order;
 use crate::types::Type;
 
 impl Editor<'_> {
-    /// The collation to record for a column: the one that is written, or else that of its domain.
+    /// The collation to record for a column: the one in its COLLATE clause, or else that of its domain.
     pub(super) fn column_collation(
         &self,
         written: Option<&str>,

@@ -136,7 +136,8 @@ impl Editor<'_> {
     /// the marker has stayed in the comment until now.
     pub(super) async fn apply_hash_marker(&mut self, table: &mut Table) -> Result<(), Error> {
         let Some(comment) = table.comments.get(&Part::Whole).cloned() else { return Ok(()) };
-        // A table that has a marker of its own was dumped with that one last, so the comment is the user's text.
+        // A dump puts the table's real marker last. If that marker has been applied already (DUPLICATE or HOME), the
+        // rest of the comment is the user's text, even if it looks like a marker.
         if table.distribution == Distribution::Duplicate || has_home_marker(table) || !awaits_key(table, &comment) {
             return Ok(());
         }

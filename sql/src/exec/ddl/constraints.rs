@@ -63,15 +63,16 @@ fn adoptable_index(table: &Table, name: &str) -> Result<usize, Error> {
 }
 
 impl Editor<'_> {
-    /// The id of the column whose NOT NULL constraint a name means. Only a database that reports version 18 has these.
+    /// The id of the column whose NOT NULL constraint is called `name`. Such constraints are found by name only if
+    /// `quorate.postgres_version` is 18.
     pub(super) fn not_null_column(&self, table: &Table, name: &str) -> Option<usize> {
         let may_be_meant = self.context.settings.reports_18() && table.constraint(name).is_none();
         let found = table.not_null_constraints().find(|constraint| may_be_meant && constraint.name() == name)?;
         found.columns(table).pop()
     }
 
-    /// The `operations` with each NOT NULL constraint that they add or drop also set or dropped at its column, which
-    /// partitions and children then follow. `None` if there is none.
+    /// Rewrites `operations` so that adding or dropping a NOT NULL constraint runs SET or DROP NOT NULL on its column,
+    /// which is propagated to partitions and child tables. `None` if no operation adds or drops such a constraint.
     pub(super) fn not_null_constraints_as_columns(
         &self,
         name: &TableName,
@@ -102,7 +103,7 @@ impl Editor<'_> {
         }
         // In PostgreSQL 15 the name of a NOT NULL constraint need not be unique.
         if let Some(name) = name.filter(|_| !matches!(definition.rule, Rule::NotNull(_))) {
-            // Primary keys may share their names, as they could before there were other indexes.
+            // Primary keys are exempt: they may share a name, as they could before Quorate had other indexes.
             if let Rule::Unique(_) | Rule::Exclude(..) | Rule::TemporalKey { .. } = definition.rule {
                 self.is_name_available(&table.schema, name, false)?;
             }
@@ -283,8 +284,8 @@ impl Editor<'_> {
             is_unenforced,
         };
         self.edit(child.id, |child| child.foreign_keys.push(key))?;
-        // The anchor is added only now, so that both tables are locked at once. A writer of the child may need the
-        // parent next.
+        // Add the anchor index only after both tables have been edited, so that both are locked at once. A transaction
+        // that is writing the child table may need the parent table next.
         if let Some(anchor) = anchor {
             self.add_index(self.table(parent.id), anchor).await?;
         }
@@ -359,7 +360,8 @@ impl Editor<'_> {
         }
         if let Constraint::Foreign(key) = constraint {
             let parent = self.table(key.parent);
-            // DDL locks come first: their holder needs the lock on the parent's row for its commit.
+            // Take the DDL locks before blocking the writers. Another transaction that holds a DDL lock needs the lock
+            // on the parent table's catalog row in order to commit.
             self.publish().await?;
             self.transaction.table_locks().block_writers(&parent).await?;
             for partition in self.catalog().descendants_of(&parent) {

@@ -75,7 +75,8 @@ async fn insert_all(
 ) -> Result<u64, Error> {
     let source = InsertSource::Query(Box::new(query.clone()), (0..query.columns.len()).map(Expr::Column).collect());
     let mut target = context.binder().target(table.clone())?;
-    // The values have their domains already, although an outer join or a NOT VALID check may let them violate those.
+    // Skip the domain checks. The query's values already have their domain types, and may legitimately violate the
+    // constraints because of an outer join or a NOT VALID check.
     Arc::get_mut(&mut target).ok_or_else(|| Error::internal("a new target is shared"))?.domain_checks.clear();
     let plan = InsertPlan { target, source, reads_target: false, upsert: None, checks: Vec::new(), returning: None };
     Ok(insert(&plan, run, transaction, None).await?.count)

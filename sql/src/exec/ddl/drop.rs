@@ -19,7 +19,7 @@ pub(super) fn required(dropped: &str, by: &str) -> Error {
 }
 
 impl Editor<'_> {
-    /// An object or a part as messages about dependencies name it.
+    /// Describes an object, or a part of one such as a column, for messages about dependencies.
     pub(super) fn describe(&self, Address { object, part }: Address) -> String {
         let catalog = &self.context.catalog;
         let relation = |kind: &str, oid| format!("{kind} {}", self.context.relation_name(oid).unwrap_or_default());
@@ -145,7 +145,7 @@ impl Editor<'_> {
         self.drop_all(dropped, cascade)
     }
 
-    /// Drops objects together with the parts of others, except for columns, that depend on them.
+    /// Drops objects, and the parts of other objects that depend on them. Dependent columns are not dropped here.
     fn drop_all(&mut self, dropped: BTreeSet<u32>, cascade: bool) -> Result<(), Error> {
         let (catalog, mut parts) = (self.catalog(), BTreeSet::new());
         for id in &dropped {
@@ -175,7 +175,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The named objects, and all that depend on them as a whole.
+    /// The named objects, and all objects that depend on them and must be dropped entirely.
     fn objects_to_drop(&mut self, named: &[u32], cascade: bool) -> Result<BTreeSet<u32>, Error> {
         let catalog = self.catalog();
         let (mut dropped, mut unvisited) = (BTreeSet::from_iter(named.iter().copied()), named.to_vec());
@@ -263,13 +263,14 @@ impl Editor<'_> {
     }
 
     pub(super) fn drop_index(&mut self, table: u32, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
-        // Users and the dependency graph know an anchor as the index of the primary key.
+        // An anchor index (`Role::Anchor`) is hidden. To users and in the dependency graph, it is the primary key's
+        // index.
         let is_anchor = self.table(table).index(id).is_some_and(|index| index.role == Role::Anchor);
         self.drop_dependents_of_index(table, if is_anchor { oids::index(table) } else { id }, dropped, cascade)?;
         self.edit(table, |table| table.indexes.retain(|index| index.id != id))
     }
 
-    /// The rows get hidden ids.
+    /// Drops the primary key, and rewrites the table with hidden row ids as its key.
     async fn drop_primary_key(&mut self, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
         if let Some(index) =
             self.table(id).indexes.iter().find(|index| matches!(index.role, Role::Primary | Role::Anchor))

@@ -1,7 +1,7 @@
 //! GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
 //!
-//! An owner, a member of it and a superuser act as the owner. Any other role can grant and revoke only the privileges
-//! for which it has a grant option.
+//! The owning role, its members and superusers all act as the object's owner. Any other role can grant and revoke only
+//! the privileges for which it has a grant option.
 
 use quorate_levels::Feature;
 
@@ -18,7 +18,8 @@ fn invalid_grant(message: &str) -> Error {
     Error::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
 
-/// Applies the `changes` of a statement. Before `has_withheld`, an owner keeps all its privileges.
+/// Applies the `changes` of a statement. Unless `has_withheld` is set (see `Feature::WithheldPrivileges`), the owner
+/// keeps all its privileges.
 fn apply(acl: &mut Acl, grant: &Grant, changes: &[AclItem], has_withheld: bool) {
     for change in changes {
         if grant.is_grant {
@@ -87,7 +88,7 @@ impl Editor<'_> {
         let count = |role: &&String| -> usize {
             changes.iter().map(|it| acl.grantable_by(role, it.column).intersection(wanted(it)).names().count()).sum()
         };
-        // Among equals the last wins, which is the user itself.
+        // The grantor is the role with the most matching grant options. In a tie the last wins, so the user comes last.
         let grantor = rights.inherited.iter().chain([&rights.user]).max_by_key(count).unwrap_or(&rights.user).clone();
         let mut is_partial = false;
         for change in changes.iter_mut() {
@@ -190,13 +191,15 @@ impl Editor<'_> {
         owners: &[RoleName],
         schemas: &[String],
     ) -> Result<(), Error> {
-        // Earlier releases accept this, and have no schemas for it to apply to.
+        // Until the upgrade is finalized, ignore the statement. Earlier releases accept it too, and have no schemas to
+        // which it could apply.
         if matches!(kind, ObjectKind::Schema | ObjectKind::Function) && !self.has_descriptors() {
             return Ok(());
         }
         let changes = self.requested(grant, kind, None)?;
         let mut owners = owners.iter().map(|owner| self.rights.as_owner(owner)).collect::<Result<Vec<_>, _>>()?;
-        // The defaults of the open grid hold for every superuser.
+        // Default privileges that were set while the grid was open (not yet secured) have no owner, and apply to every
+        // superuser. So revoke from those too.
         let is_superuser = |owner: &String| self.rights.for_role(owner).is_ok_and(|rights| rights.is_superuser);
         if !grant.is_grant && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
             owners.push(None);

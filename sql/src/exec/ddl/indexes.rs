@@ -145,7 +145,7 @@ impl Editor<'_> {
                 self.key_collation(table, &part.indexed, &part.order)?.filter(|_| is_ordered && !is_bytewise);
         }
         super::exclusions::check_operators(&index)?;
-        // The values of these parts are never encoded as keys.
+        // An inverted index splits the values of these columns into terms, so the values are never encoded as keys.
         let is_split =
             |part: &IndexKey| index.is_inverted() && matches!(index.term_kind(part), None | Some(TermKind::Lexemes));
         check_key_types(
@@ -173,7 +173,8 @@ impl Editor<'_> {
             check_method(index)?;
             index.keys.iter().map(|part| class(index.method.kind, part)).collect::<Result<Vec<_>, Error>>()
         };
-        // Released versions take `USING hash` for btree, so every btree definition stays valid with it.
+        // Released versions treat `USING hash` as btree, so every valid btree definition must stay valid with
+        // `USING hash`.
         if index.method.kind == AccessMethod::Hash && (!self.has_descriptors() || classes(index).is_err()) {
             index.method = Default::default();
         }
@@ -255,7 +256,7 @@ impl Editor<'_> {
         let id = one.as_ref().map_or_else(|| self.find_stored_table(name), |(table, _)| Ok(table.id))?;
         for (at, old) in self.table(id).indexes.into_iter().enumerate() {
             let is_named = |one: &Index| one.id == old.id || (one.is_row_index() && old.role == Role::Anchor);
-            // A replacement is left to its build, which is what removes it from the table.
+            // Skip an index that is being built to replace another, because its online build removes it from the table.
             if old.replaces.is_none() && one.as_ref().is_none_or(|(_, one)| is_named(one)) {
                 let mut index = Index { building: false, ..old };
                 index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);

@@ -108,7 +108,8 @@ impl Editor<'_> {
         let (inherited, mut seen) = (merged.len(), BTreeSet::new());
         for (written, new) in own.into_iter().enumerate() {
             let at = merged[..inherited].iter().position(|known| known.name == new.name);
-            // A name that is written twice is left for the table to refuse.
+            // A column that the statement lists twice is not merged again, so that creating the table reports the
+            // duplicate.
             let Some(at) = at.filter(|_| seen.insert(new.name.clone())) else {
                 merged.push(new);
                 continue;
@@ -144,7 +145,7 @@ impl Editor<'_> {
             let nonlocal = table.columns.iter().filter(|column| !local_columns.contains(&column.name));
             table.inheritance.nonlocal_columns = nonlocal.map(|column| column.id as u32).collect();
         })?;
-        // An enforced check also stands for an equal one that is not, so it comes first.
+        // Enforced checks come first, because an enforced check also satisfies an equal NOT ENFORCED check.
         let mut checks = Vec::from_iter(parents.iter().flat_map(|parent| parent.inheritable_checks()));
         checks.sort_by_key(|check| check.is_unenforced);
         for check in checks {
@@ -193,7 +194,8 @@ impl Editor<'_> {
     }
 
     fn link_to_parent(&mut self, id: u32, parent: &Table) -> Result<(), Error> {
-        // The commit drops such a table without DDL, which would leave the other with a dangling link.
+        // The commit drops an ON COMMIT DROP table without DDL, which would leave a dangling link in its parent or
+        // child.
         if [id, parent.id].into_iter().any(|id| self.context.session_state.temporary.on_commit(id) == OnCommit::Drop) {
             return Err(Error::unsupported("inheritance with ON COMMIT DROP", "Drop the table yourself."));
         }
@@ -252,7 +254,7 @@ impl Editor<'_> {
         self.adopt_orphaned_parts(id)
     }
 
-    /// Makes the columns and checks that no parent has any longer the table's own.
+    /// Marks inherited columns and checks as local to the table if none of its parents has them any longer.
     fn adopt_orphaned_parts(&mut self, id: u32) -> Result<(), Error> {
         let (catalog, old) = (self.catalog(), self.table(id));
         self.edit(id, |table| {

@@ -25,7 +25,8 @@ pub(super) fn require_unused_constraint_name(table: &Table, name: &str) -> Resul
     if table.constraint(name).is_some() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
 }
 
-/// Rewrites the expressions of a table that is about to get a column of its own name, which will hide the whole row.
+/// Rewrites the whole-row references in a table's expressions. Call it before adding a column with the same name as the
+/// table, because that name will then refer to the column.
 pub(super) fn expand_whole_row_references(table: &mut Table) {
     let name = table.name.clone();
     for (_, text) in table.expressions_mut().filter(|(kind, _)| *kind != ExpressionKind::TriggerCondition) {

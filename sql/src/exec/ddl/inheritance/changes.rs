@@ -176,8 +176,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Gives the tables below a changed one the columns, NOT NULL constraints and checks that they lack, and takes
-    /// dropped checks from those that have no other reason to keep them.
+    /// Gives the tables below a changed one the columns, NOT NULL constraints and checks that they lack, and removes a
+    /// dropped check from each descendant that neither defines it locally nor inherits it from another parent.
     async fn update_children(&mut self, id: u32, changes: &Changes<'_>) -> Result<(), Error> {
         let mut pending = vec![id];
         while let Some(id) = pending.pop() {

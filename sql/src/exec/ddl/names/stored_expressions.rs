@@ -1,7 +1,7 @@
 //! Keeps the meaning of stored expressions while the objects that they use change.
 //!
-//! Each expression is bound in the catalog from before the change, and written again for the new one. A change after
-//! which a call cannot be made to reach its routine is refused.
+//! Each expression is bound in the catalog from before the change, and written again for the new one. A change is
+//! refused if a call would then resolve to another routine, even with added casts.
 
 use std::sync::Arc;
 
@@ -43,10 +43,10 @@ impl Owner {
 /// An expression that calls routines.
 struct Caller {
     owner: u32,
-    /// Among the owner's expressions.
+    /// The position of this expression among the owner's expressions.
     index: usize,
     calls: Vec<u32>,
-    /// Its new text, with casts that select those routines.
+    /// The expression's new text, with casts that make it resolve to the routines in `calls`.
     exact_text: String,
 }
 
@@ -76,7 +76,7 @@ impl Editor<'_> {
             let (shape, mut new) = (was.shape().unwrap_or(&no_columns), old.clone());
             let pairs = bound.expressions(before).into_iter().zip(new.expressions(&after));
             for (index, ((kind, old_text), (_, text))) in pairs.enumerate() {
-                // CREATE OR REPLACE has given the routine other defaults.
+                // The texts differ if CREATE OR REPLACE has given the routine new defaults, which need no update.
                 if old_text != text {
                     continue;
                 }
@@ -94,7 +94,7 @@ impl Editor<'_> {
                 self.save_owner(new)?;
             }
         }
-        // Binding a call binds the defaults of its routine, so those come first.
+        // Binding a call binds the defaults of its routine, so update the defaults of routines first.
         callers.sort_by_key(|caller| after.routine(caller.owner).is_none());
         callers.iter().try_for_each(|caller| self.keep_calls(caller))
     }

@@ -66,7 +66,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// A column as a partition or a child gets it. Identity stays with the parent.
+    /// The definition of a column as a partition or child table inherits it. The identity property is not inherited.
     pub(in crate::exec::ddl) fn inherited_column(&self, column: &Column) -> ColumnDefinition {
         let text = column.default.as_ref().filter(|_| !column.is_identity());
         let text = text.map(|text| self.context.binder().with_visible_names(text));
@@ -170,7 +170,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The action for the partitions of a table that `operation` has changed from `old`; `None` if they need none.
+    /// The action to run on a table's partitions after `operation` has run on the table; `None` if they need none.
+    /// `old` is the table before the operation.
     pub(in crate::exec::ddl) fn inherited_operation(
         &self,
         old: &Table,

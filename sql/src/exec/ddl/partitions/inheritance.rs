@@ -20,7 +20,7 @@ use crate::parse::ddl::{
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
-/// How a statement asks for its changes to be passed on.
+/// The options of a statement that control how its changes are propagated to partitions.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Scope {
     only: bool,
@@ -87,7 +87,7 @@ impl Inheritable {
     }
 }
 
-/// An index of `parent` over the columns of `child`.
+/// Copies an index of `parent`, and maps its column ids to those of `child`.
 fn index_for(parent: &Table, child: &Table, index: &Index) -> Result<Index, Error> {
     let mut copy = Index { include: child.column_ids_of(parent, &index.include)?, statistics: None, ..index.clone() };
     for key in &mut copy.keys {
@@ -279,7 +279,7 @@ impl Editor<'_> {
         self.propagate_to_partitions(Some(&before), id, scope).await
     }
 
-    /// A partition may belong to another role than its parent.
+    /// Checks that the user may change this part of a partition, which may have a different owner than its parent.
     fn require_right_to_change(&self, child: &Table, part: &Inheritable) -> Result<(), Error> {
         match part {
             Inheritable::Trigger(_) => {

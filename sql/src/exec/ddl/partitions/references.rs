@@ -1,4 +1,5 @@
-//! Keeps the partitions of a referenced table ready for its foreign keys: each lists them, and has the index.
+//! Maintains the foreign keys that reference a partitioned table. Each partition lists those foreign keys, and has the
+//! unique index that they need.
 
 use crate::catalog::{Address, Constraint, ForeignKey, Part, Reference, Table};
 use crate::error::{Error, SqlState};
@@ -7,12 +8,14 @@ use crate::parse::Ddl;
 use crate::parse::ddl::Change;
 
 impl Editor<'_> {
-    /// The foreign keys that reference a partitioned table or one of its ancestors, as their tables' and own ids.
+    /// The foreign keys that reference a partitioned table or one of its ancestors, as pairs of the referencing table's
+    /// id and the foreign key's id.
     pub(super) fn references_through(&self, table: &Table) -> Vec<(u32, u32)> {
         table.references.iter().map(|reference| (reference.child, reference.foreign_key)).collect()
     }
 
-    /// Gives a table and all below it exactly the references to themselves and to their ancestors.
+    /// Updates the `references` of a table and of its partitions at all levels. Each then lists exactly the foreign
+    /// keys that reference it or one of its ancestors.
     pub(in crate::exec::ddl) async fn propagate_references(&mut self, id: u32) -> Result<(), Error> {
         let catalog = self.catalog();
         let below = catalog.descendants_of(&self.table(id)).into_iter().map(|table| table.id);
