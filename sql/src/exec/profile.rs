@@ -24,7 +24,7 @@ struct State {
 #[derive(Default)]
 struct PlanState {
     actuals: PlanActuals,
-    /// By [`Part`].
+    /// One clock for each [`Part`].
     clocks: [Clock; 2],
 }
 
@@ -35,7 +35,8 @@ pub(crate) enum Part {
     Whole,
 }
 
-/// Runs while any loop of a plan is active. The loops of a batch wait for storage together, which must count once.
+/// Runs while any loop of a plan is active. The loops of a batch wait for storage together, and that time must count
+/// only once.
 #[derive(Default)]
 struct Clock {
     timing: Timing,

@@ -1,4 +1,4 @@
-//! Chooses where the rows of a table and the entries of an index lie, and changes that.
+//! Chooses and changes the placement of a table's rows and of an index's entries.
 //!
 //! A storage id never changes its placement. Rows move by being written again under new storage ids, so backups,
 //! historical reads and the slot mover need not know of a change.
@@ -32,7 +32,8 @@ impl Editor<'_> {
         (self.context.database.has_auto_placement() && !table.is_temporary()).then_some(HOME_SLOT)
     }
 
-    /// Whether the statement follows the advisor. No other session without a process id changes a distribution.
+    /// Whether the placement advisor issued the statement. Of the sessions without a process id, only the advisor's
+    /// changes a distribution.
     fn is_automatic(&self) -> bool {
         self.context.identity.process_id == 0
     }
@@ -148,7 +149,8 @@ impl Editor<'_> {
         }
     }
 
-    /// ALTER INDEX … DISTRIBUTE BY. Online, a replacement is built beside the index, which then takes over its entries.
+    /// ALTER INDEX … DISTRIBUTE BY. An online change builds a replacement beside the index. The original index then
+    /// takes over the replacement's entries.
     pub(super) async fn distribute_index(&mut self, name: &TableName, by: Option<&DistributeBy>) -> Result<(), Error> {
         self.require_level(Feature::IndexPlacement.level(), "changing the distribution of an index")?;
         let (oid, catalog) = (of_kind(RelationKind::Index, name, self.find(name)?)?, self.catalog());

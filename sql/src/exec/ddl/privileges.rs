@@ -114,7 +114,7 @@ impl Editor<'_> {
         // Defaults that were set while the grid was open apply to every superuser.
         if self.rights.is_superuser {
             let (shared, initial) = (self.default_acl(kind, schema, None).grants, Acl::initial(kind, None).grants);
-            // The privileges that every new object has count only while neither has revoked them.
+            // A built-in default privilege applies only if neither the user's defaults nor the shared ones revoke it.
             initial.iter().filter(|granted| !shared.contains(granted)).for_each(|granted| acl.revoke(granted));
             shared.into_iter().filter(|granted| !initial.contains(granted)).for_each(|granted| acl.grant(granted));
         }

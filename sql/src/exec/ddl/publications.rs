@@ -143,7 +143,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Errors: 42704, and 42501 unless the user owns it.
+    /// Finds a publication that the user owns. Errors: 42704 if it does not exist, 42501 if the user does not own it.
     pub(super) fn own_publication(&self, name: &str) -> Result<Arc<Publication>, Error> {
         let publication = self.context.catalog.find_publication(name)?;
         self.rights.require_owner(&publication.acl, "publication", name).map(|()| publication.clone())

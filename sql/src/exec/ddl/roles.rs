@@ -55,7 +55,7 @@ async fn refuse_dependents_elsewhere(change: &RoleChange, context: &StatementCon
     Ok(())
 }
 
-/// The transaction's changes of roles after one more statement, and that statement's notices.
+/// Applies a statement to the transaction's staged role changes. Returns the result and the statement's notices.
 pub(crate) async fn stage(
     RoleStatement { tag, change }: &RoleStatement,
     context: &StatementContext,
@@ -73,7 +73,7 @@ pub(crate) async fn stage(
 
     let mut staged = context.settings.staged_roles().map(|staged| (**staged).clone()).unwrap_or_default();
     let before = staged.applied_to(&context.database.roles());
-    // The rights of a SECURITY DEFINER routine know the roles only as they were when it began.
+    // The rights of a SECURITY DEFINER routine hold the roles as of the routine's start, so refresh them.
     let rights = rights.with_roles(before.clone().into());
     let mut editor = RoleEditor { rights: &rights, roles: before.clone(), level, notices: Vec::new() };
     editor.apply(change, &context.catalog, context.settings.format())?;
@@ -84,7 +84,7 @@ pub(crate) async fn stage(
 
 /// Stores changes of roles in the grid. Errors: 40001 if another session has changed one of those roles.
 pub(crate) async fn store(staged: &StagedRoles, database: &dyn Database, user: &str) -> Result<(), Error> {
-    // Only a change of other roles in between is retried.
+    // Retry only if a concurrent change affected other roles. A conflict on the same roles goes to the caller.
     let attempt = || async {
         let current = database.roles();
         match staged.to_store(&current) {
@@ -98,7 +98,7 @@ pub(crate) async fn store(staged: &StagedRoles, database: &dyn Database, user: &
     with_retries(attempt).await?
 }
 
-/// Edits a copy of the roles with the rights that the user had before.
+/// Edits a copy of the roles with the rights that the user had before the statement.
 struct RoleEditor<'a> {
     rights: &'a Rights,
     roles: Roles,

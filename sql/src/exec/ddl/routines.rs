@@ -77,7 +77,8 @@ impl Editor<'_> {
         Ok(types.map(|ty| self.type_text(ty)).collect::<Result<Vec<_>, _>>()?.join(", "))
     }
 
-    /// Errors: 42883, 42725, 42809; 42704 for a type; 3F000 and 42501 for the schema.
+    /// Finds the routine that a statement names. Errors: 42883, 42725, 42809; 42704 for a type; 3F000 and 42501 for the
+    /// schema.
     pub(super) fn find_routine(
         &self,
         RoutineName { name, kind, parameters }: &RoutineName,
@@ -157,7 +158,7 @@ impl Editor<'_> {
         self.store(ObjectDescriptor::Routine(Box::new(new)));
     }
 
-    /// The routine with this name in a schema that has the same input types as `routine`.
+    /// The routine in `schema` that has this name and the same input types as `routine`.
     fn overload_like(&self, routine: &Routine, schema: &SchemaName, name: &str) -> Option<Arc<Routine>> {
         self.context
             .catalog

@@ -65,8 +65,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Writes a new version of each relation in a schema, with the schema's `new` name if it has one. Statements
-    /// compare only the rows of their relations with a gateway's catalog, so they notice no other change.
+    /// Writes a new version of each relation in a schema, with the schema's `new` name if it has one. A statement
+    /// checks the gateway's cached catalog only against the catalog rows of the relations that it uses, so it would not
+    /// notice a change of the schema alone.
     pub(super) fn edit_contents(&mut self, schema: u32, new: Option<&SchemaName>) -> Result<(), Error> {
         let catalog = self.catalog();
         catalog.dependent_objects(schema).try_for_each(|object| match new.or(object.schema()) {

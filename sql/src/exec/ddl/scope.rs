@@ -68,7 +68,7 @@ pub(crate) async fn run_statement(
         (_, Some(query)) => {
             Box::pin(create_as::fill_view(statement, query, run, transaction, notices)).await.map(|tag| (tag, None))
         }
-        // Online builds and side snapshots cannot see temporary tables.
+        // Online builds and snapshots opened outside this transaction cannot see temporary tables.
         _ => ddl::run(statement, single_statement && !scope.temporary_ids, context, transaction, notices)
             .await
             .map(|build| (CommandTag::plain(statement.tag), build)),
@@ -131,7 +131,7 @@ fn scope_of_existing(change: &Change, context: &StatementContext) -> Result<DdlS
         found.and_then(|found| catalog.relation_schema(found.oid())).is_some_and(|schema| schema.id == SCHEMA_ID)
     };
     let is_local = match change {
-        // These name stored objects too, which the catalog must be current for.
+        // These statements may also name permanent objects, so they need the current catalog.
         Change::Trigger { table, action: TriggerAction::Create(_), .. } | Change::Policy { table, .. } => {
             return Ok(DdlScope { temporary_ids: is_temporary(table), is_local: false });
         }

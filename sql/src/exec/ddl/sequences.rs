@@ -86,8 +86,8 @@ impl Editor<'_> {
         if options.restart.is_none() && sequence.params != old.params {
             let position = self.context.session_state.sequences.position(&*self.context.database, &old).await?;
             sequence.check_bounds("RESTART", position.0)?;
-            // Gateways may still use the old options, and a counter moves in only one direction, so a new one is
-            // needed.
+            // Gateways may still use the old options, and a counter moves in only one direction, so reversing the
+            // direction needs a new counter.
             if sequence.params.increment.signum() != old.params.increment.signum() {
                 (sequence.counter, sequence.first) = (rand::random(), position);
             }

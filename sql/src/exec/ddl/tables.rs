@@ -201,7 +201,8 @@ impl Editor<'_> {
             if table.indexes.iter().any(|index| index.role == crate::catalog::Role::Primary) {
                 return Ok(());
             }
-            // An anchor that the table has for references to itself is that index already.
+            // The declared primary key now needs its own index. If the table has an anchor index for a self-referencing
+            // foreign key, that index already has the right entries.
             let id = match table.indexes.iter().position(|index| index.role == crate::catalog::Role::Anchor) {
                 Some(anchor) => table.indexes.remove(anchor).id,
                 None => self.transaction.catalog().new_storage_id().await?,

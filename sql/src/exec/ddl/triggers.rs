@@ -180,7 +180,7 @@ impl Editor<'_> {
         let built_in = built_in.filter(|_| name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog"));
         match (built_in, self.defined_trigger_function(name)) {
             (Some(function @ BuiltInTrigger::SuppressRedundantUpdates), _) => Ok(function as u32),
-            // A database may have defined a function of such a name while it was not built in.
+            // A user-defined function of this name takes precedence, because it may predate the built-in one.
             (Some(function), Err(_)) => {
                 self.require_level(quorate_levels::Feature::TextSearchTriggers.level(), function.name())?;
                 Ok(function as u32)

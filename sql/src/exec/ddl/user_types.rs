@@ -209,7 +209,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Whether the labels changed.
+    /// Adds or renames a label of an enum. Returns whether the labels changed.
     fn change_labels(&mut self, old: &TypeDefinition, change: &LabelChange) -> Result<bool, Error> {
         let (before, mut new) = (self.catalog(), old.clone());
         let TypeKind::Enum(labels) = &mut new.kind else {
@@ -251,8 +251,8 @@ impl Editor<'_> {
         Ok(true)
     }
 
-    /// Writes a new version of everything that depends on a type. Statements compare only the rows of their tables
-    /// with a gateway's catalog, so they would not notice a change of the type alone.
+    /// Writes a new version of everything that depends on a type. A statement checks the gateway's cached catalog only
+    /// against the catalog rows of the tables that it uses, so it would not notice a change of the type alone.
     pub(super) fn invalidate_dependents(&mut self, id: u32) -> Result<(), Error> {
         let mut dependents = with_dependents(&self.context.catalog, [id]);
         dependents.retain(|other| self.context.catalog.routine(*other).is_none());

@@ -53,8 +53,8 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
 
 /// 42P16 unless the new columns of a view begin with its old ones.
 ///
-/// A view's column has its domain only if it is a table's column, so one without a domain may replace, or be replaced
-/// by, any column of its base type. Dumps rely on that: they replace `NULL::domain` by the column.
+/// A view's column has a domain only if it selects a table's column directly. So a column without a domain may replace,
+/// or be replaced by, any column of its base type. Dumps rely on that: they replace `NULL::domain` by the column.
 fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Result<(), Error> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
     if new.len() < old.len() {

@@ -1,8 +1,8 @@
 //! Logs a statement's changes of one table in its transaction's change record.
 //!
 //! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. So from the
-//! first change that takes a key, changes are buffered. They are then logged in an [`order`] that is valid for the
-//! consumer.
+//! first change that gives a row a new unique key, changes are buffered. They are then logged in an [`order`] that is
+//! valid for the consumer.
 
 mod order;
 
@@ -73,7 +73,8 @@ impl ChangeCapture {
         ChangeCapture { identity: table.identity_columns(), keys: KeyMoves::default(), held: None }
     }
 
-    /// Logs a change whose keys have been noted. The new row comes whole and in its stored form.
+    /// Logs a change whose unique keys are already recorded in `self.keys`. `new` has all column values of the new row,
+    /// and the encoded row.
     pub(super) async fn log(
         &mut self,
         target: &Target,
@@ -109,7 +110,7 @@ impl ChangeCapture {
         self.held.is_some()
     }
 
-    /// Logs the held changes.
+    /// Logs the buffered changes.
     pub(crate) async fn flush(&mut self, table: u32, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let Some(held) = self.held.take() else { return Ok(()) };
         let mut block = (0, Vec::new());
@@ -119,7 +120,7 @@ impl ChangeCapture {
             }
             let change =
                 Change::from_row(held.resident(position).map_or_else(|| &block.1[position - block.0], |it| &it[0]));
-            // A row without a replica identity cannot be deleted first.
+            // Without a replica identity, an update cannot be split into a delete and an insert. It is logged whole.
             let kind = match (step, change.old.is_some(), change.new.is_some()) {
                 (Step::Whole, ..) | (Step::Insert, false, _) => change.kind,
                 (Step::Delete, true, _) => Kind::Delete,

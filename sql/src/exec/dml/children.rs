@@ -23,13 +23,13 @@ use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::Row;
 
-/// For more parents than this, one validated scan replaces the range or guard for each.
+/// For more parents than this, one validated scan replaces the separate range or guard of each parent.
 const RANGES_MAX: usize = 20_000;
 
 /// The reason for finding children.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
-    /// All of them are about to be deleted or updated.
+    /// All children are about to be deleted or updated.
     Change { deletes: bool },
     /// Finding `enough` children is an error. `of_parent` is true if the transaction has removed the parents, and false
     /// if they never existed.
@@ -92,7 +92,8 @@ pub(crate) async fn children(
     Ok(found)
 }
 
-/// The row's key may have changed, in which case the statement's retry finds it under the new key.
+/// The error for a child row that has disappeared. Its key may have changed, in which case the statement's retry finds
+/// it under the new key.
 fn concurrent_delete() -> Error {
     Error::serialization_failure("could not serialize access due to concurrent delete")
 }
@@ -149,7 +150,8 @@ impl ChildSearch<'_> {
         Ok(found)
     }
 
-    /// `mode` is for the rows that an index names. With [`ReadMode::Client`], the scan itself is not validated either.
+    /// Scans for children. `mode` applies to the rows that are fetched through an index. With [`ReadMode::Client`], the
+    /// scan itself is not validated either.
     async fn scan(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
         let (table, client) = (self.link.child, mode == ReadMode::Client);
         // Short scans ask all replica sets at once, and for many parents together.

@@ -168,7 +168,7 @@ impl CopyInState {
         if let Some(triggers) = &self.triggers
             && !Box::pin(triggers.before_row(None, Some(&mut *row), run, transaction)).await?
         {
-            // As in PostgreSQL, a row counts whatever the trigger of a view returns.
+            // As in PostgreSQL, a row copied into a view is counted even if the trigger returns NULL.
             self.rows += u64::from(triggers.are_of_view());
             return Ok(());
         }
@@ -206,14 +206,14 @@ pub struct CopyLines {
 }
 
 impl CopyLines {
-    /// The contents of one CopyData message after another: a row, the header line, or the binary trailer. The binary
-    /// header shares the first message, as drivers expect.
+    /// Yields the contents of each CopyData message: a row, the header line, or the binary trailer. The binary header
+    /// shares the first message, as drivers expect.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.data[start..*end])
     }
 
-    /// Ends a line of text and converts it.
+    /// Ends a line of text and converts it to `charset`.
     fn end_line(&mut self, charset: Charset) -> Result<(), Error> {
         charset.encode_tail(self.ends.last().copied().unwrap_or(0), &mut self.data)?;
         self.ends.push(self.data.len());

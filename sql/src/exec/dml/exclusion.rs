@@ -2,8 +2,8 @@
 //!
 //! Rows can conflict only if their `=` keys are equal. Such rows form a *group*, whose entries are adjacent in key
 //! order. A check scans the group in all replica sets, and that scan is validated with the transaction. Below
-//! SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. The lock is a key
-//! that no entry has. Correctness does not depend on it.
+//! SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. They lock a key that
+//! no index entry has. Correctness does not depend on that lock.
 //!
 //! If the only other key is a range with `&&`, a check reads only the neighbours of its position: ranges sort by their
 //! lower bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent pairs there, also after
@@ -49,7 +49,7 @@ pub(crate) struct Exclusion<'a> {
     index: &'a Index,
     context: &'a StatementContext,
     group_width: usize,
-    /// For the keys after the group's.
+    /// The operators of the index keys that follow the `=` keys.
     operators: Vec<BinaryFn>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Exclusion<'a> {
         Ok(Exclusion { table, index, context, group_width, operators: operators.collect::<Result<_, _>>()? })
     }
 
-    /// Whether any conflict shows between two adjacent entries.
+    /// Whether comparing adjacent entries is enough to detect a conflict.
     fn has_adjacent_conflicts(&self) -> bool {
         match &self.operators[..] {
             [] => true,
@@ -98,7 +98,7 @@ impl<'a> Exclusion<'a> {
         Ok(())
     }
 
-    /// Those of the written values that are part of a conflict.
+    /// Returns the written values that are part of a conflict.
     pub(super) async fn conflicting(
         &self,
         all: Vec<Row>,
@@ -114,7 +114,8 @@ impl<'a> Exclusion<'a> {
         Ok(found)
     }
 
-    /// Two conflicting entries that involve `values`. Unless it `is_written`, their entry is assumed to exist.
+    /// Two conflicting entries that involve `values`. If `is_written` is false, the check acts as if `values` already
+    /// had an entry.
     pub(super) async fn find_conflict(
         &self,
         values: &Row,

@@ -1,8 +1,8 @@
 //! Spools the input of a DML statement before its first write, so that the statement cannot read its own changes (the
 //! Halloween problem).
 //!
-//! The rows are kept in parts of one work memory, which are locked and changed one at a time. All parts but the last
-//! are on disk.
+//! The rows are kept in parts of about `work_memory` bytes each. The parts are locked and changed one at a time. All
+//! parts but the last are on disk.
 
 use crate::error::Error;
 use crate::exec::query::Run;
@@ -77,7 +77,7 @@ impl Batches {
         }
     }
 
-    /// Shows the remaining batches without consuming them.
+    /// Passes the remaining batches to `visit` without consuming them.
     pub(crate) fn inspect(&self, mut visit: impl FnMut(&[Row]) -> Result<(), Error>) -> Result<(), Error> {
         self.parts.as_slice().iter().try_for_each(|part| visit(&part.rows()?))?;
         visit(self.last.as_deref().unwrap_or_default())

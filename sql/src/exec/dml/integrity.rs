@@ -148,8 +148,8 @@ impl PendingConstraintChecks {
     }
 
     /// Runs the referential actions and checks of a statement that has written all its rows. `changed` has the pending
-    /// work by table id. Actions fire triggers only with `firing`. Errors: 23503, 23505, and those of changing child
-    /// rows.
+    /// work by table id. Actions fire triggers only if `firing` is given. Errors: 23503, 23505, and those of changing
+    /// child rows.
     pub(super) async fn enforce_constraints(
         mut changed: Vec<(u32, PendingConstraintChecks)>,
         mut firing: Option<Firing<'_>>,
@@ -224,8 +224,8 @@ impl PendingConstraintChecks {
 }
 
 impl ConstraintCheck {
-    /// Whether it is a child's deferred check that need not be tried now. As in PostgreSQL, the parent is then locked
-    /// only when the constraint is due.
+    /// Whether this is a deferred foreign key check of child rows that can be queued without being tried first. As in
+    /// PostgreSQL, the parent is then locked only when the constraint is due.
     fn is_checked_late(&self, context: &StatementContext) -> bool {
         !self.of_parent
             && context.settings.isolation() != Isolation::Serializable
@@ -353,7 +353,8 @@ pub(crate) async fn without_parent(
     find_parents(catalog, link, all, false, transaction).await
 }
 
-/// As [`without_parent`]. With `holds`, it locks the parents, and so waits for transactions that are removing them.
+/// As [`without_parent`]. If `holds` is true, it locks the parents, and so waits for transactions that are removing
+/// them.
 async fn find_parents(
     catalog: &Catalog,
     link: Link<'_>,
@@ -364,7 +365,7 @@ async fn find_parents(
     if !link.parent.is_partitioned() {
         return find_stored_parents(link, all, holds, transaction).await;
     }
-    // The bounds at every level decide where a parent is looked for.
+    // The partition bounds at every level select the leaf to search, so the transaction depends on all levels.
     let levels = catalog.descendants_of(link.parent).into_iter().filter(|table| table.is_partitioned());
     levels.map(|table| &**table).chain([link.parent]).for_each(|table| transaction.catalog().uses_table(table));
     let (leaves, mut missing) = by_leaf(catalog, link, all)?;

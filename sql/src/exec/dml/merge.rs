@@ -1,5 +1,5 @@
-//! MERGE. The whole join is spooled, and its target rows are locked, before the first row changes. Only if
-//! the join may run a VOLATILE routine, each row changes as soon as it is read.
+//! MERGE. The whole join is spooled, and its target rows are locked, before the first row changes. The exception is a
+//! join that may run a VOLATILE routine: then each row changes as soon as it is read.
 //!
 //! If a concurrent transaction has updated or deleted one of those rows, the chosen action may be wrong. That is a
 //! serialization conflict, after which READ COMMITTED retries the statement with the locks that it has.

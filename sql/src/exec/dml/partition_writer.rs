@@ -35,7 +35,7 @@ pub(crate) struct PartitionWriter {
     /// Whether the statement looks up every new key itself, instead of leaving duplicates to the storage.
     checks_keys: bool,
     key_check: KeyCheck,
-    /// The index of the current leaf; `None` before the first row, when `current` is a writer of no leaf.
+    /// The index of the current leaf; `None` before the first row, when `current` is only a placeholder.
     index: Option<usize>,
     pub(crate) current: LeafWriter,
     others: BTreeMap<usize, LeafWriter>,
@@ -51,7 +51,8 @@ pub(super) fn bind_leaf<'r>(routing: &'r Routing, index: usize, run: &Run) -> Re
 }
 
 impl PartitionWriter {
-    /// `None` unless `target` is partitioned. `key_check` applies if only rows without triggers are inserted.
+    /// `None` unless `target` is partitioned. `key_check` applies only if the statement updates no rows and fires no
+    /// triggers.
     pub(crate) fn of(
         target: &Arc<Target>,
         events: &[TriggerEvent],
@@ -163,7 +164,8 @@ impl PartitionWriter {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let Some(triggers) = &self.current.triggers else { return Ok(()) };
-        // Unlike in PostgreSQL, a child table can have such triggers. They see its own rows.
+        // Unlike in PostgreSQL, a child table can have row triggers with transition tables. Those tables hold only the
+        // child's rows.
         if triggers.has_row_transitions() && self.leaf().target.table.id != self.target.table.id {
             triggers.capture(&mut self.queue, rows)?;
         }

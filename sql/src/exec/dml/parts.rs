@@ -4,8 +4,9 @@
 //! mark → init plans and the CTEs that are read → main statement → the other CTEs → drop the mark → constraints
 //! ```
 //!
-//! Every part runs once and to completion, and reads as of the mark. A locking read skips rows that another part has
-//! changed, so no row changes twice.
+//! A *part* is the main statement or a data-modifying CTE. Every part runs once and to completion. It reads as of the
+//! write mark, which hides the transaction's later writes. A locking read skips rows that another part has changed, so
+//! no row changes twice.
 
 use super::merge::merge;
 use super::statement_end::StatementEnd;
@@ -17,7 +18,7 @@ use crate::logical::expression::ExecParam;
 use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::storage::{Database, Transaction, WriteMark};
 
-/// Keeps a mark in effect until it is dropped, also by an error or a cancellation.
+/// Keeps a write mark in effect until the guard is dropped, which also happens on an error or a cancellation.
 struct MarkGuard<'a> {
     transaction: &'a mut dyn Transaction,
     mark: Option<WriteMark>,

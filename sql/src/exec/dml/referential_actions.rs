@@ -47,7 +47,7 @@ pub(crate) type Firing<'a> = (&'a Run, &'a mut TriggerQueue);
 #[derive(Default)]
 pub(crate) struct CycleDetector {
     rounds: u32,
-    /// By foreign key.
+    /// The key changes so far, each with the id of its foreign key.
     seen: HashSet<(u32, RemovedKey)>,
 }
 
@@ -89,7 +89,7 @@ struct ColumnAssignment {
 }
 
 impl<'c> Step<'c> {
-    /// The table that its foreign key was declared on: the child, or a partitioned table above it.
+    /// The table that the step's foreign key was declared on: the child, or a partitioned table above it.
     fn declaring_table(&self, catalog: &'c Catalog) -> &'c Table {
         moves::declaring_ancestor(self.link, catalog).map_or(self.link.child, |ancestor| &**ancestor)
     }
@@ -103,14 +103,14 @@ impl<'c> Step<'c> {
         }
     }
 
-    /// The ids of the columns that it sets, with their ordinals in the foreign key.
+    /// The ids of the columns that the step sets, with their ordinals in the foreign key.
     fn columns(&self) -> impl Iterator<Item = (usize, &usize)> {
         let key = self.link.key;
         let all = self.new[0].is_some() || key.set_on_delete.is_empty();
         key.columns.iter().enumerate().filter(move |(_, id)| all || key.set_on_delete.contains(id))
     }
 
-    /// The positions of the columns that it updates.
+    /// The positions of the columns that the step updates.
     fn assigned(&self) -> Vec<usize> {
         let updated = self.columns().filter(|_| self.event() == Some(TriggerEvent::Update));
         updated.map(|(_, id)| self.link.child.position(*id)).collect()
@@ -247,7 +247,7 @@ impl<'c> Actions<'c> {
     }
 }
 
-/// Keeps a mark that tells which children BEFORE triggers have written, until it is dropped.
+/// Holds a write mark until the guard is dropped. The mark detects child rows that a BEFORE trigger has written.
 struct MarkGuard<'a> {
     transaction: &'a mut dyn Transaction,
     mark: Option<WriteMark>,
@@ -265,11 +265,11 @@ impl Drop for MarkGuard<'_> {
 struct ChildChanges<'a, 't> {
     table: &'a Table,
     steps: &'a [Step<'a>],
-    /// By step.
+    /// The assignments of each step.
     assignments: Vec<Vec<ColumnAssignment>>,
     writer: RowWriter,
     evaluator: StoredEvaluator,
-    /// References that rows have kept, by foreign key. They are checked again.
+    /// The foreign key values that an action left unchanged, each with its constraint's id. They are checked again.
     unchanged: Vec<(u32, Row)>,
     triggers: Option<ActionTriggers<'t>>,
     target: &'a Target,
@@ -281,7 +281,7 @@ struct ChildChanges<'a, 't> {
 type Version = (usize, Row);
 
 impl ChildChanges<'_, '_> {
-    /// Changes one row. If it `may_be_stale`, steps apply only as far as it still refers to their parents.
+    /// Changes one row. If `may_be_stale` is set, a step applies only if the row still references that step's parent.
     async fn change(
         &mut self,
         old: &FoundRow,
@@ -292,7 +292,7 @@ impl ChildChanges<'_, '_> {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let (table, steps) = (self.table, self.steps);
-        // Versions are kept only for triggers.
+        // The row's intermediate versions are kept only if there are triggers.
         let (mut new, mut applied, mut versions) = (Some(old.row.clone()), Vec::new(), Vec::<Version>::new());
         for child in children {
             let (step, Some(row)) = (&steps[child.step], &mut new) else { break };
@@ -397,8 +397,8 @@ impl ChildChanges<'_, '_> {
         Ok(())
     }
 
-    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`]. For
-    /// triggers, the last step makes the move.
+    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`].
+    /// Triggers see the move as the work of the last step.
     async fn move_out(
         &mut self,
         old: &FoundRow,

@@ -7,7 +7,7 @@ use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::value::Value;
 
-/// The longest encoded row, its key included. The storage takes no longer ones.
+/// The longest encoded row, its key included. Storage rejects longer rows.
 pub const ROW_BYTES_MAX: usize = 16 << 20;
 /// The same limit below [`Feature::LargeRows`].
 const EARLIER_ROW_BYTES_MAX: usize = 1 << 20;
@@ -39,7 +39,8 @@ pub(crate) fn check_value(column: &Column, value: &Value, level: u32) -> Result<
         .with_hint(FINALIZE))
 }
 
-/// Rounds wide numbers below feature level 3, so that storing a long product works as in the earlier release.
+/// Rounds wide numbers below feature level 3, so that storing a multiplication result with many digits works as in the
+/// earlier release.
 pub(crate) fn round_wide_numbers(row: &mut [Value], grid: Semantics) {
     if grid >= Semantics::of_level(Feature::LargeRows.level()) {
         return;

@@ -48,9 +48,9 @@ const REKEYED_BYTES_MAX: usize = 16 << 20;
 /// The component that detects a duplicate key of an inserted row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyCheck {
-    /// The statement for its first rows, and storage for the others.
+    /// The statement looks up the keys of its first rows. Storage detects duplicates among the later rows.
     Statement,
-    /// Storage, which saves a read.
+    /// Storage detects all duplicates, which saves a read.
     Storage,
 }
 
@@ -591,8 +591,9 @@ pub(crate) fn shadow_row(
     ))
 }
 
-/// Storage picks an id whose slot is in a replica set that the transaction writes to. For a table with a home that is
-/// always the same set, where all rows would stay when the table is spread later. So these ids use all slots in turn.
+/// A row id for a table without a primary key. Storage picks an id whose slot is in a replica set that the transaction
+/// writes to. If the table has a home slot, that is always the same replica set, and all rows would stay there if the
+/// table were later distributed by row id. So the ids of such a table use all slots in turn.
 fn new_row_id(table: &Table, transaction: &mut dyn Transaction) -> [u8; 16] {
     let mut id = transaction.new_row_id();
     if table.home.is_some() {
@@ -640,7 +641,8 @@ pub(crate) fn complete(
     target.check_partition(scope, row)
 }
 
-/// The checks of the columns that get a new value. A stored one may violate a NOT VALID constraint.
+/// The domain checks of the columns that get a new value. Unchanged values are skipped, because they may violate a NOT
+/// VALID constraint.
 fn due_domain_checks<'a>(
     target: &'a Target,
     old: Option<&'a [Value]>,

@@ -11,10 +11,10 @@ use crate::storage::Transaction;
 /// The work that the parts of a statement leave for its end.
 #[derive(Default)]
 pub struct StatementEnd {
-    /// By table id.
+    /// The pending checks, each with the id of its table.
     checks: Vec<(u32, PendingConstraintChecks)>,
     pub(crate) queue: TriggerQueue,
-    /// Hashes of the keys that its parts have updated or deleted in tables with triggers.
+    /// Hashes of the keys that the statement's parts have updated or deleted in tables with triggers.
     pub(super) changed_keys: HashSet<u128>,
 }
 

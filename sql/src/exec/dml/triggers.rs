@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Triggers on the same occasion fire in the table's order, which is by name. WHEN is evaluated when an event is
-//! queued. The writer must hold no rows back when a trigger is called, because its statements have to see them.
+//! queued. The writer must flush its buffered rows before a trigger is called, because the trigger's statements have to
+//! see them.
 
 mod deferred;
 mod queue;
@@ -65,8 +66,8 @@ impl Triggers {
         Some(triggers)
     }
 
-    /// Sets the positions of the columns that UPDATE assigns. Generated columns follow their inputs, and a BEFORE ROW
-    /// trigger may change any of those.
+    /// Sets the positions of the columns that UPDATE assigns. A generated column counts as assigned if one of its
+    /// inputs is, or if there is a BEFORE ROW trigger, which may change any input.
     pub(crate) fn assign(&mut self, positions: &[usize]) {
         let Target { table, generated, .. } = &*self.target;
         let changes_any = table.triggers.iter().any(|trigger| {
@@ -100,7 +101,7 @@ impl Triggers {
         condition.is_some_and(|condition| condition.expr.must_await())
     }
 
-    /// Whether they are INSTEAD OF triggers, which make the changes themselves.
+    /// Whether these are a view's INSTEAD OF triggers, which make the changes themselves.
     pub(super) fn are_of_view(&self) -> bool {
         !self.target.table.has_storage()
     }
@@ -124,7 +125,8 @@ impl Triggers {
         self.enabled().any(|(_, trigger)| trigger.time != TriggerTime::After)
     }
 
-    /// Whether the trigger with this ordinal fires on this occasion. A statement has neither row.
+    /// Whether the trigger with this ordinal fires on this occasion. For a statement-level event, `old` and `new` are
+    /// both `None`.
     async fn fires(
         &self,
         at: usize,

@@ -93,7 +93,7 @@ impl<'a> Upserter<'a> {
             Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
             None => transaction.get(&keys, ReadMode::EXCLUSIVE).await?,
         };
-        // The read took no lock, and the lock's holder may be deleting the row.
+        // The optimistic read took no lock, so another transaction may hold the lock and be deleting the row.
         if is_optimistic
             && self.plan.new_row.is_none()
             && stored.iter().any(Option::is_some)

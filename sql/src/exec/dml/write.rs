@@ -69,12 +69,12 @@ pub(crate) struct Changes<'a> {
     returning_bytes: usize,
     /// Whether the statement calls routines.
     has_calls: bool,
-    /// Whether it may run a VOLATILE routine or a trigger between two rows.
+    /// Whether the statement may run a VOLATILE routine or a trigger between two rows.
     has_effects: bool,
     /// Whether a routine or a trigger may change a row before the statement does.
     may_be_self_modified: bool,
     triggers: Option<Box<Triggers>>,
-    /// If the table has triggers and the statement has several parts: [`StatementEnd::changed_keys`].
+    /// Taken from [`StatementEnd::changed_keys`] if the table has triggers and the statement has several parts.
     changed_keys: Option<HashSet<u128>>,
     /// Replaces `writer` and `triggers` if the table is partitioned.
     partitions: Option<Box<PartitionWriter>>,
@@ -310,7 +310,8 @@ impl<'a> Changes<'a> {
                 row.extend(versions);
             }
             let output = self.evaluate(&returning.output, &row, transaction).await?;
-            // The rows of a CTE are bounded by the session's memory alone, so that a table can be moved.
+            // The RETURNING rows of a CTE count only against the session's memory, not `work_memory`, so that one
+            // statement can move all rows of a table into another.
             self.returning_bytes += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
             self.written.rows.push(output);
         }
@@ -333,7 +334,7 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Inserts the whole rows that `whole` makes of the rows of a query.
+    /// Evaluates `whole`, one expression per table column, over each row of a query, and inserts the results.
     async fn insert_filled(
         &mut self,
         whole: &[Expr],
@@ -555,7 +556,7 @@ async fn change_locked(
             if let Some(search) = search {
                 found = filtered(found, &search.filter)?;
                 if changes.may_be_self_modified {
-                    // Locking would skip such a row.
+                    // Check before locking, which would skip a row that a routine or a trigger has changed.
                     found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
                 }
                 found = Box::pin(lock(&plan.access, found, &mut Reader::of(transaction, meter.as_ref()))).await?;
@@ -608,8 +609,9 @@ async fn refuse_modified_keys(
     Ok(())
 }
 
-/// Changes locked rows, each of which is followed by its key. Triggers can observe the order, so each batch goes by
-/// primary key. That is usually the order of insertion, which applications are used to from PostgreSQL.
+/// Changes the locked rows in `spool`, where each row has its key as its last value. Triggers can observe the order, so
+/// each batch is sorted by primary key. That is usually the order of insertion, which applications are used to from
+/// PostgreSQL.
 async fn change_spooled(
     plan: &ChangePlan,
     spool: InputSpool,
@@ -687,7 +689,7 @@ async fn change_found(
             if !seen.insert(key.clone()) {
                 continue;
             }
-            // Locking would skip such a row.
+            // Check before locking, which would skip a row that a routine or a trigger has changed.
             changes.refuse_modified(&key, plan.is_update(), transaction)?;
             found.push(row, run)?;
             if is_row_by_row {
@@ -700,7 +702,7 @@ async fn change_found(
     lock_and_change(plan, found, changes, transaction).await
 }
 
-/// Locks and changes rows of the query that finds them.
+/// Locks and changes the rows that the statement's query has found.
 async fn lock_and_change(
     plan: &ChangePlan,
     found: InputSpool,

@@ -48,7 +48,8 @@ pub(crate) struct RowScan {
 /// The keys of a page of rows, and the key at which the scan resumes.
 pub(crate) type RowPage = (Vec<(Placement, Bytes)>, Option<Bytes>);
 
-/// An index to build beside the one with the id of `new`, which takes over its entries and their placement at the end.
+/// Makes a replacement for the existing index that has the id of `new`. When the replacement is built, the existing
+/// index takes over its entries and their placement.
 pub(crate) fn replacement(new: Index, id: u32, semantics: Semantics, table: &Table, catalog: &Catalog) -> Index {
     let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
     let name = names.find(|name| catalog.relation(table.schema.id, name).is_none()).unwrap_or_default();
@@ -58,7 +59,8 @@ pub(crate) fn replacement(new: Index, id: u32, semantics: Semantics, table: &Tab
 }
 
 impl Build {
-    /// Begins to rebuild an index with `semantics`. `None` if it has them, is gone, or is part of another build.
+    /// Begins to rebuild an index with `semantics`. `None` if the index already has those semantics, is gone, or is
+    /// part of another build.
     pub(crate) async fn begin_rebuild(
         index: u32,
         semantics: Semantics,
@@ -111,7 +113,7 @@ impl Build {
         self.process_id == ABANDONED
     }
 
-    /// Whether it is a move that the placement advisor has begun.
+    /// Whether this build is a table move that the placement advisor has begun.
     pub fn is_automatic(&self, catalog: &Catalog) -> bool {
         let shadow_table = catalog.table_by_id(self.table).and_then(|table| table.shadow_table.as_ref());
         shadow_table.is_some_and(|it| it.storage_id == self.index && it.is_automatic())

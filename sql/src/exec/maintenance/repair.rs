@@ -243,7 +243,7 @@ impl IndexRepairer<'_> {
     }
 
     async fn remove_surplus(&self) -> Result<(), Error> {
-        // Checking each entry would extract a row's terms once for each of them.
+        // Checking each entry would extract a row's terms once per entry, so compare the counts first.
         if self.index.is_inverted() && !self.has_surplus().await? {
             return Ok(());
         }

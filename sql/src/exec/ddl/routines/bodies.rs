@@ -1,7 +1,8 @@
-//! Keeps the meaning of SQL-standard bodies when DDL changes the names around them.
+//! Preserves the meaning of SQL-standard routine bodies when DDL changes the names that they could resolve to.
 //!
-//! A body that was stored without pinned names gets them from the catalog as it was before the first such change. Below
-//! feature level 4 they cannot be stored, so a change that needs them is refused.
+//! *Pinned names* record the object that each name in a body resolves to. A body that was stored without them gets them
+//! from the catalog as it was before the first such change. Below feature level 4, pinned names cannot be stored, so a
+//! change that needs them is refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -161,7 +162,8 @@ impl Editor<'_> {
                 self.store(ObjectDescriptor::Routine(Box::new(new)));
             }
         }
-        // The target of ON CONFLICT is bound apart, so its literals were not found.
+        // The target of ON CONFLICT is bound separately, so the loop above did not rewrite its literals. Refuse the
+        // rename if it has made a body invalid.
         let rewritten = self.catalog();
         for id in users {
             if let (Some(old), Some(new)) = (before.routine(id), rewritten.routine(id))

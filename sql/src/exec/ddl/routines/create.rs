@@ -13,7 +13,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::planner::sql_routine;
 use crate::types::Type;
 
-/// As in PostgreSQL.
+/// The maximum number of input parameters, as in PostgreSQL.
 const MAX_INPUTS: usize = 100;
 
 /// Checks a parameter against those before it.
@@ -162,7 +162,7 @@ impl Editor<'_> {
                 (routine.id, routine.acl, routine.comments) = (old.id, old.acl.clone(), old.comments.clone());
             }
         }
-        // The body may call the routine itself.
+        // Store the routine before its body is validated, because the body may call the routine itself.
         let before = self.catalog();
         self.store(ObjectDescriptor::Routine(Box::new(routine.clone())));
         if before.routines_in(routine.schema.id, &routine.name).any(|other| other.id != routine.id) {
@@ -171,7 +171,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Checks the body of a routine that is already in the catalog. Dumps switch this off for bodies in strings.
+    /// Checks the body of a routine that is already in the catalog. Dumps turn off `check_function_bodies`, which skips
+    /// the check for a body that is a string literal.
     fn validate_body(&mut self, routine: &mut Routine) -> Result<(), Error> {
         let catalog = self.catalog();
         if !matches!(routine.body, RoutineBody::Text(_)) {

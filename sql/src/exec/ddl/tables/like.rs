@@ -101,7 +101,8 @@ impl Editor<'_> {
                 ));
             }
         }
-        // As in ALTER INDEX, only an index whose entries are in replica sets has a placement. It has none to move yet.
+        // As in ALTER INDEX, only an index whose entries are in replica sets has a placement. The new index is empty,
+        // so no entries have to move.
         if !placements.is_empty() && !table.is_temporary() && !table.is_partitioned() {
             let place = |index: &mut Index| index.placement = placements.get(&index.id).copied().or(index.placement);
             self.edit(id, |table| table.indexes.iter_mut().for_each(place))?;

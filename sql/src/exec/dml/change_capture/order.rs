@@ -19,13 +19,13 @@ pub(super) enum Step {
 /// The keys that a statement's rows take and free. Changes are numbered from the first that takes one.
 #[derive(Default)]
 pub(crate) struct KeyMoves {
-    /// The statement may free a key after it has inserted a row with it.
+    /// Whether inserted keys are tracked too, because the statement may insert a key before another row frees it.
     pub watches_inserts: bool,
     count: usize,
-    /// In the order of their changes.
+    /// The number of the change and the hash of the key for each key taken, in the order of the changes.
     taken: Vec<(usize, u64)>,
     freed_by: HashMap<u64, usize>,
-    /// The changes that move a row within an exclusion constraint, whose conflicts no key shows.
+    /// The changes that alter a row's entry in an exclusion constraint. Comparing keys cannot reveal their conflicts.
     excluded: Vec<usize>,
     /// The keys that the running change frees.
     freeing: Vec<u64>,
@@ -60,7 +60,7 @@ impl KeyMoves {
         }
     }
 
-    /// Whether the order of the changes from now on is not known yet.
+    /// Whether further changes must be buffered, because they may have to be reordered.
     pub(super) fn must_hold(&self) -> bool {
         !self.taken.is_empty() || !self.excluded.is_empty()
     }

@@ -24,7 +24,7 @@ pub(super) struct CopyInput {
     charset: Charset,
     /// The error for a byte that could not be converted. It is reported after the lines before that byte.
     untranslatable: Option<Error>,
-    /// HEADER MATCH has yet to see its line.
+    /// Whether the header line still has to be checked for HEADER MATCH.
     header_due: bool,
     /// FORCE_NOT_NULL and FORCE_NULL for each field.
     forced: Vec<(bool, bool)>,
@@ -127,7 +127,7 @@ impl CopyInput {
         }
     }
 
-    /// `COPY t, line 3`
+    /// The error context for the current line, such as `COPY t, line 3`.
     pub(super) fn context(&self, plan: &CopyInPlan) -> String {
         match &self.reader {
             Reader::Lines(reader) => context(plan, reader.line()),

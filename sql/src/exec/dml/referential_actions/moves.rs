@@ -1,7 +1,7 @@
 //! Moves the children that a referential action takes out of their partition.
 //!
 //! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. The inserts
-//! follow all deletes of their round, so a row may take the key of one that moves on.
+//! follow all deletes of their round, so a row may take the key of another row that moves away in the same round.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -38,7 +38,7 @@ struct StatementEvent {
 #[derive(Default)]
 pub(crate) struct TriggerQueue {
     sets: Vec<ChangeSet>,
-    /// Each has the old row and the new row as far as they exist, the triggers, and last the index of its set.
+    /// The row events. Each holds the old row if any, the new row if any, the triggers' ordinals, and its set's index.
     rows: InputSpool,
     row_count: usize,
     statements: Vec<StatementEvent>,
@@ -112,7 +112,7 @@ impl TriggerQueue {
         self.rows.push(values.chain(triggers.iter().copied().chain([set]).map(number)).collect(), run)
     }
 
-    /// Statement triggers fire once, after the last part that makes such changes.
+    /// Queues statement triggers. They fire once, after the last part that makes this kind of change to the table.
     pub(super) fn push_statement(&mut self, table: &Arc<Table>, event: TriggerEvent, mut triggers: Vec<usize>) {
         let set = self.set_of(table, event);
         if let Some(earlier) = self.statements.iter().position(|statement| statement.set == set) {

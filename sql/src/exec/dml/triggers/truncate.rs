@@ -76,7 +76,8 @@ impl Truncation {
         Ok(Truncation { tables, queue })
     }
 
-    /// Fires the AFTER triggers. 40001 if the DDL, which uses the newest catalog, has met other triggers.
+    /// Fires the AFTER triggers. 40001 if the DDL, which uses the newest catalog, found different triggers than
+    /// [`Truncation::begin`] did.
     pub(crate) async fn end(self, change: &Change, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let catalog = transaction.catalog().read().await?;
         let emptied = tables_with_triggers(change, &catalog, run).unwrap_or_default();

@@ -24,7 +24,7 @@ use crate::value::Row;
 #[allow(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 pub(super) enum Upserters<'a> {
     Table(Upserter<'a>),
-    /// By the index of the leaf.
+    /// One upserter for each leaf, keyed by the leaf's index.
     Partitions(&'a Upsert, &'a Routing, HashMap<usize, Upserter<'a>>),
 }
 
@@ -52,7 +52,8 @@ impl<'a> Upserters<'a> {
         let partitions = changes.partition_writer()?;
         let mut routed =
             rows.into_iter().map(|row| Ok((partitions.route(&row, run)?, row))).collect::<Result<Vec<_>, Error>>()?;
-        // Each run of rows for one leaf costs a round trip, but RETURNING and triggers show the order.
+        // Each run of rows for one leaf costs a round trip, so sort by leaf, unless RETURNING or a trigger could
+        // observe the order.
         if !changes.returns() && !run.plan.effects.calls_volatile {
             routed.sort_by_key(|(leaf, _)| *leaf);
         }
@@ -188,7 +189,8 @@ impl Changes<'_> {
             return Ok(());
         }
         self.check_policies(true, &mut new, transaction).await?;
-        // Only now is the new key certain, which the foreign keys to the old row must follow.
+        // The new key is final only after the BEFORE triggers. Record it for the foreign keys that reference the old
+        // row.
         let partitions = self.partition_writer()?;
         let moved = partitions.leaf().to_ancestor(&new);
         partitions.enter(source, run, transaction).await?;

@@ -1,8 +1,9 @@
 //! The bulk path of an index build: derives entries from a snapshot, sorts them, and loads them without locks (rule 29,
 //! bulk backfill).
 //!
-//! It handles only the certain cases. If a row's entry cannot be computed, occurs twice, or has a key that another
-//! transaction has used, the row is returned to the caller, which locks and rereads it with [`Build::add`].
+//! This path handles only entries that raise no error or conflict. If a row's entry cannot be computed, occurs twice,
+//! or has a key that another transaction has used, the row is returned to the caller, which locks and rereads it with
+//! [`Build::add`].
 
 use bytes::Bytes;
 use futures::future::join;
@@ -31,7 +32,7 @@ pub(crate) struct BulkLoad {
     /// The positions and ordinals of the columns that the index uses.
     columns: Vec<(usize, usize)>,
     sort: ExternalSort,
-    /// Sorted while the previous chunk was in flight.
+    /// The next chunk to load, which was sorted while the previous one was in flight.
     next_chunk: Option<Vec<Record>>,
     /// Rows read so far.
     pub(crate) rows: u64,

@@ -28,7 +28,8 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// A spilled record begins with the lengths of its key and value, its placement, and its `exclusive` flag.
 const HEADER_BYTES: usize = 12;
 
-/// The records of one storage id. After the last one is taken, it is empty and can be used for another pass.
+/// Sorts the records of one storage id. After the last record is taken, the sort is empty and can be used for another
+/// pass.
 pub(crate) struct ExternalSort {
     scratch: Arc<Scratch>,
     run_bytes: usize,
@@ -63,7 +64,7 @@ enum State {
 struct SpilledRun {
     /// The position in the file of the records not yet returned.
     unread: Range<u64>,
-    /// The beginning of `unread`.
+    /// The first bytes of `unread`, already read from the file.
     block: Bytes,
 }
 
@@ -100,7 +101,7 @@ impl ExternalSort {
         ExternalSort { scratch, run_bytes: run_bytes(), runs_max, pass: Pass::default() }
     }
 
-    /// Adds a record. All of a pass must be added before the first is taken.
+    /// Adds a record. All records of a pass must be added before the first is taken.
     pub(crate) fn push(&mut self, placement: Placement, key: &[u8], value: &[u8], exclusive: bool) {
         debug_assert!(self.pass.state == State::Filling);
         self.pass.longest_record = self.pass.longest_record.max(HEADER_BYTES + key.len() + value.len());
@@ -223,7 +224,7 @@ fn encode(Record { placement, key, value, exclusive }: &Record, out: &mut Vec<u8
         Placement::AllSlots => (1, 0),
         Placement::Duplicate => (2, 0),
     };
-    // A run has checked that the lengths fit.
+    // `SortedRun::push` has checked that the lengths fit in 32 bits.
     out.put_u32_le(key.len() as u32);
     out.put_u32_le(value.len() as u32);
     out.put_u16_le(slot);

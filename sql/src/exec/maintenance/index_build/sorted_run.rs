@@ -8,10 +8,11 @@ use crate::key::STORAGE_ID_LENGTH;
 use crate::logical::target::Record;
 use crate::storage::Placement;
 
-/// A run takes at most this share of the instance's memory, within these bounds.
+/// A run takes at most the instance's memory divided by this number, clamped to the bounds in [`RUN_BYTES`].
 const MEMORY_SHARE: usize = 10;
 const RUN_BYTES: (usize, usize) = (1 << 20, 256 << 20);
-/// Bounds the first partitioning, which does not yield. A page more still fits without doubling the list of items.
+/// The record limit of a run. It bounds the time of the first partitioning step, which does not yield. It is just below
+/// a power of two, so that one more page of records fits without doubling the capacity of `items`.
 const RUN_RECORDS: usize = (1 << 20) - (16 << 10);
 /// Keys and values are packed into blocks of this size.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -45,12 +46,13 @@ pub(super) struct SortedRun {
     bytes: usize,
     /// The items before this position have been returned.
     taken: usize,
-    /// Descending positions. No item before one of them is greater than an item from there on.
+    /// Partition boundaries in `items`, in descending order. No item before a boundary is greater than any at or after
+    /// it.
     partitions: Vec<usize>,
 }
 
 impl SortedRun {
-    /// Whether the run should be emptied before more is added. That is so earlier if the instance is short of memory.
+    /// Whether the run should be emptied before more is added. A run is full sooner if the instance is short of memory.
     pub(super) fn is_full(&self, bytes_max: usize) -> bool {
         self.bytes >= bytes_max
             || self.items.len() >= RUN_RECORDS
@@ -89,7 +91,7 @@ impl SortedRun {
         }
     }
 
-    /// The next records in key order. At the end it returns `None`, and is empty again.
+    /// The next records in key order. At the end it returns `None`, and the run is empty again.
     ///
     /// Each call sorts only as much as it returns, and partitions the rest as far as that needs.
     pub(super) fn next_chunk(&mut self) -> Option<Vec<Record>> {
@@ -111,7 +113,7 @@ impl SortedRun {
         }
         let sorted = &mut items[*taken..end];
         sorted.sort_unstable_by(order);
-        // Records far above the average size may sort together.
+        // `most` assumes the average record size, but large records may be adjacent, so limit the bytes too.
         let mut length = 0;
         let fits = |item: &&Item| {
             length += (item.key_length + item.value_length) as usize;
@@ -150,7 +152,7 @@ mod tests {
         for (count, value_length) in [(0, 0), (1, 0), (4 * CHUNK_RECORDS + 7, 3), (40, BLOCK_BYTES + 1)] {
             let mut expected = Vec::new();
             for _ in 0..count {
-                // Few distinct bytes, so that keys repeat, are prefixes of each other, and differ only far behind.
+                // Few distinct bytes, so that keys repeat, are prefixes of each other, and differ only in late bytes.
                 let tail = Vec::from_iter((0..random.random_range(0..24)).map(|_| u8::from(random.random_bool(0.1))));
                 let (key, value) = ([&[0, 0, 4, 0], &tail[..]].concat(), vec![tail.len() as u8; value_length]);
                 let (placement, exclusive) = (Placement::Slot(tail.len() as u16), tail.len() > 9);

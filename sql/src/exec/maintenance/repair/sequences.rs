@@ -1,10 +1,11 @@
 //! Repairs the sequences whose counters were in a replica set that was lost.
 //!
-//! A sequence continues after its stored bound and after the values in its columns. Only the bound of an intact replica
-//! set proves that no value repeats: rows may have been lost or deleted, and other systems may still hold their ids.
-//! Without such a bound, the sequence is named to the operator.
+//! A sequence continues after its stored *bound*, a limit on the values that it has issued, and after the values in
+//! its columns. Only the bound of an intact replica set proves that no value repeats: rows may have been lost or
+//! deleted, and other systems may still hold their ids. Without such a bound, the repair reports the sequence to the
+//! operator.
 //!
-//! The repair writes no bound, so that a retry names the same sequences.
+//! The repair writes no bound, so that a retry reports the same sequences.
 
 use crate::catalog::{Sequence, SequenceParams};
 use crate::error::Error;
@@ -65,7 +66,8 @@ pub(crate) async fn sequences(
     Ok(notes.collect())
 }
 
-/// The last among `from` and the values in the columns that draw from a sequence, or reference such a column.
+/// The furthest value in the sequence's direction, among `from` and the values of the columns that use the sequence or
+/// reference such a column.
 async fn furthest_in_columns(database: &dyn Database, sequence: &Sequence, from: i64) -> Result<i64, Error> {
     let SequenceParams { increment, min, max, .. } = sequence.params;
     let mut listing = database.begin(&TransactionOptions::default())?;
@@ -74,7 +76,7 @@ async fn furthest_in_columns(database: &dyn Database, sequence: &Sequence, from:
     for table in catalog.tables() {
         let mut drawing: Vec<usize> =
             (0..table.columns.len()).filter(|at| table.columns[*at].uses_sequence(sequence)).collect();
-        // A new parent must not get the children of one that is lost.
+        // Include referencing columns, so that a new parent row cannot reuse the key of a lost one that has children.
         for key in &table.foreign_keys {
             let link = catalog.link(table.id, key.id)?;
             let pairs = key.columns.iter().zip(&key.referenced);

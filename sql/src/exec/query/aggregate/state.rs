@@ -17,7 +17,8 @@ use crate::value::{Row, Value, row_memory};
 /// The memory of a hash set's entry besides its row.
 const ENTRY_BYTES: usize = 24;
 
-/// Evaluates the inputs of all calls into one row. Those of a call with FILTER follow its result, if that is true.
+/// Evaluates the inputs of all calls into one row. A call with FILTER contributes the filter's result first, and its
+/// inputs only if that result is true.
 pub(super) fn evaluate_inputs(
     calls: &[AggregateCall],
     scope: &Scope<'_>,
@@ -61,7 +62,7 @@ fn order_of(call: &AggregateCall) -> impl Iterator<Item = SortKey> {
     })
 }
 
-/// The order of deferred inputs, which are followed by the number of their group. Duplicates become neighbours.
+/// The sort order of deferred input rows, each of which ends with its group's number. It makes duplicates adjacent.
 pub(super) fn deferred_order(call: &AggregateCall) -> Vec<SortKey> {
     let (group, distinct) =
         (call.arguments.len() + call.order_by.len(), if call.distinct { call.arguments.len() } else { 0 });
@@ -70,7 +71,7 @@ pub(super) fn deferred_order(call: &AggregateCall) -> Vec<SortKey> {
 
 pub(super) struct State {
     accumulator: Box<dyn Accumulator>,
-    /// With DISTINCT or ORDER BY.
+    /// Present only if the call has DISTINCT or ORDER BY.
     buffer: Option<Box<Buffer>>,
 }
 
@@ -78,7 +79,7 @@ pub(super) struct State {
 struct Buffer {
     /// With DISTINCT: the arguments so far.
     seen: HashSet<Row, RandomState>,
-    /// With ORDER BY: the inputs so far, none of which the accumulator has had.
+    /// With ORDER BY: the inputs so far, which have not been passed to the accumulator yet.
     unsorted: Vec<Row>,
 }
 
@@ -134,7 +135,7 @@ impl State {
         self.buffer.take_if(|buffer| !buffer.unsorted.is_empty()).map_or_else(Vec::new, |buffer| buffer.unsorted)
     }
 
-    /// Adds the first of the `deferred` inputs, as far as they belong to `group`.
+    /// Consumes and accumulates inputs from the front of `deferred` while they belong to `group`.
     pub(super) fn add_deferred(
         &mut self,
         call: &AggregateCall,
