@@ -1,7 +1,7 @@
 //! Runs user-defined routines, DO and CALL.
 //!
-//! A routine runs in its caller's transaction, inside an [`Invocation`]. The languages interpret its body, and hand
-//! each SQL statement back to the invocation. Retries stay with the top-level statement.
+//! A routine runs in its caller's transaction, inside an [`Invocation`]. The interpreter of its language runs the body,
+//! and hands each SQL statement back to the invocation. Only the top-level statement is ever retried.
 
 mod cursors;
 mod fewer_yields;
@@ -36,7 +36,7 @@ use crate::parse::privileges::Privileges;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// Up to this many levels, it costs little to poll through all of them again after each yield.
+/// Up to this nesting depth, polling through all enclosing calls after each yield is cheap. Deeper calls yield less.
 const SHALLOW_DEPTH: u32 = 4;
 
 /// The interpreters of SQL and PL/pgSQL routines.

@@ -19,7 +19,7 @@ impl Bitmap {
         self.0.get(number / 64).is_some_and(|word| word & (1 << (number % 64)) != 0)
     }
 
-    /// The least number that is at least `from`.
+    /// The smallest number in the set that is at least `from`.
     pub(super) fn first_from(&self, from: usize) -> Option<usize> {
         let mut mask = u64::MAX << (from % 64);
         self.0.iter().enumerate().skip(from / 64).find_map(|(at, word)| {

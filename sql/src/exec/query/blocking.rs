@@ -9,7 +9,7 @@ use crate::physical::measurements::Stage;
 use crate::physical::select::SelectPlan;
 use crate::value::Row;
 
-/// The last such stage of a query, or else its grouping, once it has had all rows.
+/// A query's last blocking stage (ORDER BY, else DISTINCT, else grouping), after it has consumed all its input.
 pub(crate) enum BlockingStage {
     /// Groups whose output expressions have yet to be evaluated.
     Groups(Groups),
@@ -27,7 +27,7 @@ impl BlockingStage {
     }
 }
 
-/// The first such stage, while it takes the output rows.
+/// A query's first blocking stage (DISTINCT, else ORDER BY), while it consumes the output rows.
 pub(crate) enum OutputSink {
     Distinct(Box<Aggregation>),
     Sort(Sorter),

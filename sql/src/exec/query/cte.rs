@@ -1,7 +1,7 @@
 //! Runs [materialized CTEs](crate::logical::cte).
 //!
-//! Each reference has a position in the CTE's spool. The one that reaches the end pulls the next batch from the query,
-//! so a CTE runs only as far as it is read.
+//! Each reference to a CTE has its own position in the CTE's spool. The reference that reaches the end of the spool
+//! pulls the next batch from the CTE's query, so a CTE runs only as far as it is read.
 
 use std::sync::Arc;
 
@@ -172,7 +172,7 @@ async fn advanced<'a>(
     Ok(&scope.runs[index])
 }
 
-/// The state of one reference.
+/// The state of one reference to a CTE.
 pub(crate) struct CteReader {
     position: usize,
     hint: Option<u64>,

@@ -1,8 +1,8 @@
 //! Evaluates expressions that call user-defined routines, or built-in functions that
 //! [wait](crate::exec::context::waits).
 //!
-//! CASE, COALESCE, AND and OR evaluate only the operands that they reach. For any other form, the calls and the
-//! volatile functions below it run first, from left to right, and the synchronous evaluator does the rest.
+//! CASE, COALESCE, AND and OR evaluate only the operands that they reach. In any other expression, the routine calls
+//! and volatile functions run first, from left to right, and the synchronous evaluator does the rest.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -73,7 +73,8 @@ pub(crate) async fn value(
     }
 }
 
-/// Evaluates an expression that can be repeated while its one waiting function waits.
+/// Evaluates an expression that has one waiting function and no other side effects, so that it can safely be evaluated
+/// again after the wait.
 async fn attempt(expr: &Expr, row: &[Value], frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Value, Error> {
     frame.context.attempt(Some(reader), |context| expr.eval(&Scope { context, ..frame.scope() }, row)).await
 }
@@ -144,7 +145,8 @@ fn form<'a, 'r: 'a>(
     .boxed()
 }
 
-/// Takes the parts whose order matters out of `expr`. The rest reads their values as columns from `width` on.
+/// Extracts the subexpressions whose evaluation order matters. Returns the remaining expression, which reads their
+/// values as columns from `width` on, and the subexpressions.
 fn split(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
     let (mut rest, mut inputs, mut is_root) = (expr.clone(), Vec::new(), true);
     rest.rewrite(&mut |part| {
@@ -220,7 +222,7 @@ pub(crate) fn call<'a>(
 /// Evaluates stored expressions, such as defaults and checks, for callers that run no plan.
 #[derive(Default)]
 pub(crate) struct StoredEvaluator {
-    /// The execution to which its calls belong. It is created by the first call.
+    /// The execution in which the expressions' routine calls run. It is created by the first call.
     run: Option<Box<Run>>,
 }
 
@@ -250,7 +252,7 @@ pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext)
     StoredEvaluator::default().value(expr, &[], &context, &mut NoTables::default()).await
 }
 
-/// The execution of a trivial query in `context`.
+/// Creates a placeholder execution (of `SELECT 1`) in `context`, for callers that need a [`Run`] but have no plan.
 pub(crate) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
     let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[], None)?;
@@ -258,7 +260,8 @@ pub(crate) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
 }
 
 impl StatementContext {
-    /// Runs an attempt to its result. A run that reads through a batcher must pass its `reader`.
+    /// Runs the synchronous closure `attempt`. If it has to [wait](crate::exec::context::waits), awaits its requests
+    /// and runs it again. A caller that reads through a batcher must pass its `reader`.
     pub(crate) async fn attempt<T>(
         &self,
         reader: Option<&mut Reader<'_>>,

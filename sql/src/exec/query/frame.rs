@@ -10,21 +10,23 @@ use crate::exec::spill::{SpillContext, Spool, SpoolSpace};
 use crate::logical::expression::{ExecParam, Scope};
 use crate::scratch::Scratch;
 
-/// A statement's execution, with the arguments that the operators around a plan have bound for it.
+/// A statement's execution, plus the arguments that enclosing operators have bound for one of its plans.
 #[derive(Clone, Copy)]
 pub struct Frame<'a> {
     run: &'a Run,
-    /// By argument number.
+    /// The values that enclosing operators pass to a correlated plan, indexed by argument number.
     pub arguments: &'a [ExecParam],
     /// The local CTEs of the innermost query around the plan that has any.
     pub(super) ctes: Option<&'a LocalCtes<'a>>,
     /// The innermost work table.
     work_table: Option<&'a WorkTable<'a>>,
-    /// False where the input is small and the order in which groups are returned matters.
+    /// Whether operators may spill to disk. False if the input is small and the groups must be returned in order,
+    /// because spilling reorders them.
     pub(crate) may_spill: bool,
 }
 
-/// The rows that an operator gives to the plan which it runs repeatedly, while it pulls that plan.
+/// The input rows for one run of a plan that an operator runs repeatedly, such as the step of a recursive query. The
+/// table exists only while the operator pulls from that plan.
 pub(crate) struct WorkTable<'a> {
     pub number: usize,
     pub rows: &'a Spool,

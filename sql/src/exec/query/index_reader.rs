@@ -18,12 +18,13 @@ use crate::physical::access::{Access, Path};
 use crate::physical::index_path::{IndexPath, Span};
 use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow};
 
-/// The entries of some spans, one span after the other. The beginnings of many spans are read with one request.
+/// Reads the index entries of several spans, one span after the other. One request fetches the first entries of many
+/// spans.
 pub(crate) struct Entries {
     spans: VecDeque<Span>,
     /// The template for the scan of each span.
     scan: Scan,
-    /// The spans that have been begun: their entries that were not returned yet, and the reader of the rest.
+    /// The spans whose scans have started. Each has its entries that were not returned yet, and a reader for the rest.
     begun: VecDeque<(Vec<StoredRow>, RangeReader)>,
     /// The number of spans to begin next. Under a LIMIT it starts small.
     step: usize,
@@ -111,7 +112,7 @@ fn is_row(table: &Table, entry: &StoredRow) -> bool {
     key::storage_id(&entry.key) == Some(table.storage_id)
 }
 
-/// A row that an index has led to.
+/// A reference to a row that an index lookup has found.
 enum Hit {
     /// An entry, or the row itself.
     Stored(StoredRow),
@@ -132,12 +133,12 @@ impl Hit {
 pub(crate) struct IndexReader {
     /// The index, if its entries hold all columns that are wanted.
     covering: Option<Arc<IndexPath>>,
-    /// The searches of inverted indexes, which come before the `entries`.
+    /// The searches of inverted indexes. They run before `entries` is read.
     searches: Vec<TermSearch>,
     entries: Entries,
     /// Hits whose rows have not been fetched yet.
     waiting: std::vec::IntoIter<Hit>,
-    /// For a union: the keys of the rows so far.
+    /// For a union: the keys of the rows found so far, to skip duplicates.
     seen: Option<HashSet<Bytes>>,
     /// The number of rows to fetch next.
     step: usize,
@@ -171,7 +172,8 @@ impl IndexReader {
             spans.sort_by_key(|span| !span.single);
         }
         // Rows that are likely to fail the filter are not locked before it is checked.
-        // At READ COMMITTED none are, because a row must match before a lock wait as well as after it.
+        // At READ COMMITTED no row is locked before that check, because it must match both before and after a lock
+        // wait.
         let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
             && run.context.settings.isolation() != Isolation::ReadCommitted;
         let is_single = matches!(spans[..], [Span { single: true, .. }]);
@@ -247,7 +249,7 @@ impl IndexReader {
         let (mut found, mut keys) = (Vec::new(), Vec::new());
         for hit in hits {
             let (placement, key) = hit.row(&access.table)?;
-            // Copied, since a slice would keep its whole page.
+            // The key is copied, since a slice would keep its whole page in memory.
             match (self.seen.as_mut().map(|seen| seen.insert(Bytes::copy_from_slice(&key))), hit) {
                 (Some(false), _) => {}
                 // The rows of a union or of a search come in no order.
@@ -275,7 +277,7 @@ impl IndexReader {
         while let Some(hits) = self.hits(table, storage).await? {
             for hit in hits {
                 let (placement, key) = hit.row(table)?;
-                // Copied, since a slice would keep its whole page.
+                // The key is copied, since a slice would keep its whole page in memory.
                 keys.push((placement, Bytes::copy_from_slice(&key)));
             }
             if keys.len() > most {

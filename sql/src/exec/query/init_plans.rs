@@ -15,10 +15,11 @@ use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value};
 
 impl Run {
-    /// Computes the init plans, in order. A data error is stored in the result, and raised only if that is read.
+    /// Computes the init plans, in order. A data error is stored as the init plan's result, and raised only if the
+    /// statement reads that result.
     ///
     /// # Errors
-    /// The errors of reading; 53200; 57014.
+    /// Storage read errors, 53200 (out of memory) and 57014 (query canceled).
     pub async fn run_init_plans(
         &mut self,
         database: &dyn Database,

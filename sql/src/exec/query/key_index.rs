@@ -14,9 +14,9 @@ use crate::logical::expression::Expr;
 use crate::physical::join_filter::column_of;
 use crate::value::{Row, Value};
 
-/// The rows to prefetch for at once. What they load must stay in the CPU's cache until it is used.
+/// The number of rows in one prefetch. The data loaded for them must stay in the CPU's cache until it is used.
 pub(super) const PREFETCH_ROWS: usize = 256;
-/// A smaller index stays in the CPU's cache anyway.
+/// An index with fewer entries is not prefetched, because it stays in the CPU's cache anyway.
 const PREFETCH_ENTRIES_MIN: usize = 8192;
 /// Ends a chain.
 const END: usize = usize::MAX;
@@ -39,7 +39,7 @@ impl KeyIndex {
         KeyIndex { width, ..KeyIndex::default() }
     }
 
-    /// An index of `entries` keys, in which equal keys are found in their order. Keys with a NULL are never found.
+    /// Builds an index of `entries` keys. Lookups find equal keys in input order, and never find a key with a NULL.
     pub(super) fn for_join(width: usize, entries: usize, keys: Vec<Value>) -> KeyIndex {
         assert_eq!(keys.len(), width * entries, "every entry has a whole key");
         let mut index = KeyIndex { keys, next: vec![END; entries], ..KeyIndex::new(width) };

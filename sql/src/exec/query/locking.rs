@@ -17,7 +17,8 @@ use crate::physical::select::LockedRows;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock};
 use crate::value::{Row, Value};
 
-/// The key of a whole `row`. If the table has no primary key, the query has returned it as `row_key`.
+/// The storage key of `row`, which has all the table's columns. If the table is partitioned or has no primary key, the
+/// query must have returned the key as `row_key`.
 pub(crate) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>) -> Result<Bytes, Error> {
     match (table.primary_key.as_ref().filter(|_| !table.is_partitioned()), row_key) {
         (Some(_), _) => table.key_of(row),
@@ -26,7 +27,8 @@ pub(crate) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>)
     }
 }
 
-/// The part of a query's row that [`lock_seen`] compares: the `columns` of a table, and the version at `xmin`.
+/// The part of a query's row that [`lock_seen`] compares: the `columns` of one table, and the row version in column
+/// `xmin`.
 pub(crate) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
     match xmin {
         Some(place) => row[columns].iter().chain([&row[place]]).cloned().collect(),
@@ -79,7 +81,7 @@ pub(crate) async fn lock_seen(
 /// The execution state of [`LockedRows`].
 pub(crate) struct RowLocker {
     stream: SelectStream,
-    /// Found and not locked yet.
+    /// Rows that the query has returned and that are not locked yet.
     waiting: std::vec::IntoIter<Row>,
 }
 
@@ -120,7 +122,7 @@ impl RowLocker {
     }
 }
 
-/// [`lock_seen`] for a partitioned table. A row that is gone may have moved to another partition, so that is 40001.
+/// [`lock_seen`] for a partitioned table. A missing row may have moved to another partition, so it fails with 40001.
 async fn lock_in_partitions(
     access: &Access,
     lock: RowLock,

@@ -127,7 +127,8 @@ impl OperatorState {
     }
 }
 
-/// The demand on an input that is cheaper to read in whole batches, unless reading has side effects.
+/// The demand to pass on to `input`. Whole batches are cheaper to read, so it is unlimited unless reading has side
+/// effects.
 fn demand_on(input: &SelectPlan, demand: usize) -> usize {
     if demand < usize::MAX && input.is_volatile() { demand } else { usize::MAX }
 }
@@ -148,7 +149,8 @@ impl Output {
         self.rows.len() >= BATCH_ROWS || self.new_bytes >= BATCH_BYTES
     }
 
-    /// Operators may produce any number of batches without waiting, so a full one lets interrupts be seen.
+    /// Returns the batch. Yields first if it is full: an operator may produce any number of batches without waiting,
+    /// and interrupts must still be noticed.
     async fn finish(self) -> Pulled {
         if self.is_full() {
             crate::cancel::yield_now().await;

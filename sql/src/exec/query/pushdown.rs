@@ -14,7 +14,7 @@ use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::{self, KeyFilter, OutputSpec, PushdownSpec};
 use crate::value::{Row, TimeZone};
 
-/// With a higher limit, sorting a page drops too few of its rows to be worthwhile.
+/// The highest limit for which a top-N sort is pushed down. Above it, sorting a page drops too few rows to pay off.
 const TOP_N_MAX: u64 = 1000;
 
 /// The work that one execution of a query pushes down to the replicas.

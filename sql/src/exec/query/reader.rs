@@ -26,9 +26,9 @@ use crate::value::{Row, Value};
 
 /// The limit on the keys or ranges of one request to storage.
 pub(crate) const KEYS_AT_ONCE: usize = 1000;
-/// The rows that a batched request asks of a range without a limit. A longer range goes on as a scan of its own.
+/// The most rows that a batched request reads from one range. The rest of a longer range is read by a separate scan.
 pub(super) const RANGE_ROWS: u32 = 128;
-/// Runs that keep yielding are polled this often before other tasks get their turn.
+/// Runs that keep yielding are polled this many times before other tasks get their turn.
 const POLLS_MAX: usize = 8;
 
 type Keys = Vec<(Placement, Bytes)>;
@@ -88,8 +88,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Counts rows that it has returned. The totals are collected at once, because the transaction of a table that is
-    /// read AS OF SYSTEM TIME lasts for only one read.
+    /// Adds `rows` returned rows to `meter`. The transaction's read totals are collected immediately, because the
+    /// transaction of a table that is read AS OF SYSTEM TIME lasts for only one read.
     fn count(&mut self, meter: &Meter, rows: usize) {
         meter.read(rows as u64);
         if let Reader::Direct(transaction) = self {
@@ -97,7 +97,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the transaction's own future, so that a point read pays for no further layer.
+    /// Reads the values of `keys`. Where possible it returns the transaction's own future, so that a point read does
+    /// not pay for a wrapper.
     pub(crate) fn get<'f>(
         &'f mut self,
         keys: &'f [(Placement, Bytes)],
@@ -146,7 +147,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Awaits a function's request. It may hold a lock that others need, so no batched run is suspended in it.
+    /// Awaits the request of a built-in function. The request may hold a lock that others need, so the batcher awaits
+    /// it itself: a batched run is never suspended in the middle of one.
     pub(super) fn wait(&mut self, wait: Wait) -> BoxFuture<'_, Result<Response, Error>> {
         match self {
             Reader::Direct(_) => wait,
@@ -339,9 +341,9 @@ impl Batcher {
 pub(crate) struct RangeReader {
     pub(crate) scan: Scan,
     from: Option<ScanCursor>,
-    /// Its first page may be read together with those of other ranges.
+    /// Whether the range's first page may be read together with those of other ranges.
     may_batch: bool,
-    /// As [`Scan::short`], for that page.
+    /// The value of [`Scan::short`] to use if the first page is read in a batch.
     pub(super) is_short_in_batch: bool,
     done: bool,
 }
@@ -366,7 +368,7 @@ impl RangeReader {
         self.may_batch && reader.is_batched()
     }
 
-    /// The request for the beginnings of `ranges`, each read as `scan` says.
+    /// Builds the request for the first rows of each of `ranges`, with the options of `scan`.
     pub(crate) fn batch(scan: &Scan, ranges: Vec<(Placement, std::ops::Range<Bytes>)>) -> RangeScan {
         let rows_max = scan.limit.map_or(RANGE_ROWS, |limit| limit.clamp(1, RANGE_ROWS.into()) as u32);
         RangeScan { ranges, reverse: scan.reverse, rows_max, short: scan.short, client: scan.client }
@@ -414,7 +416,7 @@ impl RangeReader {
     }
 }
 
-/// Whether the transaction has written this key since the mark in effect.
+/// Whether the transaction has written `key` since the write mark as of which it reads. False if no mark is in effect.
 pub(crate) fn is_self_modified(transaction: &mut dyn Transaction, key: &bytes::Bytes) -> Result<bool, Error> {
     let marks = transaction.marks();
     marks.read_mark().map_or(Ok(false), |mark| marks.written_since(mark, key))

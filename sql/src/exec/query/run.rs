@@ -49,7 +49,7 @@ impl Run {
         }
     }
 
-    /// Hides from this execution whatever routines write from now on.
+    /// Fixes the execution's read point, if it has none yet, so that it does not see what routines write from now on.
     pub(crate) fn ensure_read_point(&mut self, transaction: &mut dyn Transaction) {
         let nesting = &mut self.context.nesting;
         if nesting.read_point.is_none() && !nesting.has_no_tables {
@@ -87,7 +87,7 @@ impl Run {
     /// Limits an intermediate result that cannot spill.
     ///
     /// # Errors
-    /// 53200.
+    /// 53200 (out of memory) if `held` exceeds the work memory.
     pub fn check_memory(&self, held: usize) -> Result<(), Error> {
         if held <= self.work_memory {
             return Ok(());

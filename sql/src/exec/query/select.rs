@@ -26,12 +26,12 @@ use crate::pushdown_plan::KeyFilter;
 use crate::storage::Transaction;
 use crate::value::{Row, row_memory};
 
-/// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
+/// A sort under a LIMIT buffers this many times the wanted rows before it drops the surplus.
 const TOP_SLACK: usize = 2;
 /// Dropping surplus rows is not worthwhile below this many, unless they are large.
 const TOP_ROWS_MIN: usize = 4096;
 
-/// Rows that are kept beyond a LIMIT, in case the first ones cannot be locked.
+/// The minimum number of rows that are kept beyond a LIMIT, in case the first ones cannot be locked.
 const SPARE_ROWS_MIN: usize = 8;
 
 /// Whether the rows buffered for a sort should be cut to the first `wanted` now.
@@ -52,20 +52,21 @@ pub struct SelectStream {
     source: SourceState,
     /// The work that is pushed down to the replicas.
     pushdown: Option<ScanPushdown>,
-    /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
+    /// Whether building the pushdown plan is postponed. Most correlated lookups finish with their first, batched read,
+    /// so the plan is built only if a second read is needed.
     is_pushdown_deferred: bool,
     /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages
     /// stream.
     buffered: Option<Box<BlockingStage>>,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,
-    /// Rows that a volatile WHERE has not been evaluated for yet, with the number of its conditions that remain.
+    /// Rows that have yet to be checked against a volatile WHERE, and the number of its trailing conditions to check.
     unfiltered: (Vec<Row>, usize),
     /// Rows that have passed WHERE and are to be locked, but were not needed yet.
     unlocked: std::vec::IntoIter<FoundRow>,
     skip: u64,
     left: Option<u64>,
-    /// Without a LIMIT of its own: the number of rows that its consumer expects to need.
+    /// The number of rows that the consumer expects to need. Set only if the query has no LIMIT of its own.
     hint: Option<u64>,
     done: bool,
     /// For EXPLAIN ANALYZE.
@@ -81,8 +82,8 @@ impl SelectStream {
         SelectStream::start(plan, &Frame::new(run), None)
     }
 
-    /// Starts a query of which `hint` rows are expected to be read, if not all. That sizes the first requests to
-    /// storage.
+    /// Starts a query. `hint` is the number of rows that the caller expects to read, or `None` for all. It sizes the
+    /// first requests to storage.
     ///
     /// # Errors
     /// As [`SelectStream::new`].
@@ -118,7 +119,7 @@ impl SelectStream {
     /// The next rows; `None` at the end. Never an empty batch.
     ///
     /// # Errors
-    /// The errors of evaluating and reading; 53200.
+    /// Errors from evaluating expressions and reading storage; 53200 (out of memory).
     pub async fn next(
         &mut self,
         plan: &SelectPlan,
@@ -227,7 +228,7 @@ impl SelectStream {
         self.left.map_or(usize::MAX, |left| usize::try_from(left.saturating_add(self.skip)).unwrap_or(usize::MAX))
     }
 
-    /// OFFSET and LIMIT.
+    /// Applies OFFSET and LIMIT to `batch`.
     fn limit(&mut self, batch: &mut Vec<Row>) {
         if self.skip > 0 {
             let skipped = usize::try_from(self.skip).unwrap_or(usize::MAX).min(batch.len());
@@ -538,7 +539,7 @@ async fn sorted_and_locked(
     project(plan, run, locked)
 }
 
-/// The first rows by ORDER BY that were not `tried`.
+/// The first `wanted` rows in ORDER BY order, leaving out those whose keys are in `tried`.
 async fn first_sorted(
     reader: &mut TableReader,
     wanted: usize,
@@ -587,7 +588,7 @@ pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, run: &Frame<'_>) 
     Ok(kept)
 }
 
-/// The output of rows: the visible columns, then hidden sort keys.
+/// Evaluates the output columns of each row: the visible columns, then the hidden sort keys.
 fn project(plan: &SelectPlan, run: &Frame<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     let (mut rows, mut output) = (rows.into_iter(), Vec::new());
     while rows.len() > 0 {

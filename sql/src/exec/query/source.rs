@@ -40,7 +40,7 @@ pub(crate) struct FoundRow {
     pub(crate) placement: Placement,
     pub(crate) key: Bytes,
     pub(crate) row: Row,
-    /// Its version, if it comes from a stored row.
+    /// The row's version, if it was decoded from a stored row.
     pub(crate) xmin: Xid,
 }
 
@@ -178,7 +178,7 @@ impl SourceState {
         }
     }
 
-    /// The next rows; `None` at the end. Perhaps none although there are more.
+    /// The next rows; `None` at the end. A batch may be empty even if more rows follow.
     pub(crate) async fn next(
         &mut self,
         source: &Source,
@@ -222,7 +222,7 @@ impl SourceState {
                         *series = None;
                     }
                     if values.len() == BATCH_ROWS {
-                        // A series never waits, and may have billions of values.
+                        // A series never waits, and may have billions of values, so yield to notice interrupts.
                         crate::cancel::yield_now().await;
                     }
                     Ok(Some(values.into_iter().map(|value| vec![value]).collect()))
@@ -300,7 +300,8 @@ impl TableReader {
         let used = TableCounters { scans: is_whole.into(), lookups: (!is_whole).into(), ..TableCounters::default() };
         run.context.count(&access.table, used);
         super::tracing::trace_read(access, run);
-        // Reads by primary key are the rest of the table's lookups.
+        // Reads by primary key are not counted per index. They are the table's lookups that no other index accounts
+        // for.
         for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
             run.context.count_index_scan(&access.table, path.bound.index.id);
         }
@@ -485,7 +486,7 @@ pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
     Ok(row)
 }
 
-/// The distinct keys that the values of the key columns combine to, in order.
+/// The distinct keys formed by all combinations of the key columns' values, in order.
 fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
     let scope = run.scope();
     let table = &access.table;

@@ -1,7 +1,8 @@
 //! Records the accesses of a sampled transaction for the placement advisor.
 //!
-//! An access names the key columns that it binds, whatever the table's present distribution. Recording never fails a
-//! statement and calls no routine: a value that cannot be computed counts as unknown.
+//! Each recorded access lists the key columns whose values it specifies, regardless of the table's current
+//! distribution. Recording never fails a statement and calls no routine: a value that cannot be computed counts as
+//! unknown.
 
 use super::Frame;
 use crate::catalog::{IndexPlacement, Table};
@@ -15,7 +16,7 @@ use crate::statistics::traces::{AccessKind, IndexRead, KeySlots, Tracer};
 use crate::storage::Isolation;
 use crate::value::Value;
 
-/// The number of keys that stand for a longer list.
+/// Only this many keys of a longer list are recorded.
 const KEYS_MAX: usize = 32;
 
 /// The position of a column in its table, and the slots of the values that a read asks for.

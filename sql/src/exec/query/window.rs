@@ -1,8 +1,9 @@
 //! Window functions.
 //!
 //! Calls with the same PARTITION BY and ORDER BY share one *pass*, which sorts the rows and then evaluates them a
-//! partition at a time. Both the sort and a partition can spill. Sorts are stable and run in PostgreSQL's order, so the
-//! rows come out as they do there. An argument is evaluated only for the rows whose value a function needs.
+//! partition at a time. Both the sort and a partition can spill. Sorts are stable and run in the same sequence as in
+//! PostgreSQL, so the rows come out in PostgreSQL's order. An argument is evaluated only for the rows whose value a
+//! function needs.
 //!
 //! Within a pass, a row has the input's columns, then a column for every call, then the keys of that pass.
 
@@ -67,7 +68,7 @@ async fn last_pass(plan: &Window, frame: &Frame<'_>, reader: &mut Reader<'_>) ->
     previous.ok_or_else(|| Error::internal("a window operator has no calls"))
 }
 
-/// The number of columns before the keys.
+/// The number of columns before a pass's sort keys: the input's columns, and one for each call.
 fn result_width(plan: &Window) -> usize {
     plan.input.columns.len() + plan.calls.len()
 }
@@ -145,7 +146,7 @@ struct Pass {
 struct Evaluation {
     partition: Partition,
     at: Position,
-    /// By call of the pass.
+    /// The state of each call of the pass.
     states: Vec<CallState>,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps deep recursion linear.
+//! Keeps the running time of deeply recursive routines linear in their depth.
 //!
 //! A future that yields is polled again through every level above it, so recursion that yields at each level would take
 //! quadratic time. A deeply nested call therefore continues at once after a yield, until its time slice ends.
@@ -31,7 +31,8 @@ pub(super) fn with_fewer_yields<'a, T: 'a>(mut future: BoxFuture<'a, T>) -> impl
     let signal = Arc::new(Signal::default());
     let waker = Waker::from(signal.clone());
     std::future::poll_fn(move |context| {
-        // The slice of an inner call begins later, and so ends those of all outer calls too.
+        // An inner call's time slice begins later than those of the outer calls, so when it ends, theirs have ended
+        // too.
         let began = Instant::now();
         loop {
             signal.is_woken.store(false, Ordering::SeqCst);

@@ -21,16 +21,18 @@ use crate::types::Type;
 /// The number of routines that may be in progress at once.
 const DEPTH_MAX: u32 = 1024;
 
-/// A routine in progress. Dropping it restores the caller's mark and settings, also after an error or a cancellation.
+/// A routine in progress. Dropping it restores the caller's write mark and settings, also after an error or a
+/// cancellation.
 pub(crate) struct Invocation<'a> {
     pub(super) transaction: &'a mut dyn Transaction,
-    /// Its read point is that of the calling statement.
+    /// The routine's context. Its read point is that of the calling statement.
     pub(super) context: StatementContext,
-    /// The mark that was in effect at the call.
+    /// The write mark as of which the transaction was reading when the routine was called.
     outer_mark: Option<WriteMark>,
     /// Whether the caller was read-only.
     pub(super) was_read_only: bool,
-    /// Whether its loops read all their rows at once, because it may end the transaction in them.
+    /// Whether a loop over a query reads all rows up front, because the routine may end the transaction inside the
+    /// loop.
     pub(crate) holds_loops: bool,
     clauses: Option<(Arc<Routine>, AppliedClauses)>,
 }
@@ -100,7 +102,7 @@ impl<'a> Invocation<'a> {
         Ok(invocation)
     }
 
-    /// For a trigger function, which needs no EXECUTE privilege when it fires.
+    /// Starts a trigger function, which needs no EXECUTE privilege when it fires.
     pub(crate) fn of_trigger(
         routine: &Arc<Routine>,
         caller: &StatementContext,
@@ -152,7 +154,7 @@ impl<'a> Invocation<'a> {
         self.check_limits()
     }
 
-    /// The mark with which the calling statement reads.
+    /// The write mark as of which the calling statement reads.
     pub(super) fn caller_mark(&self) -> Option<WriteMark> {
         self.context.nesting.read_point.as_ref().and_then(|point| point.mark()).or(self.outer_mark)
     }
@@ -198,7 +200,8 @@ impl<'a> Invocation<'a> {
         self.context.nesting.in_subtransaction = subtransaction.is_inside_another;
     }
 
-    /// Whether a handler may catch an error. The others concern the top-level statement, which fails or is retried.
+    /// Whether an exception handler may catch `error`. An error that it may not catch makes the top-level statement
+    /// fail or be retried.
     pub(crate) fn may_catch(&self, error: &Error) -> bool {
         let lacks_tables = self.context.nesting.has_no_tables && error.code == SqlState::FEATURE_NOT_SUPPORTED;
         let is_fatal = error.ends_transaction() || matches!(error.code.class(), "53" | "57") || lacks_tables;
@@ -224,7 +227,7 @@ impl<'a> Invocation<'a> {
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);
         context.session_state.coordination.restore(subtransaction.coordination);
-        // Failed DDL may have moved the transaction to a newer catalog, or left its scope behind.
+        // Failed DDL may have moved the transaction to a newer catalog, or left its scope for temporary objects set.
         if !context.nesting.has_no_tables && !context.nesting.within_ddl {
             context.session_state.temporary.set_scope(Default::default());
             let catalog = self.transaction.catalog().read().await?;
@@ -248,7 +251,7 @@ impl<'a> Invocation<'a> {
         if catalog.stamp() == self.context.catalog.stamp() {
             return Ok(());
         }
-        // DDL has its changes checked when it is complete.
+        // Inside a DDL statement the check is skipped: the statement's changes are checked when it completes.
         if !self.context.nesting.within_ddl
             && let Some(name) =
                 self.routines().changed_table_in_use(&self.context.catalog, &catalog, self.refreshed_read_view())

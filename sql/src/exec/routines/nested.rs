@@ -29,9 +29,10 @@ use crate::storage::{DetachedReadView, TableAccess};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
-/// A loop reads this many bytes of its query ahead. If that is all, it needs no mark and keeps no table in use.
+/// A loop prefetches this many bytes of its query's rows. If that is the whole result, the loop needs no write mark and
+/// keeps no table in use.
 const PREFETCH_BYTES: usize = 4 << 20;
-/// The rows of the first and of later fetches of a loop whose query locks or has effects, as in PostgreSQL.
+/// The row counts of a loop's first and later fetches if its query locks rows or has side effects, as in PostgreSQL.
 const FIRST_FETCH_ROWS: usize = 10;
 const LATER_FETCH_ROWS: usize = 50;
 
@@ -40,7 +41,7 @@ const LATER_FETCH_ROWS: usize = 50;
 pub(crate) struct NestedStatement {
     pub parsed: Parsed,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
-    /// Its rows carry the keys of their stored rows.
+    /// Whether the statement is the query of a cursor. If so, its rows carry the keys of their stored rows.
     is_of_cursor: AtomicBool,
 }
 
@@ -57,7 +58,7 @@ pub(crate) struct Executed {
     pub plan: Arc<Plan>,
 }
 
-/// The rows of a statement, which other statements may interrupt.
+/// The rows of a statement, read one at a time. Other statements may run between two reads.
 pub(crate) struct NestedRows {
     columns: Arc<[Column]>,
     ready: std::vec::IntoIter<Row>,
@@ -90,7 +91,7 @@ impl NestedStatement {
         NestedStatement { parsed, plan: Mutex::new(None), is_of_cursor: AtomicBool::new(false) }
     }
 
-    /// Makes it the query of a cursor, which it must then always be used as.
+    /// Marks the statement as the query of a cursor. It must not be used in any other way afterwards.
     pub(super) fn use_for_cursor(&self) {
         let mut plan = self.plan.lock();
         if !self.is_of_cursor.swap(true, Ordering::Relaxed) {
@@ -217,7 +218,7 @@ impl Invocation<'_> {
         Ok((rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null), ty))
     }
 
-    /// 42P11 unless the statement returns rows.
+    /// The result columns of a statement that a cursor or loop opens. Fails with 42P11 if it does not return rows.
     pub(super) async fn columns_to_open(
         &mut self,
         statement: &NestedStatement,
@@ -242,8 +243,8 @@ impl Invocation<'_> {
         Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready: executed.rows.into_iter(), rest })
     }
 
-    /// Starts the query of a cursor. Returns all its rows, or the query itself if it calls a VOLATILE routine: that has
-    /// to see the changes that are made before its row is fetched.
+    /// Starts the query of a cursor, and returns all its rows. If the query calls a VOLATILE routine, returns the
+    /// suspended query instead, because the routine must see the changes that are made before each row is fetched.
     pub(super) async fn start_cursor(
         &mut self,
         statement: &NestedStatement,
@@ -256,7 +257,7 @@ impl Invocation<'_> {
         Ok((executed.rows, rest))
     }
 
-    /// `None` after the last row.
+    /// The next row of an open statement; `None` after the last one.
     pub(crate) async fn next_row(&mut self, rows: &mut NestedRows) -> Result<Option<Row>, Error> {
         loop {
             if let Some(row) = rows.ready.next() {
@@ -378,7 +379,7 @@ impl Invocation<'_> {
         Ok((executed, Some(Box::new(Suspended { run, stream, read_view: view }))))
     }
 
-    /// Runs everything but a query, which is only prepared.
+    /// Runs a statement to completion, unless it is a query. A query is only started, and its stream is returned.
     async fn start(&mut self, run: &mut Run, wanted: Wanted) -> Result<Outcome, Error> {
         let plan = run.plan.clone();
         let utility = if let Body::Utility(statement) = &plan.body { Some(&**statement) } else { None };

@@ -44,7 +44,7 @@ struct Interpreter<'a, 'i> {
     result_type: &'a Type,
     /// The operand of RETURN.
     returned: Option<(Value, Type)>,
-    /// The rows of a set so far, and their size in bytes.
+    /// The rows that a set-returning function has produced so far, and their size in bytes.
     rows: Vec<Value>,
     rows_memory: usize,
     row_count: u64,

@@ -1,7 +1,8 @@
 //! COMMIT and ROLLBACK in a procedure or a DO block.
 //!
-//! Both are allowed only if the top-level statement is all of its transaction, and only CALL and DO lie in between.
-//! The transaction is replaced by a new one underneath the statement. After that the statement is never retried.
+//! Both are allowed only if the top-level statement is the only statement of its transaction, and every call from it
+//! down to the routine is a CALL or DO. The transaction is replaced by a new one while the top-level statement keeps
+//! running. After that the statement is never retried.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,7 @@ fn invalid_termination(message: &'static str) -> Error {
 }
 
 impl Invocation<'_> {
-    /// The chain, if the transaction may end here.
+    /// Returns the top-level statement's chain of transactions, or fails if the transaction may not end here.
     fn chain_to_end(&self, commits: bool) -> Result<Arc<TransactionChain>, Error> {
         let (context, settings) = (&self.context, &self.context.settings);
         let chain =

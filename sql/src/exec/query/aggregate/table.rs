@@ -1,6 +1,6 @@
 //! Hash aggregation, for GROUP BY and, without aggregates, for DISTINCT.
 //!
-//! Once memory is full, the table stops growing in both ways:
+//! Once memory is full, the table gets no new groups, and its aggregate states stop growing:
 //!
 //! - The rows of new keys go to hash partitions, each of which later gets a table of its own.
 //! - The inputs of aggregates whose states grow are *deferred*: they are sorted by group, and added when their group is
@@ -26,20 +26,20 @@ use crate::value::{Row, Value, row_memory};
 const GROUP_BYTES: usize = 48;
 const STATE_BYTES: usize = 96;
 
-/// Takes all rows first, and then returns the groups.
+/// A hash aggregation. It consumes all input rows before it returns the first group.
 pub(crate) struct Aggregation {
     width: usize,
     /// Empty once the first group has been returned.
     table: Table,
     finished: RemainingGroups,
-    /// The partitions that have had no table yet.
+    /// The spilled partitions that have not been aggregated yet, each with its recursion depth.
     pending: Vec<(Spool, u32)>,
 }
 
 struct Table {
     /// The number of each key's group. Groups are numbered in the order of their first rows.
     numbers: KeyIndex,
-    /// By group, then by aggregate.
+    /// The aggregate states, ordered by group and then by aggregate.
     states: Vec<State>,
     held: usize,
     reservation: Reservation,
@@ -48,9 +48,10 @@ struct Table {
 }
 
 struct Overflow {
-    /// Each row is a key, then either inputs or partial states, then whether those are states.
+    /// The spilled rows. Each holds a key, then either aggregate inputs or partial states, then a flag that is true for
+    /// partial states.
     partitions: Partitions,
-    /// By aggregate, if its inputs are deferred.
+    /// For each aggregate, the sorter of its deferred inputs; `None` if they are not deferred.
     deferred: Vec<Option<Sorter>>,
 }
 
@@ -65,12 +66,12 @@ struct RemainingGroups {
 }
 
 impl Aggregation {
-    /// For keys of `width` columns.
+    /// Creates an aggregation whose group keys have `width` columns.
     pub(crate) fn new(width: usize) -> Aggregation {
         Aggregation { width, table: Table::new(width, 0), finished: RemainingGroups::default(), pending: Vec::new() }
     }
 
-    /// Must precede all rows.
+    /// Adds a group that is returned even if it gets no rows. Must be called before any row is added.
     pub(super) fn add_empty_group(&mut self, key: &[Value], calls: &[AggregateCall]) {
         self.table.group_of(key, calls);
     }
@@ -106,7 +107,8 @@ impl Aggregation {
         self.finished.groups.is_empty() && self.table.numbers.len() == 0 && self.pending.is_empty()
     }
 
-    /// After the last row: the next groups, each with its key and then its results. Never an empty batch.
+    /// Returns the next groups, each as its key followed by its aggregate results. Call it only after the last input
+    /// row. Never returns an empty batch.
     pub(crate) fn next_batch(&mut self, calls: &[AggregateCall], frame: &Frame<'_>) -> Result<Option<Vec<Row>>, Error> {
         if self.finished.groups.is_empty() {
             self.finished = RemainingGroups::default();

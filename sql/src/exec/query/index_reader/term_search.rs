@@ -1,9 +1,9 @@
 //! Finds the rows that may match a [`TermQuery`], each once and in key order.
 //!
 //! Each term has a cursor over its entries. The search leapfrogs: it moves to the lowest row key that the buffered
-//! entries do not rule out, and reads further pages from there, for all cursors in one request. A term that is much
-//! more frequent than the others is not read to decide about a candidate, since fetching the row costs less. So the
-//! work is proportional to the entries of the rarest term.
+//! entries do not rule out, and reads further pages from there, for all cursors in one request. If a term is much more
+//! frequent than the others, its entries are not read to check a candidate row, since fetching the row costs less. So
+//! the work is proportional to the entries of the rarest term.
 //!
 //! A row is left out only if a range that was read proves that it lacks a term. Serializable transactions therefore
 //! conflict with every write that could change the result.
@@ -29,14 +29,14 @@ const ENTRIES_PER_ROW: usize = 8;
 const MERGED_TERMS_MAX: usize = 64;
 /// A cursor that has collected this many entries gives up, and no longer restricts the search.
 const COLLECTED_MAX: usize = 200_000;
-/// The steps between two checks for an interrupt, times the number of cursors.
+/// Divided by the number of cursors, this gives the search steps between two checks for an interrupt.
 const STEPS_AT_ONCE: usize = 20_000;
 /// With more cursors than this, scanning the table costs less than merging them.
 const CURSORS_MAX: usize = 2000;
 
-/// The next part of a search. Row keys are given without the table's storage id.
+/// The next candidate rows of a search. Row keys are given without the table's storage id.
 pub(super) enum Candidates {
-    /// Perhaps none, although more follow.
+    /// The keys of candidate rows. The list may be empty even if more follow.
     Rows(Vec<Bytes>),
     /// The index cannot restrict the rows from this key on. It ends the search.
     AllFrom(Bytes),
@@ -46,9 +46,10 @@ pub(super) enum Candidates {
 enum Unread {
     /// The key prefix of one term's entries. They are in row key order, so the cursor can skip ahead.
     Term(Bytes),
-    /// Ranges whose rows are usable only when all have been read and sorted, and the rows so far.
+    /// The unread key ranges, and the row keys collected so far. The keys are usable only after all ranges have been
+    /// read and the keys sorted.
     Ranges(Vec<Range<Bytes>>, Vec<Bytes>),
-    /// There are too many, or the query has no term.
+    /// The cursor does not restrict the search: it has too many entries, or the query has no term.
     Abandoned,
     Nothing,
 }
@@ -70,7 +71,7 @@ impl Cursor {
         Cursor { rows: VecDeque::new(), unread, page_entries: 0, read_at: 0, passed_at: 0 }
     }
 
-    /// Whether it cannot tell if the row at the search's position has its term.
+    /// Whether the cursor cannot tell if the row at the search's position has the cursor's term.
     fn is_undecided(&self) -> bool {
         self.rows.is_empty() && !matches!(self.unread, Unread::Nothing)
     }
@@ -105,7 +106,7 @@ impl Cursor {
         let mut rows = Vec::new();
         for entry in pages.iter().flat_map(|page| &page.rows) {
             let (row_key, _) = split_entry_value(&entry.value)?;
-            // Copied, since a slice would keep its whole page.
+            // The key is copied, since a slice would keep its whole page in memory.
             rows.push(Bytes::copy_from_slice(row_key.get(STORAGE_ID_LENGTH..).unwrap_or_default()));
         }
         (self.page_entries, self.read_at) = (rows.len(), step);
@@ -187,7 +188,7 @@ impl Node {
         }
     }
 
-    /// Its truth value, given that of each cursor.
+    /// Evaluates the node. `is_true` gives the truth value of each cursor.
     fn holds(&self, cursors: &[Cursor], is_true: &impl Fn(&Cursor) -> bool) -> bool {
         match self {
             Node::Cursor(number) => is_true(&cursors[*number]),
@@ -221,7 +222,8 @@ impl TermSearch {
         self.position.is_none()
     }
 
-    /// Reads nothing once it has found a row, so that a query with a LIMIT can stop early.
+    /// Returns the next candidates. It reads no further page once it has found a row, so that a query with a LIMIT can
+    /// stop early.
     pub(super) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Candidates, Error> {
         let mut found = Vec::new();
         for _ in 0..STEPS_AT_ONCE / self.cursors.len().max(1) {
@@ -233,7 +235,8 @@ impl TermSearch {
                 continue;
             }
             let is_certain = self.root.holds(&self.cursors, &|cursor| cursor.rows.front() == Some(&position));
-            // Then `position` need not be a row's key, and any row after it may match too.
+            // If the undecided cursors alone satisfy the query, `position` need not be a row's key, and any row after
+            // it may match too.
             let is_unbounded = !is_certain && self.root.holds(&self.cursors, &Cursor::is_undecided);
             let is_wanted = |cursor: &Cursor| {
                 let can_read = cursor.is_undecided() && !matches!(cursor.unread, Unread::Abandoned);
@@ -261,7 +264,8 @@ impl TermSearch {
         crate::cancel::check_interrupt()?;
         let of_cursors: Vec<_> = wanted.iter().map(|number| self.cursors[*number].ranges(position)).collect();
         let ranges = of_cursors.iter().flatten().map(|range| (self.placement, range.clone())).collect();
-        // The number of matches is unknown, so the statement takes a snapshot instead of risking validation.
+        // The number of matches is unknown, so the scan is not `short`: it takes a snapshot instead of risking a failed
+        // validation.
         let scan = RangeScan { ranges, reverse: false, rows_max: self.page_rows, short: false, client: true };
         self.page_rows = (self.page_rows * 2).min(PAGE_MAX);
         let mut pages = storage.scan_ranges(scan).await?.into_iter();

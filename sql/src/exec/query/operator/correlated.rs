@@ -1,7 +1,8 @@
 //! Runs a correlated plan for a batch of outer rows.
 //!
-//! All runs start together and read their first rows with shared requests ([`Batcher`]). That finishes most of them. A
-//! run with many rows is left open, and its consumer reads the rest when it gets there, so memory stays bounded.
+//! A *run* is one execution of the plan, for one outer row. All runs of a batch start together and read their first
+//! rows with shared requests ([`Batcher`]). That finishes most of them. A run with many rows is left open, and its
+//! consumer reads the rest when it reaches that outer row, so memory stays bounded.
 
 use std::collections::HashMap;
 
@@ -16,9 +17,9 @@ use crate::logical::expression::ExecParam;
 use crate::physical::operator::CorrelatedPlan;
 use crate::value::{Row, Value};
 
-/// The outer rows of the first batch, without a LIMIT.
+/// The number of outer rows in the first batch, if there is no LIMIT.
 const FIRST_BATCH: usize = 128;
-/// Batches grow while their first rows take less than this, and shrink otherwise.
+/// The batch size grows while the first rows of a batch's runs take fewer bytes than this, and shrinks otherwise.
 const BATCH_BYTES: usize = 2 << 20;
 
 /// The size of the next batch of outer rows. It starts at the LIMIT and doubles.
@@ -33,7 +34,7 @@ impl BatchSize {
         if is_lazy { self.0.min(demand).max(1) } else { self.0 }
     }
 
-    /// After a batch whose results took `bytes`.
+    /// Doubles or halves the size after a batch whose results took `bytes`.
     pub(super) fn adjust(&mut self, bytes: usize) {
         self.0 = if bytes < BATCH_BYTES { (self.0 * 2).min(BATCH_ROWS) } else { self.0.div_ceil(2) };
     }
@@ -43,7 +44,7 @@ impl BatchSize {
 pub(super) struct Probe {
     /// The rows read so far.
     pub rows: Vec<Row>,
-    /// `None` once there are no further rows, or as many as were wanted.
+    /// The open stream and its arguments; `None` once the run has ended or has returned as many rows as were wanted.
     rest: Option<(Box<SelectStream>, Vec<ExecParam>)>,
 }
 
@@ -77,7 +78,7 @@ impl Probe {
         Ok(Probe { rows, rest: (!is_complete).then(|| (Box::new(stream), arguments)) })
     }
 
-    /// Reads further rows, which it does not keep.
+    /// Returns the run's next rows without adding them to `self.rows`.
     pub(super) async fn more(&mut self, plan: &CorrelatedPlan, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         let Some((stream, arguments)) = &mut self.rest else { return Ok(None) };
         let rows = stream.pull(&plan.plan, &frame.with(arguments), reader, usize::MAX).await?;

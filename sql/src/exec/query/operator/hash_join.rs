@@ -18,7 +18,7 @@ use crate::physical::join_filter::column_of;
 use crate::physical::operator::{HashJoin, JoinSide};
 use crate::pushdown_plan::KeyFilter;
 
-/// The outer rows that are read ahead for a key filter, at most.
+/// The most bytes of outer rows that are read ahead to build a key filter.
 const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
 
 pub(crate) struct State {
@@ -31,7 +31,7 @@ pub(crate) struct State {
 }
 
 enum Inner {
-    /// Without a key filter, it is read when the first outer row needs it.
+    /// The inner side has not been read yet. Without a key filter, it is read when the first outer row needs it.
     Unread,
     Table(RowTable),
     Spilled(Box<SpilledJoin>),
@@ -122,8 +122,8 @@ impl State {
         Ok(())
     }
 
-    /// Reads the outer rows ahead, and builds the hash table. If they all fit in memory, it gets only the inner rows
-    /// with their keys.
+    /// Reads the outer rows ahead, and builds the hash table. If all outer rows fit in memory, their keys filter the
+    /// scan of the inner side.
     async fn filter_inner(&mut self, plan: &HashJoin, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<(), Error> {
         let (mut rows, mut held, mut is_complete) = (Vec::new(), 0, false);
         while !is_complete && held <= frame.spill_threshold().min(READ_AHEAD_BYTES_MAX) {

@@ -16,10 +16,10 @@ use crate::logical::expression::Expr;
 use crate::physical::operator::Materialize;
 use crate::value::Value;
 
-/// The rows that one execution keeps.
+/// The intermediate results that one execution of a statement materializes.
 #[derive(Default)]
 pub struct Materialized {
-    /// By the id of their operator.
+    /// The materialized inputs, by the id of their operator.
     inputs: Mutex<HashMap<usize, Arc<futures::lock::Mutex<MaterializedInput>>>>,
     pub(crate) ctes: OnceLock<StatementCtes>,
     pub(crate) space: OnceLock<Arc<SpoolSpace>>,
@@ -35,7 +35,7 @@ impl Materialized {
 pub(super) enum MaterializedInput {
     #[default]
     Unread,
-    /// A single run does not need the rows to be kept.
+    /// The first run has read the input directly. The rows are materialized only if a second run needs them.
     ReadOnce,
     Table {
         rows: Arc<RowTable>,
@@ -47,10 +47,10 @@ pub(super) enum MaterializedInput {
 }
 
 pub(crate) enum State {
-    /// With the number of rows that are expected to be read.
+    /// Holds the number of rows that are expected to be read.
     Unstarted(Option<u64>),
     Direct(Box<SelectStream>),
-    /// With the key, and the next row that has it.
+    /// Holds the table, the lookup key, and the position of the next row with that key.
     InMemory(Arc<RowTable>, Vec<Value>, Option<usize>),
     Spilled(Arc<DiskTable>, Lookup),
 }

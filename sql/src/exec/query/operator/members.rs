@@ -18,7 +18,7 @@ use crate::logical::conditions::has_same_key_encoding;
 use crate::physical::operator::{CorrelatedPlan, SubplanExpr};
 use crate::value::{Row, Value};
 
-/// IN searches up to this many rows one by one.
+/// A subquery result of up to this many rows is searched linearly instead of being hashed.
 const UNHASHED_MAX: usize = 8;
 
 /// Each operand with its equality operator.
@@ -49,7 +49,7 @@ struct MemberSet {
     /// Rows without NULLs, if there are many and their types can be hashed.
     hashed: HashSet<Row, RandomState>,
     others: Vec<Row>,
-    /// All `others` have a NULL, and are distinct.
+    /// Whether the rows without NULLs are in `hashed`. If so, all `others` have a NULL, and are distinct.
     is_hashed: bool,
 }
 
@@ -89,7 +89,7 @@ impl Members {
         Ok(Members { resident: MemberSet::new(rows, operands), overflow, bytes, _reservation: reservation })
     }
 
-    /// Sets the result of IN for the `tuples` at `places`.
+    /// For each index in `places`, evaluates IN for that element of `tuples` and stores the outcome in `results`.
     pub(super) fn test(
         &self,
         tuples: &[Row],
@@ -131,7 +131,7 @@ impl Members {
         let mut scan = |mut open: Vec<usize>, count: usize, read: &dyn Fn(usize) -> Result<Vec<Row>, Error>| {
             let mut position = 0;
             loop {
-                // If the tuple or all rows that are left have a NULL, the result can get no further than unknown.
+                // An unknown result cannot become true if the tuple has a NULL, or if every remaining row has one.
                 open.retain(|place| match &results[*place] {
                     Value::Null => !can_hash(operands) && !has_null(&tuples[*place]),
                     result => *result != Value::Bool(true),

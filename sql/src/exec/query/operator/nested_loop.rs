@@ -13,7 +13,7 @@ pub(crate) struct State {
     size: BatchSize,
     /// The outer rows of the current batch, each with the index of its run.
     batch: VecDeque<(Row, usize)>,
-    /// `None` for a run that was too long to keep.
+    /// The inner plan's runs for the current batch; `None` for a run that had too many rows to keep.
     probes: Vec<Option<Probe>>,
     /// The outer row whose run is being read to its end, and the rows of that run that were read but not returned.
     open: Option<(Row, Probe, std::vec::IntoIter<Row>)>,

@@ -14,7 +14,7 @@ struct Input {
     /// Its index in [`PartitionScan::plans`].
     plan: usize,
     stream: Option<SelectStream>,
-    /// Read, and not merged yet.
+    /// Rows that have been read but not merged yet.
     rows: VecDeque<Row>,
 }
 

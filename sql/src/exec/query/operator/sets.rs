@@ -47,7 +47,7 @@ impl Append {
 
 pub(crate) struct Recursive {
     stream: SelectStream,
-    /// The rows of the previous iteration, once the first rows have been read.
+    /// The rows of the previous iteration; `None` while the non-recursive term is being read.
     previous: Option<Spool>,
     /// The new rows of this iteration.
     found: Spool,
@@ -72,7 +72,7 @@ impl Recursive {
             if self.found.is_empty() {
                 return Ok(None);
             }
-            // An endless recursion may never wait for storage.
+            // An endless recursion may never wait for storage, so yield to notice interrupts.
             crate::cancel::yield_now().await;
             self.previous = Some(std::mem::replace(&mut self.found, Spool::new(frame.spool_space())));
             self.stream = SelectStream::start(&plan.step, frame, None)?;

@@ -14,7 +14,7 @@ pub(crate) enum State {
     Unstarted,
     /// The rows do not fit in memory, so each plan reads its own.
     Direct(Box<SelectStream>),
-    /// With the number of rows returned so far.
+    /// Holds the shared rows, and the number of them returned so far.
     InMemory(Arc<RowTable>, usize),
 }
 
@@ -35,7 +35,8 @@ impl State {
         }
     }
 
-    /// Moves to one of the other states. Returns the rows that it has read and could not keep.
+    /// Reads the input unless its rows are already materialized, and leaves `Unstarted`. If the rows do not fit in
+    /// memory, returns those read so far.
     async fn start(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         let kept = frame.materialized.entry(plan.id);
         let mut kept = kept.lock().await;

@@ -42,19 +42,20 @@ impl Unique {
     }
 }
 
-/// A segment is long if it takes more than this fraction of the work memory.
+/// A segment is long, and gets a chunk of its own, if it takes more than the work memory divided by this number.
 const LONG_SEGMENT_SHARE: usize = 4;
 
-/// A grouping that spills returns its groups in another order. So a chunk is either one segment, or several that are
-/// small enough not to spill.
+/// The state of incremental sorting or grouping. A *segment* is a sequence of input rows with equal keys, and the
+/// plan's body runs over one *chunk* of whole segments at a time. A grouping that spills reorders its groups, so a
+/// chunk is either one segment, or several that are small enough not to spill.
 pub(crate) struct Segments {
-    /// `None` after its last row.
+    /// The sorted input; `None` after its last row.
     input: Option<SelectStream>,
     /// The rows after the last chunk. They have equal keys, and more such rows may follow.
     segment: Spool,
-    /// The last of those.
+    /// The last row of `segment`.
     last: Option<Row>,
-    /// Rows that were read, and belong to neither.
+    /// Rows that were read, and are in neither `segment` nor `chunk` yet.
     pending: Vec<Row>,
     chunk: Option<Chunk>,
 }

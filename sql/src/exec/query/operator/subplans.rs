@@ -84,7 +84,8 @@ impl State {
     }
 }
 
-/// Appends values without subqueries one row after the other, as a select list would. Returns their size.
+/// Evaluates `values`, which have no subqueries, row by row as a select list would, and appends the results to each
+/// row. Returns their size in bytes.
 async fn append_plain(
     values: &[SubplanExpr],
     rows: &mut [Row],
@@ -195,8 +196,8 @@ impl Evaluator<'_> {
         .boxed()
     }
 
-    /// AND, OR or COALESCE, by their `neutral` operand: true, false or NULL. The first value that is neither that nor
-    /// NULL decides.
+    /// Evaluates AND, OR or COALESCE, for which `neutral` is true, false or NULL respectively. The first operand that
+    /// is neither `neutral` nor NULL decides the result.
     async fn fold(
         &mut self,
         parts: &[SubplanExpr],
@@ -255,7 +256,8 @@ impl Evaluator<'_> {
             Outcome::Members(members) => members.test(&tuples, places, results, operands, frame),
         };
         let (mut results, mut missing) = (vec![Value::Null; selected.len()], Vec::new());
-        // All rows share the result of an uncorrelated subquery, so one that has spilled is read once for them.
+        // All rows share the result of an uncorrelated subquery. They are tested together, so that a spilled result is
+        // read only once.
         let step = if query.arguments.is_empty() { selected.len() } else { 1 };
         for places in Vec::from_iter(0..selected.len()).chunks(step) {
             let is_known = query.is_repeatable && !self.cache.results.is_empty();
@@ -283,7 +285,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// Reads a run to its end, and returns its result and the size of that.
+/// Reads a subplan's run to its end. Returns the result and its size in bytes.
 async fn outcome(
     mut probe: Probe,
     subplan: &Subplan,

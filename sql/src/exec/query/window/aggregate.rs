@@ -20,7 +20,7 @@ use crate::value::{Row, Value, row_memory};
 const SHORT_FRAME: usize = 16;
 /// The number of rows that are added between two checks for an interrupt.
 const CHECK_INTERVAL: usize = 256;
-/// The arguments of this many consecutive rows are cached, each up to this size.
+/// The arguments of `CACHED_ROWS` consecutive rows are cached, each row's only if they fit in `CACHED_ROW_BYTES`.
 const CACHED_ROWS: usize = 1024;
 const CACHED_ROW_BYTES: usize = 1024;
 
@@ -29,7 +29,8 @@ pub(super) struct FrameAggregate {
     before: Queue,
     /// With EXCLUDE: the rows after the excluded ones.
     after: Option<Queue>,
-    /// By row number modulo its length. It has one entry if each row is added only once.
+    /// Cached arguments, indexed by row number modulo the cache's length. The length is 1 if each row is added only
+    /// once.
     cache: Vec<Arguments>,
     previous: Option<(FrameRows, Value)>,
 }
@@ -126,7 +127,8 @@ impl Inputs<'_> {
 /// The aggregate of a range of rows whose ends only move forward.
 struct Queue {
     rows: Range<usize>,
-    /// For each of the first rows, the saved state over it and the later ones among them. The first row's is on top.
+    /// The front stack, which covers a prefix of `rows`. For each row of the prefix, it holds the saved state over that
+    /// row and the rest of the prefix. The first row's state is on top.
     front: Vec<Row>,
     /// The state over the remaining rows.
     back: Box<dyn Accumulator>,

@@ -13,8 +13,8 @@ use crate::value::Value;
 pub(super) struct CallState {
     frames: FrameCursor,
     aggregate: Option<FrameAggregate>,
-    /// For `ntile`: the first row whose argument is not NULL, and that argument. It holds for the rest of the
-    /// partition, and counting starts there.
+    /// For `ntile`: the first row whose argument is not NULL, and that argument. The argument applies to the rest of
+    /// the partition, and the buckets start at that row.
     buckets: Option<(usize, usize)>,
 }
 

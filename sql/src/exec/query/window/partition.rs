@@ -11,8 +11,8 @@ use crate::exec::query::bitmap::Bitmap;
 use crate::exec::spill::Spool;
 use crate::value::{Row, Value};
 
-/// The positions at which one call reads: both ends of its frame, and the rows that it adds before and after an
-/// exclusion.
+/// The number of blocks cached per call. A call reads at four positions: both ends of its frame, and the rows that it
+/// adds before and after the excluded rows.
 const BLOCKS_PER_CALL: usize = 4;
 
 pub(super) struct Partition {
@@ -46,7 +46,7 @@ impl Partition {
         }
     }
 
-    /// Whether the next sorted row belongs to it, by the first `partition_keys` keys.
+    /// Whether the next sorted row belongs to this partition, judging by its first `partition_keys` keys.
     pub(super) fn accepts(&self, row: &[Value], partition_keys: usize) -> bool {
         self.rows.is_empty() || row[self.key_start..][..partition_keys] == self.last_keys[..partition_keys]
     }
@@ -92,7 +92,7 @@ impl Partition {
         self.group_starts.first_from(row + 1).unwrap_or(self.len())
     }
 
-    /// `None` if it has no rows.
+    /// The position of the first row; `None` if the partition is empty.
     pub(super) fn first(&self) -> Option<Position> {
         (!self.rows.is_empty()).then(|| Position { row: 0, group: 0, peers: 0..self.group_end(0) })
     }

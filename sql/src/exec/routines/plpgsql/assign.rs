@@ -28,7 +28,8 @@ enum Step {
 }
 
 impl Step {
-    /// The present part, for the steps that can be followed by others.
+    /// The current value of the part of `whole` that this step selects. NULL for slice and jsonb steps, whose old value
+    /// is not needed.
     fn part_of(&self, whole: &Value) -> Value {
         match (self, whole) {
             (Step::Field(ordinal), _) => field_of(whole, *ordinal),
@@ -37,7 +38,7 @@ impl Step {
         }
     }
 
-    /// Whether it sets or appends one element of a list, which only a lack of memory can prevent.
+    /// Whether the step sets or appends one element of a one-dimensional array, which can fail only for lack of memory.
     fn cannot_fail(&self, whole: &Value) -> bool {
         let (Step::Element(subscripts), Value::Array(array)) = (self, whole) else { return false };
         let is_near =
@@ -103,7 +104,8 @@ impl Interpreter<'_, '_> {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
         if declared.ty == Type::RECORD {
-            // The type of an expression may name the fields differently from the value that it passes on.
+            // The expression's type may have other field names than the record value that it returns. The type's names
+            // win.
             if let Value::Record(record) = &value
                 && ty.fields().is_some_and(|fields| fields.len() == record.values().len() && ty != record.ty())
             {
@@ -212,7 +214,7 @@ impl Interpreter<'_, '_> {
             steps.push((step, std::mem::replace(&mut part, inner), std::mem::replace(&mut present, inner_value)));
         }
         let mut value = self.convert(value, ty, &part).await?;
-        // An array is changed in place if the variable gives up its reference.
+        // Clearing the variable drops its reference to the array, so that the array can be changed without a copy.
         if let [(step, Declared { domain: None, .. }, whole)] = &steps[..]
             && (self.subtransactions == 0 || step.cannot_fail(whole))
         {

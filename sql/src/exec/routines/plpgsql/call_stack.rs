@@ -21,11 +21,11 @@ thread_local! {
 /// A position in a routine's body.
 #[derive(Clone, Default)]
 pub(super) struct Place {
-    /// Zero outside the statements.
+    /// The line number; zero if no statement is running.
     line: u32,
     /// The name of the statement, if any.
     statement: &'static str,
-    /// Otherwise a phrase such as "during function exit".
+    /// If there is no statement: a phrase such as "during function exit".
     phase: &'static str,
     /// The SQL statement that is running.
     sql: Option<Arc<str>>,

@@ -71,9 +71,9 @@ pub(super) struct Compiled {
     /// The routine's name in CONTEXT lines.
     pub name: String,
     pub program: Program,
-    /// By slot.
+    /// The declared type of each variable, by slot.
     pub declared: Vec<Declared>,
-    /// By id.
+    /// The embedded statements and expressions, indexed by `SqlId`.
     pub embedded: Vec<Embedded>,
     /// The slots that the caller fills. For a trigger: only those whose names occur in the body.
     pub inputs: Vec<Slot>,
@@ -131,7 +131,7 @@ impl Compiled {
         Compiled::of_routine(routine, actual.collect(), call.result_type.base(), context)
     }
 
-    /// For checking a routine, whose arguments and table are not known yet.
+    /// Compiles a routine only to check its definition. The argument types and a trigger's table are not known yet.
     pub(super) fn of_definition(routine: &Routine, context: &StatementContext) -> Result<Compiled, Error> {
         if routine.returns_trigger() {
             return Compiled::of_trigger(routine, Type::RECORD, context);
@@ -140,7 +140,7 @@ impl Compiled {
         Compiled::of_routine(routine, examples, example_of(&routine.result), context)
     }
 
-    /// `actual` and `result` are used for the polymorphic types.
+    /// `actual` and `result` are the concrete types for polymorphic parameters and a polymorphic result.
     fn of_routine(
         routine: &Routine,
         actual: Vec<Type>,
@@ -197,7 +197,7 @@ impl Compiled {
         let signature = signature_without_parameters(&routine.name, RoutineKind::Trigger, context);
         let body = body_of(routine)?;
         let folded = body.to_ascii_lowercase();
-        // A name in Unicode escapes could be any of them.
+        // An identifier with Unicode escapes (`U&"..."`) could name any of the trigger variables.
         let may_be_used = |slot: &Slot| folded.contains(TRIGGER_VARIABLES[*slot]) || folded.contains("u&\"");
         Ok(Compiled {
             name: routine_signature(context, routine)?,
@@ -268,7 +268,7 @@ pub(super) fn is_transaction_command(statement: &Statement) -> bool {
     matches!(statement, Begin(..) | Commit { .. } | Rollback { .. } | Savepoint(_) | Release(_) | RollbackTo(_))
 }
 
-/// 0A000 for the statements that need the client or its session, or control the transaction.
+/// Fails with 0A000 for statements that need the client or its session, or that control the transaction.
 pub(super) fn refuse_statement(statement: &Statement) -> Result<(), Error> {
     let message = match statement {
         Statement::Copy(_) => "cannot COPY to/from client in PL/pgSQL",

@@ -10,7 +10,7 @@ use crate::parse::plpgsql::{Block, Branch, LoopKind, Query, Slot, SqlId, Stateme
 use crate::types::Type;
 use crate::value::{Array, Dimension, Value};
 
-/// The loop iterations after which other tasks get their turn.
+/// The number of loop iterations after which other tasks get their turn.
 const ITERATIONS_PER_YIELD: u32 = 1024;
 
 /// Where execution continues after a statement.
@@ -36,7 +36,7 @@ impl Flow {
     }
 }
 
-/// The statement of a loop, for its place in errors, and its body.
+/// A loop's body, and the loop statement itself, whose position is reported in errors.
 #[derive(Clone, Copy)]
 pub(super) struct LoopBody<'a> {
     statement: &'a Statement,
@@ -218,7 +218,7 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    /// The FOR loops also return whether they ran their body.
+    /// Runs a FOR loop over integers. Like the other FOR loops, it also returns whether the body ran, which sets FOUND.
     async fn integer_loop(
         &mut self,
         variable: Slot,

@@ -18,7 +18,7 @@ use crate::parse::parse_in;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
-/// The conversions whose plans one routine keeps. Dynamic SQL can produce any number of types.
+/// The most conversion plans that one routine caches. Dynamic SQL can produce any number of types.
 const CONVERSIONS_MAX: usize = 64;
 
 /// The output form of a value that is not NULL.

@@ -31,7 +31,8 @@ pub(super) fn in_statement(error: Error, text: &str) -> Error {
     if error.position.is_some() { error.within_query(text, 0) } else { error.with_context(statement_line(text)) }
 }
 
-/// The same for an expression. As in PostgreSQL, one without a query gets no line for errors of its evaluation.
+/// As [`in_statement`], for an expression. As in PostgreSQL, an expression without a subquery gets no context line for
+/// an evaluation error.
 fn in_expression(error: Error, sql: &Sql) -> Error {
     let is_of_planning = error.context.is_none() && matches!(error.code.class(), "42" | "55");
     let has_query = || sql.text.split(|c: char| !c.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("select"));
@@ -96,7 +97,7 @@ fn no_data_to_return() -> Error {
     Error::syntax("INTO used with a command that cannot return data")
 }
 
-/// The error of INTO for a number of rows, if any.
+/// The error that INTO raises if its statement returns `count` rows, if any.
 fn wrong_row_count(count: u64, is_strict: bool, needs_single: bool) -> Option<Error> {
     match count {
         0 if is_strict => Some(Error::new(NO_DATA_FOUND, "query returned no rows")),
@@ -301,7 +302,7 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    /// Runs the query of RETURN QUERY. The error of a statement without rows is left to the caller.
+    /// Runs the query of RETURN QUERY. The caller raises the error if the statement is of a kind that returns no rows.
     pub(super) async fn run_query(&mut self, query: &Query) -> Result<Option<Executed>, Error> {
         match query {
             Query::Static(id) => self.run_embedded(*id, None).await.map(Some),

@@ -139,7 +139,7 @@ impl Interpreter<'_, '_> {
         self.invocation.notice(NoticeMessage { severity, fields: error.with_context(call_stack()) })
     }
 
-    /// The check `strict_multi_assignment`.
+    /// Runs the extra check `strict_multi_assignment`, if it is on: the numbers of sources and targets must be equal.
     pub(super) fn check_width(&self, sources: usize, targets: usize) -> Result<(), Error> {
         if sources == targets {
             return Ok(());

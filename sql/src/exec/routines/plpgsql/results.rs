@@ -15,12 +15,13 @@ use crate::value::{Row, Value};
 pub(super) const RECORD_MISMATCH: &str = "returned record type does not match expected record type";
 const QUERY_MISMATCH: &str = "structure of query does not match function result type";
 
-/// Routines from before feature level 4 may return `inet_client_addr()` in a `text` column, which was its type.
+/// Whether an `inet` is returned where `text` is expected. This is allowed because `inet_client_addr()` returned `text`
+/// before feature level 4, and older routines may rely on that.
 fn is_address_as_text(found: &Type, expected: &Type) -> bool {
     *found == Extended::Inet.ty() && *expected == Type::Text
 }
 
-/// 42804 with `message` unless the types are the same, apart from their modifiers.
+/// Fails with 42804 and `message` unless the types are the same, apart from their modifiers.
 fn check_shape(found: &[&Type], expected: &[&Type], message: &str) -> Result<(), Error> {
     let fits = |found: &Type, expected: &Type| found.same_base(expected) || is_address_as_text(found, expected);
     let detail = match found.iter().zip(expected).position(|(found, expected)| !fits(found, expected)) {

@@ -22,7 +22,7 @@ impl State {
         State { shapes: vec![None; values.len()], values, relations: Vec::new() }
     }
 
-    /// Stores an argument. `ty` gives its fields to a `record` that is NULL.
+    /// Stores an argument. If the variable is a `record` and the value is NULL, `ty` supplies its fields.
     pub(super) fn set_provided(&mut self, compiled: &Compiled, slot: Slot, value: Value, ty: &Type) {
         if compiled.declared[slot].ty == Type::RECORD {
             self.shapes[slot] = Some(if let Value::Record(record) = &value { record.ty() } else { ty }.clone());
@@ -48,7 +48,7 @@ fn find_relation(relations: &[(String, NamedRelation)], name: &str) -> Option<Na
     relations.iter().find(|(own, _)| own == name).map(|(_, relation)| relation.clone())
 }
 
-/// The variables at one place of the body.
+/// The variables that are in scope at one position in the routine's body.
 pub(super) struct Visible<'a> {
     compiled: &'a Compiled,
     state: &'a State,

@@ -13,10 +13,12 @@ use crate::logical::expression::Expr;
 use crate::physical::operator::{HashJoin, JoinType};
 use crate::value::{Row, Value};
 
-/// A call compares at most this many pairs, so that a join with few results still sees interrupts.
+/// One call of `Prober::next_rows` compares at most this many pairs of rows, so that a join with few results still
+/// notices interrupts.
 const PAIRS_MAX: usize = 1 << 16;
 
-/// One pass over outer rows. A value behind the columns of an outer row is a tag, which its results get at their end.
+/// One pass over the outer rows. An outer row may have an extra value after its columns: a tag, which is appended to
+/// each of its result rows. A spilled join uses the tag to restore the order of the outer rows.
 #[derive(Default)]
 pub(super) struct Prober {
     /// For right and full joins: the inner rows that have had a match.
@@ -99,7 +101,7 @@ impl Prober {
     ) -> Result<(Vec<Row>, bool), Error> {
         let (scope, outer_width, mut output) = (frame.scope(), plan.outer.columns.len(), Output::default());
         let is_filter = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
-        // Only a full join has no other method for a condition that must be awaited.
+        // Only a full join can have a condition that must be awaited here. Other joins use another join method for it.
         let waits = plan.condition.as_ref().is_some_and(Expr::must_await);
         for _ in 0..PAIRS_MAX {
             if output.is_full() {

@@ -2,7 +2,7 @@
 //!
 //! Both sides are partitioned by their keys, and each pair of partitions is joined by itself. If an inner partition is
 //! still too large, the pair is split again, or the partition is joined a chunk at a time with all its outer rows.
-//! Chunks are the only way for one frequent key, and for a join without keys.
+//! Splitting cannot help with a single frequent key or a join without keys, so those need chunks.
 //!
 //! A join that may not be read to its end takes the outer rows in *rounds* of growing size. If the plan relies on their
 //! order, they are numbered, and the results of each round are sorted by that number.
@@ -29,7 +29,7 @@ pub(super) struct SpilledJoin {
     /// The outer rows of the next round.
     outer: Partitions,
     outer_rows: usize,
-    /// The next round begins with this many outer rows in total; `None` after the last one has begun.
+    /// The next round begins once `outer_rows` reaches this number; `None` after the last round has begun.
     round_at: Option<usize>,
     pairs: Vec<Pair>,
     current: Option<PairJoin>,
@@ -41,21 +41,22 @@ pub(super) struct SpilledJoin {
 struct Pair {
     inner: Arc<Spool>,
     outer: Spool,
-    /// `None` if the last split has made neither side much smaller.
+    /// The partitioning depth for splitting this pair again; `None` if the last split made neither side much smaller.
     split_depth: Option<u32>,
 }
 
-/// A pair whose outer rows are passing one chunk of its inner rows.
+/// The join of a pair's outer rows with one chunk of its inner rows.
 struct PairJoin {
     pair: Pair,
     table: RowTable,
-    /// The positions after the chunk, and after the outer rows read so far.
+    /// Positions in the pair's spools: the end of the inner chunk, and the end of the outer rows read so far.
     inner_end: usize,
     outer_end: usize,
     prober: Prober,
 }
 
-/// A row whose key has a NULL has no match, so it is dropped unless `keeps_unmatched`.
+/// Adds each row to the partition of its key. A row whose key has a NULL has no match, so it is dropped unless
+/// `keeps_unmatched`.
 fn partition(
     rows: Vec<Row>,
     keys: &[Expr],
