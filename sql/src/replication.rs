@@ -4,13 +4,15 @@
 //! records of all replica sets → reader → decoder → plugin → a stream, or the rows of a function
 //! ```
 //!
-//! Transactions write their own [records](crate::storage::changes). These are read in key order and only at epochs,
-//! below which no record can appear later. An LSN is a byte offset in that sequence, so every gateway computes the same
-//! ones. Slots and the head, from which readers count, are rows that every replica set has.
+//! Transactions write their own [records](crate::storage::changes). Records are read in key order, and only from the
+//! snapshot of an epoch, because no record can later appear before an epoch. An LSN is a byte offset in that sequence,
+//! so every gateway computes the same LSNs. The *head* stores a recent end of the feed, from which LSNs are counted,
+//! and the *floor*, the position up to which records may be removed. The head and the slots are rows that are
+//! duplicated in every replica set.
 //!
 //! Invariants:
-//! - Changes are captured as long as a slot exists that is not lost.
-//! - Only records up to the head's floor are removed, and the floor never passes such a slot.
+//! - Changes are captured as long as a slot exists that is not lost (invalidated).
+//! - Only records up to the head's floor are removed, and the floor never passes a slot that is not lost.
 //! - Removal ignores snapshots. A reader therefore checks the floor after each read, and never skips a gap.
 
 mod calls;
@@ -36,7 +38,7 @@ use crate::cancel::Timer;
 use crate::error::{Error, SqlState};
 use crate::storage::{AsOfTarget, Database, Declarations, HistoricalSnapshot, Transaction, TransactionOptions};
 
-/// For a step that conflicts with other transactions.
+/// The retry policy for a step that conflicts with other transactions.
 const RETRIES: RetryPolicy =
     RetryPolicy { pause: Pause::Linear(Duration::from_millis(5)), attempts_max: Some(30), ..RetryPolicy::UNLIMITED };
 
@@ -52,7 +54,7 @@ fn is_conflict(error: &Error) -> bool {
     error.code.class() == "40" || error.code == SqlState::SNAPSHOT_TOO_OLD
 }
 
-/// Whether an error ends once the replica sets respond again.
+/// Whether an error is temporary, and goes away once the replica sets respond again.
 fn is_transient(error: &Error) -> bool {
     is_conflict(error)
         || matches!(error.code.class(), "08" | "58")

@@ -29,7 +29,7 @@ const RECENT: Duration = Duration::from_secs(600);
 /// A read of the rows at one end of a key range.
 #[derive(Clone, Debug)]
 pub struct Probe {
-    /// A position in [`Source::weights`].
+    /// The partition to read, as an index into [`Source::weights`].
     pub partition: usize,
     /// Whole keys, start inclusive, end exclusive.
     pub range: Range<Bytes>,
@@ -81,7 +81,7 @@ impl Source for TransactionSource<'_> {
     }
 }
 
-/// Samples a table. The result has no generation yet.
+/// Samples a table. The result's [`TableStatistics::generation`] is not set yet.
 ///
 /// # Errors
 /// The source's errors, and XX001 for a row that does not match `table`.
@@ -90,7 +90,7 @@ pub async fn table_statistics(table: &Table, source: &mut dyn Source) -> Result<
 }
 
 /// Estimates for a caller that cannot wait for the background sampler: the cached ones if they are recent, or else a
-/// new sample of the committed rows. That is cached only where a background sampler will keep it fresh.
+/// new sample of the committed rows. The new sample is cached only if a background sampler will keep it fresh.
 pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
     let cache = &database.gateways().session_registry().table_statistics;
     let oldest = timestamp_from_system(SystemTime::now() - RECENT);

@@ -14,10 +14,11 @@ use quorate_budget::Charge;
 
 use crate::error::{Error, SqlState};
 
-/// Closing a file of this size takes long enough to delay other sessions.
+/// A file of at least this size is closed as blocking work, because closing it would delay other sessions.
 const LARGE_FILE_BYTES: u64 = 16 << 20;
 
-/// The default has no disk: operators then keep their rows in memory, within the session's limit.
+/// An instance's shared memory and temporary disk space. The default value has no disk: operators then keep their rows
+/// in memory, within the session's limit.
 #[derive(Debug, Default)]
 pub struct Scratch {
     directory: Option<PathBuf>,
@@ -42,7 +43,7 @@ impl Scratch {
         self.spilled.load(Relaxed)
     }
 
-    /// Limits that size from now on. A statement that writes beyond the limit fails with 53100.
+    /// Limits the total size of temporary files from now on. A statement that writes beyond the limit fails with 53100.
     pub fn limit_spill(&self, bytes: u64) {
         self.spill_limit.store(bytes, Relaxed);
     }
@@ -103,7 +104,7 @@ pub(crate) struct SpillFile {
     scratch: Arc<Scratch>,
     /// `None` only while it is dropped.
     file: Option<File>,
-    /// Also its part of [`Scratch::spilled`].
+    /// The file's length, which is also the amount that it adds to [`Scratch::spilled`].
     length: AtomicU64,
     purpose: SpillPurpose,
 }

@@ -1,9 +1,9 @@
 //! Sequence values, as one session draws them.
 //!
 //! Gateways reserve ranges of values from a stored [`counter`], so no value is returned twice. `setval` and CYCLE begin
-//! a new *epoch* of the sequence. A session draws only from a range whose epoch was the newest at some time during the
-//! statement. It checks that with a read at a leader. An INSERT that can be retried automatically saves this message:
-//! its transaction validates the epoch together with the catalog.
+//! a new *epoch* of the sequence (unrelated to the database's epochs). A session draws only from a range whose epoch
+//! was the newest at some time during the statement. The session checks that with a read at a leader. An INSERT that
+//! can be retried automatically skips this read: its transaction validates the epoch together with the catalog.
 //!
 //! A range is reserved before each statement that is known to need one ([`SessionSequences::prepare`]), so `nextval`
 //! waits only when that range runs out.
@@ -53,7 +53,7 @@ struct SequenceState {
     temporary: HashMap<u128, (i64, bool)>,
     /// By counter: the values reserved from ordered sequences.
     batches: HashMap<u128, Batch>,
-    /// The rows of the running statement, if it knows them in advance; otherwise 0.
+    /// The number of rows that the running statement inserts, if known in advance; otherwise 0.
     expected_rows: i64,
 }
 

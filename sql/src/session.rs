@@ -93,7 +93,7 @@ pub struct Session {
     /// The id of the open transaction, shared with other threads; 0 until the transaction has one.
     transaction_id: Arc<AtomicU64>,
     block: Block,
-    /// `now()` of a block whose storage transaction has not begun.
+    /// The block's start time, which `now()` returns. Kept here because the storage transaction begins later.
     block_began: Option<i64>,
     /// The characteristics that AND CHAIN passed to the block; none for a block that began otherwise.
     chained_modes: TransactionModes,

@@ -42,10 +42,12 @@ struct State {
     committed: Snapshot,
     /// With the changes of the open transaction.
     current: Snapshot,
-    /// Not rolled back, so that cached plans and statistics never see an id reused.
+    /// The number of temporary ids allocated so far. It is not rolled back, so that cached plans and statistics never
+    /// see an id reused.
     ids_used: u32,
     scope: DdlScope,
-    /// The last merged catalog, with the stamp and overlay that it was made of. A stable stamp keeps plans cached.
+    /// The last merged catalog, with the stamp of the stored catalog and the overlay that it was made of. Reusing it
+    /// keeps its [`Catalog::stamp`] the same, so cached plans stay valid.
     merged: Option<(u64, Overlay, Arc<Catalog>)>,
     /// From ANALYZE, by storage id.
     statistics: HashMap<u32, Arc<TableStatistics>>,
@@ -83,7 +85,7 @@ impl TemporaryStore {
         self.state().scope = scope;
     }
 
-    /// For statements that concern both kinds of tables.
+    /// Sets whether new ids are temporary ones, within a statement that concerns both temporary and stored tables.
     pub(crate) fn use_temporary_ids(&self, temporary: bool) {
         self.state().scope.temporary_ids = temporary;
     }

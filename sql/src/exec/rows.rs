@@ -5,7 +5,7 @@ use crate::value::{Row, Value, row_memory};
 /// The limit on the rows of one batch.
 pub(crate) const BATCH_ROWS: usize = 1024;
 
-/// A batch ends with the row that makes it this large.
+/// The size limit of a batch, in bytes. The row that reaches the limit is the batch's last.
 pub(crate) const BATCH_BYTES: usize = 4 << 20;
 
 /// An estimate of the bytes that rows take.
@@ -13,8 +13,8 @@ pub(crate) fn memory(rows: &[Row]) -> usize {
     rows.iter().map(|row| row_memory(row)).sum()
 }
 
-/// Whether two values are indistinguishable. Equal values may still differ, as 1.0 and 1.00 do, or two `citext`s in
-/// case.
+/// Whether two values are indistinguishable. Equal values may still differ, as 1.0 and 1.00 do, or two `citext` values
+/// that differ only in letter case.
 pub(crate) fn is_identical(a: &Value, b: &Value) -> bool {
     use Value::{Bool, Bytes, Int16, Int32, Int64, Null, Text, Uuid};
     let is_exact = matches!(a, Null | Bool(_) | Int16(_) | Int32(_) | Int64(_) | Text(_) | Bytes(_) | Uuid(_));

@@ -44,9 +44,9 @@ pub(crate) struct Mode {
 /// The part of a query that [`perform`] runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Start {
-    /// Until its rows take more than this many bytes.
+    /// Runs the query until its rows take more than this many bytes.
     Buffered(usize),
-    /// Only its init plans. The caller expects to read this many rows, if not all.
+    /// Runs only the query's init plans. Holds the number of rows that the caller expects to read; `None` for all.
     Lazy(Option<u64>),
 }
 
@@ -54,7 +54,7 @@ pub(crate) enum Start {
 pub(crate) enum Outcome {
     /// Rows so far, and the stream if there are more.
     Rows(Vec<Row>, Option<Box<SelectStream>>),
-    /// All rows of a row change, with its tag.
+    /// All result rows of a finished statement, such as those of RETURNING, and its command tag.
     Written(Vec<Row>, CommandTag),
     Done(CommandTag),
     /// Complete except for an index, which is built after the commit.
@@ -116,8 +116,9 @@ pub(crate) async fn confirm_catalog(
     }
 }
 
-/// Whether a top-level statement may reach tables beyond its plan when it can no longer be retried. COPY has consumed
-/// its input by then, a query has returned rows, a procedure has committed, or a routine has left a cursor open.
+/// Whether a top-level statement may access tables that its plan does not list, at a point when it can no longer be
+/// retried. That point comes when COPY has consumed its input, a query has returned rows, a procedure has committed, or
+/// a routine has left a cursor open.
 pub(crate) fn outlives_retries(plan: &Plan) -> bool {
     matches!(plan.body, Body::CopyIn(_)) || plan.effects.nests_statements()
 }
@@ -130,7 +131,8 @@ fn table_access(plan: &Plan) -> TableAccess {
     }
 }
 
-/// COPY cannot be retried when it meets DDL later, so it waits for the parents of its foreign keys now.
+/// COPY cannot be retried if it conflicts with DDL later, so it waits now for any DDL on the tables that its foreign
+/// keys reference.
 async fn confirm_catalog_for_copy(plan: &Plan, transaction: &mut dyn Transaction) -> Result<bool, Error> {
     let keys = plan.tables.iter().flat_map(|table| &table.foreign_keys);
     keys.for_each(|key| transaction.table_locks().uses_parent(key.parent));
@@ -148,7 +150,7 @@ pub(crate) fn declare_dependencies(plan: &Plan, transaction: &mut dyn Transactio
     }
 }
 
-/// 25006 for a write in a read-only transaction or database.
+/// Fails with 25006 for a write in a read-only transaction or database.
 pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<(), Error> {
     match plan.effects.read_only_refusal {
         Some(command) if context.read_only => Err(Error::read_only(command)),
@@ -170,7 +172,8 @@ pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transacti
     {
         return error;
     }
-    // A new enum label fails no validation at READ COMMITTED.
+    // A row with a newly added enum label looks damaged too. Validation at READ COMMITTED does not detect that change,
+    // so check the catalog directly.
     if error.code == SqlState::DATA_CORRUPTED && matches!(transaction.catalog().is_newest().await, Ok(false)) {
         return Error::serialization_failure("the catalog was changed by a concurrent transaction");
     }
@@ -365,7 +368,7 @@ async fn set_default(
             rights.require_owner(&catalog.acl().database, "database", &context.identity.database)?;
         }
     }
-    // Such a default would choose the role of every user, or lock them out.
+    // A default for `role` that applies to all roles would choose the role of every user, or lock them out.
     if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
         return Err(permission_denied(
             "must be superuser to set a default for parameter \"role\" that applies to all roles",

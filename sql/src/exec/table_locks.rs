@@ -1,4 +1,4 @@
-//! LOCK TABLE, and the wait of maintenance commands for its locks.
+//! LOCK TABLE, and the function with which VACUUM and ANALYZE wait for such locks.
 
 use bytes::Bytes;
 
@@ -78,10 +78,12 @@ async fn lock_table(
     }
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
     let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
-    // A dump reads one snapshot, which stays consistent without the lock.
+    // `only_reads` means ACCESS SHARE in a read-only transaction, as in `pg_dump`. Such a transaction reads one
+    // snapshot, which stays consistent without the lock.
     let lock = RowLock { strength, if_locked, is_explicit: !only_reads, ..RowLock::EXCLUSIVE };
     transaction.get(&keys, ReadMode::Lock(lock)).await?;
-    // Where queries take no table locks, a dump does not hold up DDL either. It reads one snapshot.
+    // With `only_reads`, this point is reached only if queries take no table locks. A dump then does not block DDL
+    // either, since it reads one snapshot.
     if !only_reads && mode != TableLock::RowExclusive {
         transaction.table_locks().lock_table(table, mode, waits).await?;
     }

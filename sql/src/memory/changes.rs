@@ -16,7 +16,7 @@ impl State {
             rows.extend(history.into_iter().map(|(key, value)| (HISTORY_PLACEMENT, key, value)));
         }
         if !log.is_empty() {
-            // Consecutive records lie in different sets.
+            // The id is chosen so that consecutive records are placed in different replica sets.
             let id = (u128::from(self.clock % 16) << 112 | 1 << 64 | u128::from(self.clock)).to_be_bytes();
             rows.extend(log.into_rows(id, timestamp_from_system(std::time::SystemTime::now())));
         }

@@ -1,4 +1,5 @@
-//! Marks of a transaction in memory, each with a copy of all writes.
+//! [`WriteMarks`] for the in-memory database. A mark is a point in a transaction's writes that reads can go back to.
+//! Each mark keeps a copy of all writes made before it.
 
 use std::collections::BTreeMap;
 

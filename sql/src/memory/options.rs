@@ -24,7 +24,7 @@ impl MemoryDatabase {
         self.state.lock().stemmers = stemmers;
     }
 
-    /// Sets the feature level that sessions see, which at first is above all.
+    /// Sets the feature level that sessions see, which by default enables every feature.
     pub fn set_feature_level(&self, level: u32) {
         self.state.lock().feature_level = level;
     }

@@ -24,8 +24,8 @@ pub(super) fn remaining(scan: &Scan, set: usize, from: Option<&ScanCursor>) -> O
     (range.start < range.end).then_some(range)
 }
 
-/// The first rows of `range` in the direction of the scan, under the transaction's `own` writes, in key order. Returns
-/// one more than a page holds, if there are that many.
+/// The first rows of `range` in the direction of the scan, with the transaction's `own` writes applied, in key order.
+/// Returns one row more than a page holds, if there are that many.
 pub(super) fn first_rows<'w>(
     stored: &BTreeMap<Bytes, Versions>,
     own: impl Iterator<Item = (&'w Bytes, &'w Option<Bytes>)>,

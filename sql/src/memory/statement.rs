@@ -1,4 +1,4 @@
-//! The statements of a transaction in memory. A read view is the number of a commit, and declarations are ignored.
+//! [`StatementControl`] for the in-memory database. A read view is a commit number, and [`Declarations`] are ignored.
 
 use std::any::Any;
 use std::time::Duration;

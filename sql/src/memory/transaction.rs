@@ -115,7 +115,7 @@ impl Transaction for MemoryTransaction {
         }
         self.renew_catalog(&state);
         self.refresh_snapshot(&state);
-        // The commit reports a conflict.
+        // If the transaction's DDL conflicts with the newest catalog, the commit reports that later.
         drop(self.rebase(&state));
     }
 

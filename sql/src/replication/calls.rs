@@ -36,7 +36,7 @@ impl Feed {
     }
 
     /// Reads the transactions that commit before `until`, as long as the decoder has fewer than `rows_max` rows.
-    /// Returns the boundary at which it has stopped, and the position up to which all was read.
+    /// Returns the boundary at which it has stopped, and the LSN up to which all transactions were read.
     async fn read_until(
         &self,
         slot: &Slot,
@@ -125,7 +125,8 @@ impl Feed {
         messages: &[Entry],
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // A slot that is created after this check starts after the messages, and after any rows that are not logged.
+        // Skipping the messages is safe: a slot that is created after this check starts after them, and after any row
+        // changes that were not logged.
         if !transaction.change_log().is_empty() || self.with_retries(|| self.is_capturing()).await? {
             for message in messages {
                 append(transaction, message).await?;
@@ -144,7 +145,8 @@ impl Feed {
         crate::storage::with_retries(attempt).await
     }
 
-    /// The result of logging a transactional message, whose own position is not known before the commit.
+    /// The LSN that `pg_logical_emit_message` returns for a transactional message. It is a recent position of the feed,
+    /// because the message's own is not known before the commit.
     pub(crate) async fn earlier_position(&self) -> Result<Lsn, Error> {
         Ok(self.recent_position().await?.unwrap_or(Lsn(Position::FIRST.lsn)))
     }

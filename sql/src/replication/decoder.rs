@@ -34,11 +34,11 @@ pub(super) struct Decoder {
     /// The consumer's session, whose settings format the values.
     context: Arc<dyn EvalContext>,
     plugin: Box<dyn Plugin>,
-    /// Transactions that commit before it are skipped.
+    /// Transactions that commit before this LSN are skipped.
     start: Lsn,
     /// The transaction being decoded, and whether the plugin's `begin` was called for it.
     open: Option<(Header, bool)>,
-    /// The stamp of the catalog that `layouts` and the plugin's caches belong to.
+    /// The [`Catalog::stamp`] of the catalog that `layouts` and the plugin's caches belong to.
     stamp: u64,
     layouts: HashMap<u32, Layout>,
     pub output: Output,

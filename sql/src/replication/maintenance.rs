@@ -17,7 +17,8 @@ use crate::storage::{HistoricalSnapshot, Placement, ReadMode};
 
 /// When the disk is full, only slots that retain more than this are invalidated.
 const SPARED_BYTES: u64 = 16 << 20;
-/// Starting and stopping the capture is DDL, so it outlasts the last slot by this many seconds.
+/// Starting and stopping the capture is DDL, so the capture continues for this many seconds after the last slot is
+/// gone.
 const CAPTURE_LINGER_SECONDS: i64 = 10;
 /// How long one attempt to stop the capture waits for open writers. Other DDL waits meanwhile.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Maintenance {
     /// The last epoch whose records were counted.
     epoch: u64,
-    /// That epoch had no capture.
+    /// Change capture was already off at `epoch`, so there are no further records to count.
     has_ended: bool,
     /// Since when no slot has needed the capture, in Unix seconds.
     unused_since: Option<i64>,
@@ -73,7 +74,7 @@ impl Feed {
         let old = head
             .filter(|head| head.history == history)
             .ok_or_else(|| Error::serialization_failure("the change feed has restarted"))?;
-        // The floor stays one round behind the head, from which others may be counting.
+        // The floor rises at most to the previous head, because other sessions may still be counting LSNs from it.
         let mut new = Head { floor: old.position, ..old };
         if end.lsn > old.position.lsn {
             (new.position, new.time) = (end, self.timer.now().timestamp());

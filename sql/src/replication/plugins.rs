@@ -23,16 +23,17 @@ use crate::value::{Row, Value};
 
 const NAMES: [&str; 3] = ["pgoutput", "test_decoding", "wal2json"];
 
-/// Rows have all columns of their table. An old row has NULL in those outside the replica identity.
+/// A change of one row. Each row has all columns of its table. An old row has NULL in the columns outside the replica
+/// identity.
 pub(super) enum RowChange {
     Insert(Row),
-    /// With the old row if the identity has changed, or is the whole row.
+    /// The old and the new row. The old row is present if the replica identity has changed, or is the whole row.
     Update(Option<Row>, Row),
-    /// Without the old row if the table has no replica identity.
+    /// The old row; `None` if the table has no replica identity.
     Delete(Option<Row>),
 }
 
-/// From `pg_logical_emit_message`.
+/// A message that was logged with `pg_logical_emit_message`.
 pub(super) struct Message<'a> {
     pub is_transactional: bool,
     pub prefix: &'a str,
@@ -83,7 +84,7 @@ impl Environment<'_> {
         to_text(&Value::TimestampTz(self.header.time), self.context.format())
     }
 
-    /// As `format_type`.
+    /// The name of a type, as the SQL function `format_type` prints it.
     fn type_name(&self, oid: u32, modifier: Option<i32>) -> Result<String, Error> {
         Ok(match self.catalog.type_by_oid(oid) {
             Some(own) => {
@@ -111,7 +112,8 @@ fn is_number(column: &Column) -> bool {
     column.domain.is_none() && matches!(column.ty.oid(), 20 | 21 | 23 | 26 | 700 | 701 | 1700)
 }
 
-/// The calls for a transaction lie between `begin` and `commit`. A non-transactional message comes without them.
+/// An output plugin. The calls for a transaction come between `begin` and `commit`. For a non-transactional message,
+/// only `message` is called.
 pub(super) trait Plugin: Send + Sync {
     fn is_binary(&self) -> bool;
     /// Called when the catalog changes, to invalidate the plugin's caches.
@@ -134,7 +136,7 @@ fn unknown_plugin(name: &str) -> Error {
         .with_hint(format!("The built-in plugins are {}.", NAMES.join(", ")))
 }
 
-/// Errors: 42704.
+/// Fails with 42704 unless a built-in plugin has this name.
 pub(super) fn check_name(name: &str) -> Result<(), Error> {
     if NAMES.contains(&name) { Ok(()) } else { Err(unknown_plugin(name)) }
 }
@@ -160,7 +162,7 @@ fn unknown_option(name: &str, value: Option<&str>) -> Error {
     invalid_option(format!("option \"{name}\" = \"{}\" is unknown", value.unwrap_or("(null)")))
 }
 
-/// An option without a value is true. Errors: 22023.
+/// Parses a Boolean option. An option without a value is true. Errors: 22023.
 pub(crate) fn boolean_option(name: &str, value: Option<&str>) -> Result<bool, Error> {
     let parsed = value.map(|text| crate::format::decode_text(text, &Type::Bool, &Default::default()));
     parsed.map_or(Ok(true), |parsed| parsed.map(|it| it == Value::Bool(true)).map_err(|_| invalid_value(name, value)))

@@ -13,26 +13,29 @@ use crate::storage::changes::{Record, RecordKey};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog};
 
-/// The LSNs before a record's first entry, and those that a record takes besides its entries. Consumers rely on the
-/// positions of the previous commit, a first change and its own commit all being different.
+/// `LEAD` is the LSN distance from a record's start to its first entry. `OVERHEAD` is the LSN space that a record takes
+/// in addition to its entries. Consumers rely on three LSNs being different: the previous transaction's commit, a
+/// transaction's first change, and its commit.
 const LEAD: u64 = 8;
 const OVERHEAD: u64 = 64;
 /// The transaction ids below this one have special meanings in PostgreSQL.
 const FIRST_XID: u32 = 3;
-/// No database logs more bytes in a second, so LSNs that jump ahead at this rate are never reused.
+/// More bytes than any database logs in a second. When a new history begins, the LSN jumps ahead by this much for each
+/// second since the old head was stored, so that no LSN is reused.
 const BYTES_PER_SECOND_MAX: u64 = 256 << 20;
-/// A read ends with the page that brings it to this size.
+/// [`read_records`] fetches no further page once it has read this many bytes.
 const READ_BYTES: usize = 2 << 20;
 
 /// A boundary between two records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
-    /// The last record before it.
+    /// The last record before this position.
     pub after: RecordKey,
     pub lsn: u64,
     /// The id of the next transaction.
     pub xid: u32,
-    /// No record before it has DDL of a later catalog version, and none after it has DDL of this or an earlier one.
+    /// The catalog version at this position. The DDL of earlier records has at most this version, and the DDL of later
+    /// records has a higher one.
     pub catalog_version: u64,
 }
 
@@ -79,7 +82,7 @@ pub(super) struct Head {
     pub position: Position,
     /// When that end was determined, in Unix seconds.
     pub time: i64,
-    /// The records before it may have been removed.
+    /// The records before this position may have been removed.
     pub floor: Position,
 }
 
@@ -97,7 +100,7 @@ pub(super) fn scan_of(placement: Placement, range: Range<Bytes>) -> Scan {
     Scan { range, ordered: true, ..Scan::of_prefix(placement, vec![0]) }
 }
 
-/// The first records of a scan, and whether they are all.
+/// The first records of a scan, and whether the scan is complete.
 pub(super) async fn read_records(snapshot: &dyn HistoricalSnapshot, scan: Scan) -> Result<(Vec<Record>, bool), Error> {
     let (mut transaction, mut pages, mut records, mut bytes) = (snapshot.begin(), scan.pages(), Vec::new(), 0);
     while bytes < READ_BYTES
@@ -112,7 +115,7 @@ pub(super) async fn read_records(snapshot: &dyn HistoricalSnapshot, scan: Scan) 
 }
 
 impl Feed {
-    /// The stored head, and the database's present history.
+    /// The stored head, and the database's current [history id](crate::storage::History::history_id).
     pub(super) async fn stored_head(&self) -> Result<(Option<Head>, u64), Error> {
         let mut transaction = self.begin_reading()?;
         let history = self.database.history().history_id(&*current_catalog(&mut *transaction).await?)?;

@@ -1,7 +1,7 @@
 //! Reads the entries after a slot's restart position, together with the catalog that each was written under.
 //!
-//! A reader holds at most a few megabytes plus one entry, and no epoch between two reads. It can continue after an
-//! error.
+//! A reader holds at most a few megabytes plus one entry, and keeps no epoch's snapshot open between two reads. It can
+//! continue after an error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(super) struct Reader {
     pub catalog: Arc<Catalog>,
     /// The newest epoch that was read, and whether `records` has all its remaining records.
     epoch: (u64, bool),
-    /// `None` was returned for that epoch.
+    /// [`Reader::next`] has returned `None` for `epoch`, so its next call looks for a newer epoch.
     is_waiting: bool,
     records: VecDeque<Record>,
     open: Option<Open>,
@@ -60,7 +60,7 @@ fn with_objects(catalog: &Catalog, objects: &[(u32, Option<Bytes>)]) -> Result<A
     Ok(Arc::new(catalog.refreshed(catalog.version(), &ids, descriptors.collect::<Result<Vec<_>, _>>()?)))
 }
 
-/// Undoes the DDL between a catalog version and an epoch.
+/// Reconstructs the catalog at `version`, by undoing all later DDL in the catalog of `snapshot`.
 async fn catalog_at(version: u64, snapshot: &dyn HistoricalSnapshot) -> Result<Arc<Catalog>, Error> {
     let range = history_key(version + 1, 0)..history_key(u64::MAX, 0);
     let (mut transaction, mut pages) = (snapshot.begin(), scan_of(HISTORY_PLACEMENT, range).pages());
@@ -75,7 +75,8 @@ async fn catalog_at(version: u64, snapshot: &dyn HistoricalSnapshot) -> Result<A
 }
 
 impl Reader {
-    /// [`Reader::next`] returns all transactions that committed before this call, before its first `None`.
+    /// Opens a reader at the slot's restart position. [`Reader::next`] does not return `None` until it has returned all
+    /// transactions that committed before this call.
     pub(super) async fn open(feed: &Feed, slot: &Slot) -> Result<Reader, Error> {
         let snapshot = feed.snapshot().await?;
         let reader = Reader {
@@ -108,7 +109,7 @@ impl Reader {
         }
     }
 
-    /// An epoch that is not older than the last one.
+    /// A snapshot at the epoch that was read last, or at a newer one.
     async fn current_epoch(&self) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         match self.feed.database.history().historical_snapshot_after(self.epoch.0.saturating_sub(1)).await? {
             Some(snapshot) => Ok(snapshot),

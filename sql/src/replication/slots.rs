@@ -1,7 +1,7 @@
 //! The rows of replication slots: creating, listing, acquiring, advancing and dropping them.
 //!
-//! Each step is a transaction of its own. A slot names the session that uses it, and only that session may advance
-//! it, so a takeover fences the previous one.
+//! Each step is a transaction of its own. A slot names the session that uses it, and only that session may advance it,
+//! so a session that takes a slot over fences the previous holder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const SLOTS_MAX: usize = 100;
 /// The pause between two attempts to drop a slot that is in use.
 const DROP_PAUSE: Duration = Duration::from_millis(100);
 
-/// A session of any gateway.
+/// Identifies a session, on any gateway, that holds or requests a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holder {
     pub gateway: u32,
@@ -39,9 +39,10 @@ pub(crate) struct Holder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Lifetime {
     Permanent,
-    /// It ends with its holder.
+    /// The slot is dropped when its holder's session ends.
     Temporary,
-    /// The slot has no start yet, and ends with its holder. It keeps the capture running, and holds back the floor.
+    /// The slot has no start position yet, and is dropped when its holder's session ends. It keeps the capture running,
+    /// and holds back the floor.
     Creating,
 }
 
@@ -53,7 +54,7 @@ pub(super) struct Slot {
     pub history: u64,
     /// Where the slot's next reader starts. Never after `confirmed`.
     pub restart: Position,
-    /// Transactions that commit before it are not sent again.
+    /// Transactions that commit before this LSN are not sent again.
     pub confirmed: u64,
     pub lifetime: Lifetime,
     pub loss: Option<SlotLoss>,
@@ -130,7 +131,7 @@ impl Slot {
 }
 
 impl Feed {
-    /// Reads the head in `mode`, and then everything else.
+    /// Reads the head in `mode`, and then the slots, the history id and the size limit.
     pub(super) async fn overview(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Overview, Error> {
         let head = Head::read(mode, transaction).await?;
         let history = self.database.history().history_id(&*current_catalog(transaction).await?)?;
@@ -198,7 +199,7 @@ impl Feed {
         check_name(new.name)?;
         plugins::check_name(new.plugin)?;
         self.with_retries(|| self.reserve(new)).await?;
-        // A table that was created meanwhile needs another round.
+        // Repeat until nothing changes, because a table that was created meanwhile still lacks the capture flag.
         while self.with_retries(|| self.start_capture()).await? {}
         let (head, start, snapshot) = self.with_retries(|| self.end_now()).await?;
         self.with_retries(|| self.set_start(new, head.history, start)).await?;
@@ -260,7 +261,7 @@ impl Feed {
         Ok(Some(transaction))
     }
 
-    /// Returns whether it has changed anything.
+    /// Turns change capture on. Returns whether the catalog had to be changed.
     async fn start_capture(&self) -> Result<bool, Error> {
         let Some(transaction) = self.set_capture(true).await? else { return Ok(false) };
         transaction.commit().await.map(|()| true)
@@ -281,7 +282,8 @@ impl Feed {
         transaction.commit().await
     }
 
-    /// A slot, unless another session uses it. A permanent slot is free as soon as its gateway stops responding.
+    /// Returns a slot and the current history id, or fails if another session uses the slot. A permanent slot is free
+    /// as soon as its holder's gateway stops responding.
     async fn free_slot(&self, name: &str, user: Holder) -> Result<(Slot, u64), Error> {
         self.require_level().map_err(|_| missing(name))?;
         let Overview { slots, history, .. } = self.read_overview().await?;
@@ -305,13 +307,13 @@ impl Feed {
         }
     }
 
-    /// Replaces or deletes a slot's row. Returns false if it is neither `old` nor `new` any more.
+    /// Replaces or deletes a slot's row. Returns false if the stored row is neither `old` nor `new`.
     pub(super) async fn replace_slot(&self, old: &Slot, new: Option<&Slot>) -> Result<bool, Error> {
         let mut transaction = self.begin()?;
         let row = SystemRow::replication_slot(&old.name);
         let stored: Option<Slot> = row.read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
         if stored.as_ref() != Some(old) {
-            // An earlier attempt with an unknown outcome may have done it.
+            // An earlier attempt with an unknown outcome may have stored `new` already.
             return Ok(stored.as_ref() == new);
         }
         row.write(new.map(encode), &mut *transaction).await?;
@@ -330,7 +332,7 @@ impl Feed {
         }
     }
 
-    /// Errors: 42704, and 55006 unless it `waits` for the session that uses the slot.
+    /// Drops a slot. Errors: 42704, and 55006 unless it `waits` for the session that uses the slot.
     pub(crate) async fn drop_slot(&self, name: &str, user: Holder, waits: bool) -> Result<(), Error> {
         loop {
             match self.with_retries(|| self.free_slot(name, user)).await {

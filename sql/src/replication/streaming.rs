@@ -28,18 +28,19 @@ use crate::value::timestamp_from_system;
 
 /// The pause between two polls for new changes. Each poll may create an epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval at which acknowledgements are stored, and the time for which the last one is tried.
+/// The interval at which acknowledgements are stored, and how long [`Consumer::release`] tries to store the last one.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A batch ends at this size, or after this many events.
 const BATCH_BYTES: usize = 64 << 10;
 const BATCH_EVENTS: usize = 1000;
-/// The most boundaries that wait for an acknowledgement. With fewer, a restart only reads more.
+/// The most unacknowledged transaction boundaries that are kept as possible restart positions. Dropping some is safe: a
+/// restarted reader then only reads more records again.
 const BOUNDARIES_MAX: usize = 4096;
 
 /// The next messages of the output plugin, if any.
 pub struct Batch {
-    /// Each with its position.
+    /// The messages, each with its LSN.
     pub messages: Vec<(Lsn, Bytes)>,
     /// All transactions that commit before this position are in this or an earlier batch.
     pub end: Lsn,
@@ -100,7 +101,7 @@ impl Consumer {
         }
     }
 
-    /// Stores the last acknowledgement and frees the slot. Otherwise it is free once the session has ended.
+    /// Stores the last acknowledgement and frees the slot. If that fails, the slot is free once the session has ended.
     pub async fn release(&self) {
         with_timeout(&*self.feed.timer, RELEASE_TIMEOUT, self.feed.with_retries(|| self.store(true))).await;
     }
@@ -159,7 +160,7 @@ impl Source {
         Ok(Batch { messages: messages.into_iter().map(|(lsn, _, data)| (lsn, data)).collect(), end: Lsn(end), is_last })
     }
 
-    /// Returns whether it has reached the end of an epoch.
+    /// Decodes the events of one batch. Returns whether the reader has reached the end of an epoch.
     async fn decode_some(&mut self) -> Result<bool, Error> {
         let reader = match &mut self.reader {
             Some(reader) => reader,

@@ -17,7 +17,7 @@ use crate::storage::StoredRow;
 use crate::table_statistics::{ColumnStatistics, TableStatistics};
 use crate::value::Value;
 
-/// The common values, and the histogram buckets, of one column and of all columns of a table together.
+/// The maximum number of common values, and of histogram buckets: for one column, and for all of a table's columns.
 const COLUMN_TARGET: usize = 64;
 const TABLE_TARGET: usize = 2048;
 const COLUMN_TARGET_MIN: usize = 4;
@@ -28,7 +28,7 @@ const RARE_RUNS_MAX: usize = 10;
 /// A common value needs this many runs, or this fraction of all rows.
 const COMMON_RUNS_MIN: usize = 4;
 const COMMON_FRACTION: f64 = 0.02;
-/// An index keeps at least half as many quantiles.
+/// The maximum number of quantiles of an index. An index keeps at least half this many.
 const QUANTILES_MAX: f64 = 32.0;
 
 /// One sampled row's value; `None` is NULL.
@@ -89,7 +89,7 @@ fn run_start_fraction<T: Ord>(cells: &[Cell<T>]) -> f64 {
             heaviest = heaviest.max(cell.weight);
         }
     }
-    // One start may be a lucky hit on the border between two very long runs.
+    // The heaviest run start is ignored: it may be a chance hit on the border between two very long runs.
     if starts < pairs { (starts - heaviest) / pairs } else { 1.0 }
 }
 

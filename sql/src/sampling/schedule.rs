@@ -1,8 +1,8 @@
 //! When a gateway samples which table in the background. The caller supplies the time.
 //!
-//! A table is sampled again when it is in use, the database has been written, and its interval has passed. The
-//! interval grows with the table, since a large table takes long to double, and with samples that found no change.
-//! A bulk write cuts it short.
+//! A table is sampled again when it is in use, the database has been written, and its interval has passed. The interval
+//! grows with the table, since a large table takes long to double, and with samples that found no change. A bulk write
+//! shortens the interval.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ const BURST: Duration = Duration::from_secs(60);
 pub enum SampleKind {
     /// The first sample of a table that the planner has asked for.
     First,
-    /// Any other.
+    /// Any other sample.
     Refresh,
 }
 

@@ -1,9 +1,9 @@
 //! A weighted sample of a key range, from short range reads and without knowing its size (stochastic enumeration).
 //!
-//! Each round reads a few rows at one end of every open range, and splits the rest between its first and last key.
-//! When there are too many ranges, one of two neighbours is chosen at random and takes over the weight of the other.
-//! The weights of the rows read therefore add up to an unbiased estimate of the row count, and the ranges stay spread
-//! over the whole key space. A round reads a fixed number of rows, and twice the rows take one more round.
+//! Each round reads a few rows at one end of every open range, and splits the rest between its first and last key. When
+//! there are too many ranges, one of two neighbours is chosen at random and takes over the weight of the other. The
+//! weights of the rows read therefore add up to an unbiased estimate of the row count, and the ranges stay spread over
+//! the whole key space. A round reads a fixed number of rows, and a table that is twice as large takes one more round.
 //!
 //! Known limit: if one key prefix among many thousands holds most rows, the walk can miss it and count too few.
 
@@ -148,7 +148,7 @@ pub(super) async fn sample(storage_id: u32, source: &mut dyn Source) -> Result<S
         let round_rows = if round == 0 { FIRST_ROUND_ROWS } else { ROUND_ROWS.min(ROUND_BYTES / width.max(1)) };
         open = downsample(open, (round_rows / 2).clamp(RANGES_MIN, RANGES_MAX), &mut walk.rng);
         let probes: Vec<Probe> = open.iter().map(|range| range.probe.clone()).collect();
-        // The extra row stays in its range, as the new first or last key.
+        // Each probe reads one extra row, which stays in its range as the new first or last key.
         let results = source.read(&probes, (round_rows / open.len()).max(1) as u32 + 1).await?;
         let mut next = Vec::with_capacity(2 * open.len());
         for (range, result) in open.into_iter().zip(results) {
@@ -173,7 +173,7 @@ impl Walk {
     /// Counts the rows that a probe found, and returns the rest of its range.
     fn consume(&mut self, mut range: OpenRange, RangeRows { mut rows, complete }: RangeRows) -> Option<OpenRange> {
         if !complete && let Some(reached) = rows.last().map(|row| row.key.clone()) {
-            // A single row is consumed, so that the range always shrinks.
+            // The last row stays in the range, unless it is the only row read: the range must always shrink.
             let stays = rows.len() > 1;
             rows.truncate(rows.len() - usize::from(stays));
             let cut = if stays == range.probe.reverse { successor(&reached) } else { reached.clone() };

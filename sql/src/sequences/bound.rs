@@ -1,7 +1,8 @@
 //! The bound of a sequence: a value beyond all that were drawn, which survives the loss of the counter's replica set.
 //!
-//! Every replica set keeps one for each counter. A gateway raises them well ahead of the ranges that it reserves, so
-//! they are rarely written. The bound in a set that is down stays valid until half of the headroom has been drawn.
+//! Every replica set keeps a bound for each counter. A gateway raises the bounds well ahead of the ranges that it
+//! reserves, so they are rarely written. The bound in a set that is down stays valid until half of the headroom has
+//! been drawn.
 //!
 //! Within an epoch a bound only advances. `setval` and CYCLE begin a new epoch, whose bound replaces all earlier ones.
 
@@ -14,7 +15,7 @@ use crate::storage::{BoundRequest, Database};
 const HEADROOM: i64 = 1 << 20;
 /// The headroom holds at least this many ranges of the size that CACHE requests.
 const HEADROOM_RANGES: i64 = 4;
-/// The headroom is at most one in this many of the values that remain, so that a recovery leaves most of them.
+/// The headroom is at most `1 / SHARE` of the sequence's remaining values, so that a recovery leaves most of them.
 const SHARE: i128 = 16;
 
 /// A position of a counter.
@@ -61,7 +62,7 @@ pub fn is_usable_bound(stored: u128, steps: SequenceParams) -> bool {
     !Bound::decode(stored, steps).is_past_the_end(steps)
 }
 
-/// Raises the stored bounds, unless the grid may have a gateway that would not keep them.
+/// Raises the stored bounds, unless the feature level still allows older gateways, which do not maintain bounds.
 pub(super) async fn raise(database: &dyn Database, counter: u128, request: BoundRequest) {
     if database.feature_level() >= Feature::SequenceBounds.level() {
         database.sequences().raise_sequence_bound(counter, request).await;

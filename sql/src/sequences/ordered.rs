@@ -1,8 +1,9 @@
 //! Ordered sequences: a value that is drawn after another was returned is greater, at whichever gateway.
 //!
 //! One gateway, the *server*, holds the counter's range and allocates batches from it. Any gateway can become the
-//! server by reserving a range, which raises the counter's serial. Requests go to the gateway on the instance of the
-//! counter's leader, but only for speed. The order rests on a check by the client, which costs no further round trip:
+//! server by reserving a range, which raises the counter's *serial*, the version number of its stored row. Requests go
+//! to the gateway on the instance of the counter's leader, but only for speed. The order rests on a check by the
+//! requesting gateway, the *client*. The check costs no further round trip:
 //!
 //! ```text
 //! client:  ┬ request a batch ──────────────────┬ the batch's serial is lower? → request again, above the stored one
@@ -25,15 +26,16 @@ use crate::storage::{Database, Placement, SequenceRange};
 
 /// A statement that has used up a batch gets one that is this many times as large.
 const GROWTH: i64 = 4;
-/// An older batch is returned, so that a slow statement's values stay close to those of others.
+/// A batch older than this is given back to the server, so that a slow statement's values stay close to those of other
+/// statements.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
     sequence: Sequence,
-    /// Values that the client returns.
+    /// Unused values that the client gives back to the server.
     unused: Option<Allocation>,
-    /// 0 asks only for the server's position.
+    /// The number of values to allocate. 0 requests only the server's position.
     count: i64,
     /// A range with a lower serial is outdated.
     serial_min: u64,
@@ -71,7 +73,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Reserves values and returns the first. `previous` is returned to the server; `count` applies if it has ended.
+    /// Reserves values and returns the first. The unused values of `previous` go back to the server. The new batch is
+    /// sized by how much of `previous` was used, or by `count` if `previous` is absent or has ended.
     pub(super) async fn draw(
         database: &dyn Database,
         sequence: &Sequence,
@@ -113,7 +116,7 @@ impl Batch {
         self.left.next < self.left.end
     }
 
-    /// Returns its remaining values. They become a gap if later ones have been allotted.
+    /// Gives the batch's unused values back to the server. They become a gap if later ones have been allocated.
     pub(super) async fn return_unused(self, database: &dyn Database) {
         if self.has_unused() {
             let request = Request { sequence: self.sequence, unused: Some(self.left), count: 0, serial_min: 0 };
@@ -135,7 +138,8 @@ pub(super) async fn position(database: &dyn Database, sequence: &Sequence) -> Re
     Ok(current.map_or(stored, |range| (range.value((range.next - 1).max(0)), range.next > 0)))
 }
 
-/// If the preferred server fails for any reason, this gateway takes over, and reports its own error if it fails too.
+/// Sends a request to the preferred server. If that fails for any reason, this gateway takes over as the server, and
+/// reports its own error if it fails too.
 async fn send(database: &dyn Database, request: &Request) -> Result<Option<Allocation>, Error> {
     if let Placement::Slot(slot) = SystemRow::counter(request.sequence.counter).placement
         && let Some(response) = database.gateways().request_sequence_server(slot, &encode(request)).await

@@ -6,7 +6,8 @@
 //! closed.
 //!
 //! A VOLATILE routine has to see the changes that are made before its row is fetched. A query that calls one is
-//! therefore spooled only before DDL, and otherwise reads as of a mark in the transaction's writes.
+//! therefore spooled only before DDL, and otherwise stays suspended. Its own reads use a write mark, which hides the
+//! transaction's later writes.
 //!
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.

@@ -1,7 +1,8 @@
 //! CREATE, DROP and ALTER DATABASE with PostgreSQL's privileges and errors, and a database's rules for new sessions.
 //!
 //! Databases belong to the grid's management, so these statements are part of no transaction. The owner and the
-//! privileges of a database are in its own catalog: a statement that changes those of another database runs there.
+//! privileges of a database are in its own catalog: a statement that changes them for another database runs in that
+//! database.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ fn require_unused_name(databases: &dyn Databases, name: &str) -> Result<(), Erro
     Err(if existing.is_builtin { error.with_hint(hint) } else { error })
 }
 
-/// Reads the current owner from the database's catalog, unless the user is a superuser.
+/// Whether the user owns the database. Reads the current owner from the database's catalog, unless the user is a
+/// superuser.
 async fn owns(databases: &dyn Databases, database: &DatabaseInfo, rights: &Rights) -> Result<bool, Error> {
     if rights.is_superuser || database.is_builtin {
         return Ok(rights.is_superuser);
@@ -59,7 +61,7 @@ async fn owns(databases: &dyn Databases, database: &DatabaseInfo, rights: &Right
     Ok(rights.owns(&catalog.acl().database))
 }
 
-/// The locale of a new database. That of a copy must be its template's, whose indexes depend on it.
+/// The locale of a new database. A copy must keep its template's locale, because the copied indexes depend on it.
 fn locale_of(create: &CreateDatabase, template: &DatabaseInfo) -> Result<Locale, Error> {
     let choose = |what: &str, written: &Option<String>, inherited: &String| match written {
         Some(written) if !template.is_builtin && !is_same_locale(written, inherited) => {
@@ -144,8 +146,8 @@ impl Session {
         Ok(())
     }
 
-    /// Runs a change of another database's catalog there, and refuses one of a built-in database. `None` for all
-    /// other statements.
+    /// If the statement changes another database's catalog, runs it in that database. Refuses to change the catalog of
+    /// a built-in database. `None` for all other statements.
     pub(super) async fn redirect_catalog_change(
         &mut self,
         statement: &Statement,
@@ -229,7 +231,7 @@ impl Session {
             DatabaseAction::Alter(options) => Some(options),
             DatabaseAction::Drop { .. } | DatabaseAction::Rename(_) => None,
         };
-        // A manager of an earlier release would ignore the option, and apply a command that the others refuse.
+        // A manager of an earlier release would ignore the option, and apply a command that the other managers refuse.
         let (feature, needed) = match options {
             Some(it) if it.has_ordered_sequences.is_some() => {
                 ("the option SEQUENCES", Feature::OrderedSequences.level())
@@ -366,13 +368,14 @@ impl Session {
         databases.change(database, DatabaseChange::Rename(to.to_owned()), &self.identity.user).await
     }
 
-    /// 55006 if the database still has other sessions after [`LEAVE_TIMEOUT`], or may have.
+    /// Waits for the database's other sessions to end. Fails with 55006 if, after [`LEAVE_TIMEOUT`], one remains or an
+    /// instance is unreachable.
     async fn await_no_sessions(&mut self, databases: &dyn Databases, kind: &str, name: &str) -> Result<(), Error> {
         let are_none = |found: &DatabaseSessions| Ok(found.sessions.is_empty() && found.unreachable.is_none());
         self.await_sessions(databases, kind, name, are_none).await
     }
 
-    /// 55006 unless the database's other sessions are `acceptable` within [`LEAVE_TIMEOUT`].
+    /// Fails with 55006 unless the database's other sessions are `acceptable` within [`LEAVE_TIMEOUT`].
     async fn await_sessions(
         &mut self,
         databases: &dyn Databases,

@@ -20,7 +20,7 @@ use crate::storage::{Durability, HistoricalSnapshot};
 use crate::value::Value;
 
 /// The historical snapshot for each AS OF SYSTEM TIME clause of a statement. Empty if a clause uses a parameter that
-/// has no value yet. `began` is `now()`.
+/// has no value yet. `began` is the transaction's start time, which `now()` returns.
 pub(super) async fn resolve_as_of(
     compiled: &CompiledStatement,
     parameters: &[Value],

@@ -24,12 +24,14 @@ use crate::exec::maintenance::verify;
 use crate::exec::{Build, IndexReport, StatementContext};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
 
-/// The most rows that a build locks at once. Their writers wait for one commit of that many entries.
+/// The most rows that a build locks at once. A transaction that writes one of them waits until the build has committed
+/// that many index entries.
 const BATCH_ROWS_MAX: usize = 512;
 const BATCH_ROWS_MIN: usize = 32;
 /// A step that takes longer is followed by one with fewer rows.
 const STEP_DURATION: Duration = Duration::from_millis(100);
-/// Taking a snapshot delays writers briefly, and holding it retains old row versions.
+/// The number of pages that a build reads from one snapshot. It is a compromise: taking a snapshot delays writers
+/// briefly, and holding it retains old row versions.
 const PAGES_PER_SNAPSHOT: usize = 64;
 /// Progress is also reported within a page, so that a slow build is not mistaken for a stalled one.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -85,7 +87,8 @@ impl Session {
         })
     }
 
-    /// The indexes, check constraints and generated columns that predate a correction of their results.
+    /// The indexes, check constraints and generated columns that were created before a release corrected the results of
+    /// their expressions.
     pub fn outdated_objects(&self) -> Vec<OutdatedObject> {
         self.internal_context().outdated_objects()
     }
@@ -112,7 +115,7 @@ impl Session {
                 .await
                 .unwrap_or_else(|interrupt| Err(interrupt_error(interrupt)))
         };
-        // The deadline may be the reason for the rollback.
+        // The rollback of a failed backfill runs without the deadline, which may have caused the failure.
         let deadline = deadline.filter(|_| backfilled.is_ok());
         self.end_build(&build, backfilled.map(drop), deadline).await
     }
@@ -176,7 +179,8 @@ impl Session {
                  rolled it back.",
             )
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
-            // Its rollback would have to wait for the same writers, so it may as well end later.
+            // A table move by the placement advisor is left to finish later, because its rollback would have to wait
+            // for the same writers.
             Err(error) if backfilled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
                 Err(unfinished_build_error(error))
             }
@@ -201,7 +205,7 @@ impl Session {
 }
 
 /// The error of a statement whose build is committed and unfinished. The cause's own code would tell the client that
-/// nothing happened, so only an error that ends the session keeps it.
+/// nothing happened, so that code is kept only if the error ends the session.
 fn unfinished_build_error(cause: Error) -> Error {
     let error = match cause.code.class() {
         "57" | "08" if cause.ends_transaction() => cause,
@@ -243,7 +247,7 @@ async fn backfill(
                 continue;
             }
             Ok(PassEnd::Unavailable) => {}
-            // The locking path keeps its progress across conflicts, so it handles the next rows.
+            // The next rows are indexed under row locks, below, because that path keeps its progress across conflicts.
             Err(error) if is_retryable_step(&error) => {
                 (build.rows_done, failed_passes, runs_max) = (rows_done, failed_passes + 1, 1)
             }

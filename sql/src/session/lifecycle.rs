@@ -95,7 +95,7 @@ impl Session {
         Ok(())
     }
 
-    /// 25P01 outside a block, 25006 in a block that reads a historical snapshot.
+    /// Refuses LOCK TABLE with 25P01 outside a block, and with 25006 in a block that reads a historical snapshot.
     pub(super) fn check_lock_table_allowed(&self) -> Result<(), Error> {
         if self.status() == TransactionStatus::Idle && !self.in_implicit_block {
             let message = "LOCK TABLE can only be used in transaction blocks";

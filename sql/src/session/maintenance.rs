@@ -27,8 +27,8 @@ impl Session {
         Ok(CommandTag::plain("VACUUM"))
     }
 
-    /// Waits until LOCK TABLE no longer holds the named tables, so that a load under such a lock comes first. Each wait
-    /// is a transaction of its own, which cannot be part of a deadlock.
+    /// Waits until LOCK TABLE no longer holds the named tables, so that a data load under such a lock finishes first.
+    /// Each wait is a transaction of its own, which cannot be part of a deadlock.
     pub(super) async fn await_locked_tables(&mut self, targets: &Maintenance) -> Result<(), Error> {
         let is_alone = self.open.is_none() && self.status() == super::TransactionStatus::Idle;
         if !is_alone || !targets.waits || targets.tables.is_empty() {
@@ -49,7 +49,7 @@ impl Session {
             drop(wait);
             transaction.rollback().await;
             match ended.map_err(interrupt_error)? {
-                // Nothing relies on the wait.
+                // Correctness does not depend on the wait, so a serialization conflict is ignored.
                 Err(error) if error.is_retryable() => {}
                 ended => ended?,
             }

@@ -1,8 +1,9 @@
 //! Locks the rows of pipelined statements together, before the first of them runs.
 //!
-//! Only consecutive statements qualify that each lock one row by primary key and can wait for nothing else. The
-//! transaction then never queues for a lock while it holds one that it would not hold anyway. An error must end the
-//! transaction, to release the locks of statements that never ran, so a block with savepoints locks nothing ahead.
+//! Statements qualify only if they are consecutive, and each locks one row by primary key and can wait for nothing
+//! else. The transaction then never queues for a lock while it holds one that it would not hold anyway. An error must
+//! end the transaction, to release the locks of statements that never ran, so a block with savepoints locks nothing
+//! ahead.
 
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ impl Session {
 }
 
 impl Prepared {
-    /// Whether its row can be locked ahead, judging by its last plan.
+    /// Whether the statement locks a single row that can be locked in advance, according to its last plan.
     pub fn locks_one_row(&self) -> bool {
         self.compiled
             .as_ref()

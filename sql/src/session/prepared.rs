@@ -124,7 +124,7 @@ impl CompiledStatement {
         snapshots: &[Arc<dyn HistoricalSnapshot>],
     ) -> Result<Arc<Plan>, Error> {
         let literal_format = self.former_format(context.format());
-        // A session whose role was dropped has no path, and must still be able to prepare RESET ROLE.
+        // A session whose role was dropped has no search path, and must still be able to prepare RESET ROLE.
         if let Some(plan) = context.search_path().ok().and_then(|path| self.valid_plan(catalog, &path))
             && plan.has_current_statistics(context)
             && (literal_format.is_none() || !plan.reads_literals_at_run)

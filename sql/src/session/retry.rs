@@ -12,7 +12,7 @@
 //!
 //! A statement that may be retried within its transaction runs under an internal savepoint, and its rows are held back.
 //! After a conflict, its writes are rolled back, and it runs again with a new read view. It keeps its locks, so each
-//! attempt starts with more of the rows that it needs.
+//! attempt starts with more of the rows that it needs already locked.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -127,7 +127,8 @@ pub(super) async fn run_with_retries(
             retries.back_off(retry_context.to_mut()).await;
         }
         open.transaction.statement().restart().await?;
-        // The failed attempt's read point must be released before the next attempt begins.
+        // The failed attempt's read point (its mark in the transaction's writes) must be released before the next
+        // attempt begins.
         drop(run);
         run = plan(compiled, parameters, &retry_context, open).await?;
     }

@@ -1,6 +1,7 @@
 //! A session's role: what it may connect to and run, and the statements that change the grid's roles.
 //!
-//! Roles lie in the grid's management, not in a database. A block stores its changes of roles just before it commits.
+//! Roles are stored by the management instances, not in a database. A block stores its changes of roles just before it
+//! commits.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::response::CommandTag;
 use crate::storage::with_retries;
 
 impl Session {
-    /// Before [`Session::start`]: its client has proved to be the role with this OID.
+    /// Records that the client has authenticated as the role with this OID. Must precede [`Session::start`].
     pub fn authenticated_as(&mut self, oid: u32) {
         let is_first = self.identity.authenticated_role.set(oid).is_ok();
         assert!(is_first, "a session is authenticated once");
@@ -33,7 +34,7 @@ impl Session {
         self.identity.current_rights(&*self.database, &self.settings.snapshot())
     }
 
-    /// 42501 unless its user may connect to the database. Whether that is a superuser.
+    /// Fails with 42501 unless the user may connect to the database. Returns whether the user is a superuser.
     pub(super) async fn check_connect_privilege(&mut self) -> Result<bool, Error> {
         let rights = self.identity.rights(&*self.database, None)?;
         if !rights.is_superuser {

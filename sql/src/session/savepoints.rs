@@ -23,7 +23,7 @@ const SAVEPOINTS_MAX: usize = 1 << 16;
 
 pub(super) struct Savepoint {
     name: String,
-    /// Increases within a session.
+    /// Identifies the savepoint to the storage transaction. Numbers increase within a session.
     pub(super) number: u64,
     settings: Mark,
     /// Whether the transaction was read-only. READ ONLY that is set later ends with the savepoint, also at RELEASE.
@@ -170,7 +170,8 @@ impl Session {
         self.state.routines.savepoint_count()
     }
 
-    /// After ROLLBACK TO or the end of a block, returns once the savepoint count at or above which portals are closed.
+    /// After ROLLBACK TO or the end of a block, returns a cutoff: portals that were bound at this savepoint count or a
+    /// higher one must be closed. Each cutoff is returned only once.
     pub fn take_portal_cutoff(&mut self) -> Option<u64> {
         self.portal_cutoff.take()
     }

@@ -1,7 +1,8 @@
 //! Exported snapshots: `pg_export_snapshot()` and SET TRANSACTION SNAPSHOT.
 //!
-//! A snapshot is an epoch, so any gateway can import it. Each transaction that uses it holds the epoch itself. Above
-//! READ COMMITTED the exporter has to see the same rows as the importers, so it reads at that epoch too.
+//! A snapshot is an epoch, so any gateway can import it. Each transaction that uses it keeps that epoch readable,
+//! independently of the exporter. Above READ COMMITTED the exporter has to see the same rows as the importers, so it
+//! reads at that epoch too.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl Session {
         self.open.as_ref().is_some_and(|open| open.has_queried || open.transaction.has_written())
     }
 
-    /// Holds an epoch: a new one unless a number is given.
+    /// Opens a snapshot that keeps epoch `number` readable. Without a number, creates a new epoch.
     async fn hold_epoch(&mut self, number: Option<u64>) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         let (database, mut deadline) = (self.database.clone(), self.deadline());
         let holding = pin!(async {

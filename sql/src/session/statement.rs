@@ -43,9 +43,9 @@ pub const HELD_BACK_BYTES_MAX: usize = 4 << 20;
 /// Whether the transaction ends with a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitMode {
-    /// It stays open.
+    /// The transaction stays open.
     KeepOpen,
-    /// It commits, unless the session is in a block.
+    /// The transaction commits, unless the session is in a block.
     Commit,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct SessionContext {
     has_savepoint: bool,
     /// Whether the transaction commits with the statement.
     pub(super) commits: bool,
-    /// Whether, in addition, the transaction has done nothing before the statement.
+    /// Whether the statement is its whole transaction: `commits` is set, and nothing has run before it.
     pub(super) single_statement: bool,
     /// The statement is the query of a cursor, which locks rows and calls VOLATILE routines only as rows are fetched.
     is_cursor: bool,
@@ -342,7 +342,8 @@ impl Session {
                 Err((error, retry)) => {
                     let has_conflict =
                         error.is_retryable() || (error.code == SqlState::DEADLOCK_DETECTED && !error.is_raised);
-                    // An advisory lock's holder is a session, so a new transaction would wait for it again.
+                    // No retry after a wait for an advisory lock: a session holds it, so a new transaction would wait
+                    // for it again.
                     let has_conflict = has_conflict
                         && self.state.coordination.awaited_lock().is_none()
                         && !session_context.has_committed();
@@ -413,7 +414,8 @@ impl Session {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
         let partial = may_be_partial(&run.plan, &run.context.settings);
         if let Some(open) = self.open.as_mut().filter(|_| matches!(outcome, Outcome::Rows(_, Some(_)))) {
-            // A routine that a later statement calls may write before the rest is fetched.
+            // A routine that a later statement calls may write before this query's remaining rows are fetched. The read
+            // point hides those writes from the query.
             run.ensure_read_point(&mut *open.transaction);
         }
         let suspended = |run: &Run| {
@@ -444,7 +446,7 @@ impl Session {
     }
 }
 
-/// Plans and runs a statement up to its first rows: as many as `buffer_bytes` bytes take, or the first batch.
+/// Plans and runs a statement up to its first rows: as many as fit into `buffer_bytes`, or the first batch.
 async fn plan_and_run(
     compiled: &CompiledStatement,
     parameters: &[Value],
@@ -550,7 +552,8 @@ pub(super) async fn plan(
                 allows_partial: Some(may_be_partial(&plan, settings)),
                 ..Declarations::default()
             });
-            // A routine must not meet, or catch, a duplicate key that its caller has left for the commit.
+            // `Run::commits` lets a statement leave its duplicate key checks to the commit. That is ruled out with
+            // nested statements: a routine must not see such a duplicate, or catch its error.
             let commits = session_context.commits && !is_retry && !plan.effects.nests_statements();
             return Ok(Box::new(Run {
                 plan,

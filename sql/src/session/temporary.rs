@@ -1,4 +1,5 @@
-//! Connects a session to its temporary objects. Until it first creates one, its transactions are not wrapped.
+//! Connects a session to its temporary objects. Once the session has created one, [`wrap`] adds them to each of its
+//! transactions.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ impl Session {
         if self.state.has_temporary() {
             return Ok(());
         }
-        // A schema that precedes `pg_temp` on the path may turn out to be gone, so an empty catalog decides.
+        // A schema that precedes `pg_temp` on the search path may have been dropped, which would make the new object
+        // temporary. The check therefore uses an empty catalog, in which no such schema exists.
         let empty = Arc::new(Catalog::new(0, []).without(crate::catalog::Schema::INITIAL));
         if creates_temporary(&ddl.change, &self.session_context().for_statement(&empty, self.now()))? {
             self.state.set_has_temporary();

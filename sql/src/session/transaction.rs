@@ -34,11 +34,11 @@ pub(super) struct OpenTransaction {
     pub(super) transaction: Box<dyn Transaction>,
     /// Distinguishes the transactions of one session.
     pub(super) serial: u64,
-    /// `now()`.
+    /// The transaction's start time, which `now()` returns.
     pub(super) began: i64,
     /// The number of statements whose result or error the client has seen.
     pub(super) statement_count: u64,
-    /// Its one statement is retried together with its commit.
+    /// The transaction consists of one statement, which is retried together with the commit.
     pub(super) single_statement: bool,
     /// A statement for which PostgreSQL takes a snapshot has started in it.
     pub(super) has_queried: bool,
@@ -269,8 +269,8 @@ impl Session {
         Ok(())
     }
 
-    /// 25001 if it is too late to change the transaction's characteristics from `old` to `new`. After a query or a
-    /// savepoint it can only become read-only.
+    /// Fails with 25001 if it is too late to change the transaction's characteristics from `old` to `new`. After a
+    /// query or a savepoint, the only change allowed is to READ ONLY.
     fn refuse_late_modes(&self, old: TransactionModes, new: TransactionModes) -> Result<(), Error> {
         let has_begun = self.open.as_ref().is_some_and(|open| open.statement_count > 0);
         let has_queried = self.open.as_ref().is_some_and(|open| open.has_queried);

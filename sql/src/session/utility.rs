@@ -145,7 +145,7 @@ impl Session {
         })
     }
 
-    /// 25001 in a block.
+    /// Fails with 25001 inside a transaction block.
     pub(super) fn refuse_in_block(&self, command: &str) -> Result<(), Error> {
         if self.status() == super::TransactionStatus::Idle {
             return Ok(());

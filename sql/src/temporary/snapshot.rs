@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 1 << 20;
 #[derive(Clone, Default)]
 pub(super) struct Snapshot {
     pub objects: Overlay,
-    /// By table id.
+    /// The ON COMMIT action of each table, by table id.
     pub on_commit: RedBlackTreeMapSync<u32, OnCommit>,
     /// Rows and index entries, by storage id and whole key.
     rows: RedBlackTreeMapSync<u32, RedBlackTreeMapSync<Bytes, Bytes>>,
@@ -39,7 +39,7 @@ impl Snapshot {
         key::storage_id(key).is_some_and(|id| self.rows.contains_key(&id))
     }
 
-    /// `None` deletes.
+    /// Stores `value` under `key`, or deletes the key if `value` is `None`.
     pub(super) fn put(&mut self, storage_id: u32, key: &Bytes, value: Option<&[u8]>) {
         if !self.rows.contains_key(&storage_id) {
             self.rows.insert_mut(storage_id, Default::default());

@@ -32,7 +32,8 @@ pub(crate) fn wrap(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> B
 struct TemporaryTransaction {
     inner: Box<dyn Transaction>,
     store: Guard,
-    /// The oldest first. Those from before the wrapping are missing, and stand for the committed state.
+    /// The temporary state at each savepoint, oldest first. Savepoints from before the transaction was wrapped are not
+    /// listed: a rollback to one of them restores the committed state.
     savepoints: Vec<(u64, Snapshot)>,
     /// The stored and the merged catalog that were last returned or set.
     catalogs: Option<(Arc<Catalog>, Arc<Catalog>)>,
@@ -326,7 +327,8 @@ impl CatalogAccess for TemporaryTransaction {
 
 #[async_trait]
 impl RowLocks for TemporaryTransaction {
-    /// The early lock of `next` is optional, and [`Transaction::get`] filters the temporary keys.
+    /// Ignores the second list of keys, which it is optional to lock early. [`Transaction::get`] filters the temporary
+    /// keys.
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], _: &[(Placement, Bytes)]) -> Result<(), Error> {
         self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
     }

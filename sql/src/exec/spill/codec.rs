@@ -17,10 +17,10 @@ const TEXT: u8 = 3;
 const ARRAY: u8 = 4;
 const RECORD: u8 = 5;
 const DATUM: u8 = 6;
-/// A value without a type of its own, in its serde format.
+/// Tags any other value. It needs no [`Type`] to be decoded, and is written with serde.
 const OTHER: u8 = 7;
 
-/// Decodes the rows that it has encoded.
+/// Encodes and decodes rows. Only the codec that encoded a row can decode it, because the codec holds the types.
 #[derive(Default)]
 pub(super) struct RowCodec {
     types: Vec<Type>,

@@ -1,8 +1,8 @@
 //! Decides when an operator has to spill.
 //!
 //! An operator may hold its work memory. A hash table may also borrow from the memory that the instance's queries
-//! share, because spilling costs it more than it costs a sort. Either spills earlier if the session comes close to its
-//! own limit, so a plan with many operators does not fail.
+//! share, because spilling costs it more than it costs a sort. Both hash tables and sorts spill earlier if the session
+//! comes close to its own limit, so a plan with many operators does not fail.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Reservation {
         Reservation { granted: 0, parts: 1, may_borrow: true, loan: None }
     }
 
-    /// For one of an operator's `parts` sorts.
+    /// A reservation for one of `parts` sorts that share an operator's work memory.
     pub(super) fn for_sort(parts: usize) -> Reservation {
         Reservation { granted: 0, parts, may_borrow: false, loan: None }
     }
@@ -55,7 +55,7 @@ impl Reservation {
             self.granted = wanted;
             return true;
         }
-        // Growing a table, or sorting, takes a part of its size again for a moment.
+        // Growing a hash table, or sorting, briefly needs extra memory in proportion to `held`.
         if held > STEP_BYTES && quorate_budget::admit(held / 2).is_err() {
             self.granted = STEP_BYTES.min(self.granted);
             return false;

@@ -19,12 +19,12 @@ const SURPLUS_MIN: usize = 4096;
 const FAN_IN_MAX: usize = 256;
 /// A merge may take this much memory even if its runs were shorter.
 const MERGE_BYTES_MIN: usize = 512 << 10;
-/// Fewer rows are in the CPU's cache, and sort as fast without prefixes.
+/// The fewest rows that are sorted with a [`prefix`]. Fewer fit in the CPU's cache, and sort as fast without one.
 const PREFIX_ROWS_MIN: usize = 256;
-/// Sorting this many rows would delay other sessions.
+/// A sort of at least this many rows runs as blocking work, so that it does not delay other sessions.
 const LONG_SORT_ROWS: usize = 50_000;
 
-/// ORDER BY's order of two values.
+/// Compares two rows by the ORDER BY `keys`.
 pub(crate) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
     keys.iter()
         .map(|key| key.compare(&a[key.ordinal], &b[key.ordinal]))
@@ -83,7 +83,7 @@ pub(crate) struct Sorter {
     held: usize,
     widest_row: usize,
     reservation: Reservation,
-    /// Oldest first, each with the number of merges that have formed it.
+    /// The spilled runs, oldest first, each with the number of merges that have formed it.
     runs: Vec<(Spool, u32)>,
 }
 
@@ -93,12 +93,12 @@ impl Sorter {
         Sorter { keys, wanted: usize::MAX, rows, held: 0, widest_row: 0, reservation, runs }
     }
 
-    /// Lets it drop all but the first `wanted` rows.
+    /// Lets the sorter drop all but the first `wanted` rows.
     pub(crate) fn limited_to(self, wanted: usize) -> Sorter {
         Sorter { wanted, ..self }
     }
 
-    /// Makes it one of `parts` sorts that divide one work memory.
+    /// Makes this sorter one of `parts` sorts that divide one work memory.
     pub(crate) fn sharing(self, parts: usize) -> Sorter {
         Sorter { reservation: Reservation::for_sort(parts), ..self }
     }
@@ -174,7 +174,7 @@ struct Merge {
 }
 
 struct Input {
-    /// Decides between equal rows.
+    /// The run's number, 0 for the oldest. Among equal rows, the older run's comes first, so the sort is stable.
     age: usize,
     rows: std::vec::IntoIter<Row>,
     rest: Option<SpoolReader>,
@@ -228,7 +228,7 @@ impl SortedRows {
         }
     }
 
-    /// Never an empty batch.
+    /// The next batch of rows, which is never empty; `None` at the end.
     pub(crate) fn next_batch(&mut self) -> Result<Option<Vec<Row>>, Error> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         if let Source::Memory(rows) = &mut self.0 {

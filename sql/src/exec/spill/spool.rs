@@ -21,11 +21,11 @@ use crate::exec::rows::BATCH_ROWS;
 use crate::scratch::{Scratch, SpillFile, SpillPurpose};
 use crate::value::{Row, row_memory};
 
-/// A block ends with the row that makes it take this much memory, or this fraction of a small work memory.
+/// A block is full once its rows take this much memory, or `1 / BLOCK_SHARE` of the work memory if that is less.
 pub(super) const BLOCK_BYTES: usize = 64 << 10;
 const BLOCK_SHARE: usize = 16;
-/// A longer file takes no further spools, so that the space of finished ones is returned. The bound grows with all
-/// files of the instance, which keeps their number small.
+/// A file of this size takes no further spools, so that it can be deleted once its spools are finished. The limit rises
+/// to `1 / SHARED_FILE_SHARE` of the size of all the instance's temporary files, which keeps their number small.
 const SHARED_FILE_BYTES: u64 = 16 << 20;
 const SHARED_FILE_SHARE: u64 = 8;
 
@@ -82,7 +82,7 @@ pub(crate) struct Spool {
     block_bytes: usize,
     may_have_head: bool,
     head: Vec<Row>,
-    /// The memory that it has taken from `space`.
+    /// The memory that `head` has taken from `space`.
     head_bytes: usize,
     file: Option<Arc<SpillFile>>,
     codec: RowCodec,
@@ -116,13 +116,13 @@ impl Spool {
         spool
     }
 
-    /// Smaller blocks suit a spool of which a few rows are read at a time.
+    /// Limits the block size to `bytes`. Smaller blocks suit a spool of which a few rows are read at a time.
     pub(crate) fn with_blocks_of(mut self, bytes: usize) -> Spool {
         self.block_bytes = self.block_bytes.min(bytes);
         self
     }
 
-    /// A spool in the same space for a batch that stays in memory.
+    /// Creates a spool in the same [`SpoolSpace`] that holds `rows` in memory, without spilling them.
     pub(crate) fn sibling(&self, rows: impl Iterator<Item = Row>) -> Spool {
         let mut spool = Spool::new(&self.space);
         rows.for_each(|row| spool.add_to_tail(row));
@@ -152,7 +152,7 @@ impl Spool {
         if self.tail_bytes >= self.block_bytes { self.move_tail() } else { Ok(()) }
     }
 
-    /// As [`Spool::push`] for each row. After an error it holds all of them too.
+    /// As [`Spool::push`] for each row. Even after an error, the spool holds all of `rows`.
     pub(crate) fn extend(&mut self, rows: impl IntoIterator<Item = Row>) -> Result<(), Error> {
         let mut rows = rows.into_iter();
         let result = rows.by_ref().try_for_each(|row| self.push(row));
@@ -166,7 +166,7 @@ impl Spool {
         self.tail.push(row);
     }
 
-    /// Frees the tail of a complete spool that has overflowed.
+    /// Called after the last row. If the spool has overflowed to disk, writes its tail there too, to free memory.
     pub(crate) fn seal(mut self) -> Result<Spool, Error> {
         if self.file.is_some() && !self.tail.is_empty() {
             self.move_tail()?;
@@ -180,7 +180,7 @@ impl Spool {
         if self.file.is_none() && !self.reserve(self.tail_bytes) {
             self.file = self.space.file()?;
         }
-        // A row may hold one large value many times, and each is encoded.
+        // Encoding can take much memory: a row may refer to one large value many times, and each use is encoded.
         if self.tail_bytes > quorate_budget::SMALL || self.file.is_none() {
             quorate_budget::admit(self.tail_bytes)?;
         }
@@ -269,7 +269,7 @@ impl SpoolReader {
         self.position == self.spool.len()
     }
 
-    /// Never an empty batch.
+    /// The next batch of rows, which is never empty; `None` at the end.
     pub(crate) fn next_batch(&mut self) -> Result<Option<Vec<Row>>, Error> {
         let (spool, position) = (&mut self.spool, self.position);
         let take = |rows: &mut [Row]| Vec::from_iter(rows.iter_mut().take(BATCH_ROWS).map(std::mem::take));

@@ -16,7 +16,7 @@ use crate::value::Row;
 /// Executes the plan of `run`, and returns the rows of EXPLAIN ANALYZE.
 ///
 /// # Errors
-/// Those of the statement.
+/// The errors of the explained statement.
 pub async fn explain_analyze(
     explanation: Explanation,
     run: &mut Run,
@@ -24,7 +24,7 @@ pub async fn explain_analyze(
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
     let profile = run.profile.insert(Profile::default()).clone();
-    // These are the reads of earlier statements.
+    // Reset the counters, which hold the reads of earlier statements.
     transaction.take_read_counters();
     let began = Instant::now();
     let rows = if run.has_parts() {

@@ -90,7 +90,7 @@ pub(super) fn create(options: &Options) -> Result<Box<dyn Plugin>, Error> {
             "add-tables" => config.added_tables = Some(table_patterns(name, value)?),
             "filter-msg-prefixes" => config.filtered_prefixes = words(),
             "add-msg-prefixes" => config.added_prefixes = Some(words()),
-            // No change has an origin.
+            // Quorate records no replication origins, so there is nothing to filter.
             "filter-origins" => {}
             _ => {
                 let (flag, _) =
@@ -174,7 +174,7 @@ impl Config {
     fn type_name(&self, column: &Column, at: &Environment<'_>) -> Result<String, Error> {
         let (oid, modifier) = self.type_of(column);
         let name = at.type_name(oid, Some(modifier))?;
-        // A name that is all in quotes is used as the JSON string.
+        // If the whole name is one quoted identifier, its quotes are removed, so that they are not escaped in JSON.
         Ok(quoted(
             name.strip_prefix('"').and_then(|it| it.strip_suffix('"')).filter(|it| !it.contains('"')).unwrap_or(&name),
         ))

@@ -29,7 +29,7 @@ pub(super) enum PassEnd {
 /// One pass in progress.
 struct Driver<'a> {
     build: &'a mut Build,
-    /// As in [`super::backfill`].
+    /// The progress that a resuming builder saw last. See [`super::backfill`].
     last_seen: &'a mut Option<Build>,
     context: &'a StatementContext,
     timer: &'a dyn Timer,

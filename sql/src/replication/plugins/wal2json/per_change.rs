@@ -30,7 +30,7 @@ impl PerChange {
         at.send(object(&members.into_iter().flatten().chain(rest).collect()));
     }
 
-    /// An array of columns. Those of a new row have more attributes.
+    /// A JSON array of the columns at `positions`. The columns of a new row have more attributes.
     fn columns(
         &self,
         table: &Table,

@@ -1,4 +1,4 @@
-//! Format 1 of `wal2json`: one JSON object for each transaction. It has no TRUNCATE.
+//! Format 1 of `wal2json`: one JSON object for each transaction. This format omits TRUNCATE.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl PerTransaction {
         PerTransaction { is_pretty: config.has("pretty-print"), config, text: String::new(), has_changes: false }
     }
 
-    /// The start of a line at some depth.
+    /// A line break and the indentation for `depth`; empty without `pretty-print`.
     fn line(&self, depth: usize) -> String {
         if self.is_pretty { format!("\n{}", "\t".repeat(depth)) } else { String::new() }
     }
