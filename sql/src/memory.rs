@@ -1,7 +1,7 @@
 //! A database in memory, which serves the built-in `postgres` database and the tests. It implements the storage traits
 //! with snapshots, validation, locks and outdated catalogs, and nothing distributed.
 //!
-//! It keeps row versions in three simulated replica sets, according to each row's [`Placement`]. A read from the wrong
+//! It keeps row versions in three simulated replica sets, according to each row's `Placement`. A read from the wrong
 //! set therefore finds nothing, as in a grid. Each [`MemoryDatabase`] handle is one gateway with its own catalog cache,
 //! which is refreshed only when a transaction finds it outdated. Scans return small pages.
 

@@ -28,7 +28,7 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 const WATCH_TIME: Duration = Duration::from_secs(5);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Ends the work of a pause at Ctrl-C, or after [`BACKOFF_MAX`].
+/// Ends the work of a pause at Ctrl-C, or after [`PAUSE_MAX`].
 pub(super) async fn within_pause<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let too_long = |_| Error::Invalid(format!("the last changes were not applied within {PAUSE_MAX:?}"));
     interruptible(async { tokio::time::timeout(PAUSE_MAX, work).await.map_err(too_long)? }).await

@@ -56,7 +56,7 @@ const WATCH_AFTER: Duration = Duration::from_millis(50);
 const UNAVAILABLE_AFTER: Duration = Duration::from_millis(700);
 /// A connection to a silent instance has broken by then.
 const REACH_TIMEOUT: Duration = peers::SILENCE_MAX.saturating_mul(2);
-/// The maximum size of a [brief](is_brief) request, in bytes.
+/// The maximum size of a request that [runs inline](runs_inline), in bytes.
 const INLINE_BYTES_MAX: usize = 2048;
 /// The maximum number of keys in a brief request, and of rows in its response. Each row can be a MiB.
 const INLINE_KEYS_MAX: usize = 16;

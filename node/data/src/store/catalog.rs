@@ -11,7 +11,7 @@
 //! - 5: the [`ChangeRow`]s.
 //! - 6: the [id counter](id_counter_key).
 //! - 7: the [release row](release_key).
-//! - 8: keys that are only [locked](ddl_lock_key).
+//! - 8: keys that are only [locked](object_lock_key).
 //! - 9: [markers](marker_key), which never have a value.
 //! - 16 and above: used by the SQL engine.
 

@@ -19,7 +19,7 @@ const TRACE_ACCESSES_MAX: usize = 512;
 pub const ACCESSES_MAX: usize = 32_768;
 const AGE_MAX: Duration = Duration::from_secs(3600);
 /// The sampling interval doubles if this many traces come in less than [`ROUND_MIN`], and halves if they take longer
-/// than [`ROUND_TIMEOUT`].
+/// than [`ROUND_MAX`].
 const ROUND_TRACES: u32 = 128;
 const ROUND_MIN: Duration = Duration::from_secs(4);
 const ROUND_MAX: Duration = Duration::from_secs(16);

@@ -1,6 +1,6 @@
 //! Reads the pages of a large scan at another instance's replica, although this instance has one too.
 //!
-//! Every gateway sends the large scans of a replica set to the same instance ([`SetRouter::scan_instance`]), so the
+//! Every gateway sends the large scans of a replica set to the same instance (`SetRouter::scan_instance`), so the
 //! block caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the
 //! snapshot's log index tells any replica whether it has all the rows.
 //!

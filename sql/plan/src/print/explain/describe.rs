@@ -82,7 +82,7 @@ pub(super) struct Describer<'a> {
     pub chunks: HashMap<usize, Described>,
     /// By argument: the columns of a recursive query's work table.
     pub work_tables: HashMap<usize, Vec<Field>>,
-    /// The subplans of the expressions shown since a node last [adopted](Describer::adopt) them.
+    /// The subplans of the expressions shown since the last [`Describer::attach_subplans`].
     pub subplans: Vec<Child>,
     /// The CTEs of the statement whose references have been shown.
     referenced_ctes: Vec<usize>,
