@@ -8,7 +8,8 @@
 //! A range is reserved before each statement that is known to need one ([`SessionSequences::prepare`]), so `nextval`
 //! waits only when that range runs out.
 //!
-//! In a database with [`ordered`] sequences, those with `CACHE 1` have one range for all gateways instead.
+//! If the database uses [`ordered`] sequences, all gateways share one range for each sequence with `CACHE 1`, instead
+//! of reserving their own.
 //!
 //! Every replica set keeps a [`bound`] of each counter, so that no value is reused after the counter's set is lost.
 

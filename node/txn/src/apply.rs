@@ -585,8 +585,8 @@ impl<'a> Applier<'a> {
     fn supersede(&mut self, key: &[u8], old: &[u8], head: VersionHead) -> Result<bool, FatalError> {
         let before = VersionHead::decode(old).ok_or_else(|| self.store.malformed(Family::Rows))?;
         if before.prepare >= head.prepare {
-            // No intent protects a stamped key, so a slot move may have copied the row from a set that resolved it
-            // earlier.
+            // A stamped key contains its commit timestamp (see `stamp`), and no intent protects it. A slot move may
+            // therefore have already copied the row here, from a set that resolved the transaction earlier.
             if (before.txn == head.txn && before.prepare == head.prepare) || has_stamp(key, head.commit) {
                 return Ok(false);
             }

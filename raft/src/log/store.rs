@@ -47,8 +47,9 @@ const OPEN_FILES: i32 = 128;
 /// Flushes and compactions start writeback after this many bytes, so that a commit never waits behind a whole file.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
-/// Options for a synced write. Unless groups are relaxed, every write is synced, so a power loss can tear only the last
-/// one (see [`torn_write`]).
+/// Options for a synced write. Every write is synced unless some groups are *relaxed*, that is, may acknowledge entries
+/// before the fsync (see [`LogStore::relax`]). Without such groups, a power loss can tear only the last write (see
+/// [`torn_write`]).
 pub(super) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);

@@ -166,7 +166,8 @@ impl Client {
         self.call::<WireVoteResponse>(service, &WireVoteRequest::encode(request), limit).await.map(Into::into)
     }
 
-    /// Decodes a response. Records the peer's log mark first, before Raft relies on the response.
+    /// Decodes a response. Records the peer's log mark (its count of durable writes, see `peers::log_marks`) before
+    /// Raft relies on the response.
     fn decode<A: for<'de> Deserialize<'de>>(&self, bytes: &[u8]) -> Result<A, RPCError<Types>> {
         let (response, mark) = codec::decode_with_mark(bytes, "answer of a peer").map_err(|e| network_error(&e))?;
         self.network.peers.marks().note(self.instance, mark);

@@ -77,7 +77,7 @@ async fn next_batch(
 pub struct RowStream {
     columns: Arc<[Column]>,
     ready: std::vec::IntoIter<Row>,
-    /// The rows between `ready` and `remaining`. The last spool comes first.
+    /// Spooled rows, which are returned after `ready` and before `remaining`. The last spool is read first.
     spooled: Vec<SpoolReader>,
     remaining: Option<Box<(Run, SelectStream, SuspendedStatement)>>,
     returned: u64,

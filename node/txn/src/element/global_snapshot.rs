@@ -6,9 +6,9 @@
 //! sets are frozen. At that instant, a transaction either has all its timestamps, which are at or below the snapshot,
 //! or lacks one, which will be above it. That instant is the reader's place in the serial order.
 //!
-//! The set with the lowest id is frozen before the others. Snapshots take turns there, and after each one, writers run
-//! for as long as it took. If the snapshots cover the same sets, all those sets are therefore open to writers during
-//! that pause.
+//! The set with the lowest id is frozen before the others. That set admits one global snapshot at a time. After each
+//! one, it admits no other for as long as the last one took, so that writers can run. If the snapshots cover the same
+//! sets, all those sets are therefore open to writers during that pause.
 //!
 //! A freeze exists only in memory. It ends with its term, or expires if the gateway is too slow. The snapshot is then
 //! refused, and the gateway starts over. A gateway that dies delays writers by at most [`Options::freeze_max`].

@@ -1,5 +1,6 @@
-//! An index of intents: the keys that transactions are about to write, and the spans that they hold as read. An element
-//! has one for its prepared transactions, and a leader another for its proposals in flight.
+//! An index of intents: the keys that transactions are about to write, and the spans that they have read and that
+//! others must not write. An element has one index for its prepared transactions. A leader has a second one for its
+//! proposals in flight.
 //!
 //! All intents of a transaction are removed together.
 

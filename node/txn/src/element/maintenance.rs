@@ -17,7 +17,7 @@ use crate::command::{Command, Maintenance};
 use crate::protocol::{GatewayId, TxnId};
 use crate::traits::ReplicaLog;
 
-/// How long the horizon is kept ahead after its last use.
+/// The leader keeps extending the horizon for this long after the set was last used.
 const HORIZON_IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// A gateway that is silent for this long is forgotten, and no longer holds back garbage collection.
@@ -26,7 +26,8 @@ const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 /// After a gap this long between two ticks, the messages of gateways may still be waiting to be read.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
-/// A chunk of the usual size delays other applies for about this long. See [`super::install_pacing`] for larger ones.
+/// The target time to install one backlog chunk of the usual size. Other commands wait that long to be applied. See
+/// [`super::install_pacing`] for larger chunks.
 const INSTALL_TIME: Duration = Duration::from_millis(5);
 
 /// The fewest writes in a chunk, however slow the machine is.
@@ -163,8 +164,8 @@ impl ReplicaSet {
         if let Some(retained_from) = retained_from {
             let open = leader.gateways.values().filter_map(|info| info.oldest_snapshot).min();
             let old = leader.last_timestamp.max(self.clock.last()).minus(self.options.gc_age);
-            // After some clock was far ahead, timestamps barely advance. Their age is then known only from the recorded
-            // samples.
+            // If a clock that ran far ahead has pushed timestamps into the future, they barely advance afterwards. A
+            // timestamp's age is then known only from the samples in `timestamp_history`.
             let old = leader
                 .timestamp_history
                 .front()

@@ -249,7 +249,8 @@ impl ReplicaSet {
         check_timestamp(snapshot)?;
 
         if let Some(advance_to) = advance_to {
-            // Do this first, because it may wait: the horizon must cover the promise below.
+            // Do this first, because it may wait. The horizon must reach `advance_to` before `promise` below can
+            // guarantee that the spans stay unchanged up to that timestamp.
             self.safe_snapshot_for_spans(Some(advance_to), txn.map(|_| spans)).await?;
         }
         let validation =
@@ -263,7 +264,7 @@ impl ReplicaSet {
                 let promised = leader(state).last_timestamp >= advance_to
                     && (horizon >= advance_to || self.options.faults.ignore_horizon);
                 if !promised && !self.options.faults.any() {
-                    // The promise was made in an earlier term.
+                    // The call above reached `advance_to` in an earlier term, so its guarantee no longer holds.
                     return Err(Failure::NotLeader { hint: None });
                 }
             }
@@ -286,9 +287,9 @@ impl ReplicaSet {
         self.wait_for_conflicts(wait_policy, || self.staged_by_others(txn, spans)).await
     }
 
-    /// Waits until no other transaction is about to write into the spans, or is committing after reading a system key
-    /// or guarded key among them that `txn` has locked. The caller holds the locks, so no new such transaction can
-    /// appear.
+    /// Waits for two kinds of other transactions: those that are about to write into the spans, and those that are
+    /// committing after reading a system key or guarded key that `txn` has locked among the spans. The caller holds the
+    /// locks, so no new transaction of either kind can appear.
     pub(super) async fn wait_for_writers(
         &self,
         txn: TxnId,

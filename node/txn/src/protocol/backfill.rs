@@ -13,7 +13,8 @@ use crate::clock::Timestamp;
 pub struct Backfill {
     /// The id of a transaction that consists of only this request.
     pub txn: TxnId,
-    /// The snapshot that the writes were derived from. The set must still have every deletion after it.
+    /// The snapshot that the writes were derived from. The request is refused if garbage collection may have dropped a
+    /// deletion that is newer than this snapshot.
     pub snapshot: Timestamp,
     /// A key, and the value that it must have for anything to be written.
     pub guard: (Bytes, Bytes),

@@ -1,8 +1,8 @@
 //! Clients that rely on locks instead of validation (rule 31, guards), and leadership transfers that pass the locks on.
 //!
-//! Two keys act as the parent row and the child row of a foreign key. Unvalidated reads are recorded as reads of their
-//! transaction, so the history is serializable only if every guard and key-share lock has lasted, or its transaction
-//! noticed the loss.
+//! Two keys act as the parent row and the child row of a foreign key. The history records even unvalidated reads as
+//! reads of their transaction. It is therefore serializable only if every guard and key-share lock was held until its
+//! transaction ended, or the transaction detected that it had lost the lock.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,6 @@
-//! Finds changed rows that match a predicate (rule 25, predicate reads). Every version counts, from the one that the
-//! snapshot sees to the newest. It therefore does not matter which of them a later snapshot sees, or finds uncertain.
+//! Finds changed rows that match a predicate (rule 25, predicate reads). The predicate is tested on every version of a
+//! changed row, from the one that the snapshot sees to the newest. The result therefore holds for any later snapshot,
+//! whichever version that snapshot sees or finds in its uncertainty interval.
 
 use std::ops::ControlFlow;
 

@@ -8,21 +8,24 @@
 //! | rows | row key | version |
 //! | history | escaped row key, prepare timestamp inverted | timestamp of the next version's commit, version |
 //! | prepared | transaction | prepare record |
-//! | outcomes | transaction | 0 aborted, 1 committed with timestamp; plus 2 if multi-set, 4 if after a loss |
+//! | outcomes | transaction | 0 aborted, or 1 committed and the timestamp; [`OutcomeKind`] is added to the 0 or 1 |
 //! | staged | row key | transaction, 0 deletion or 1 and the value |
 //! | meta | `format` | magic, version of everything here |
 //! | meta | `raft_state` | opaque: applied log id and membership of the consensus layer |
-//! | meta | `position` | last entry, commands of the next, highest timestamp; optional: superseded bytes, journal |
+//! | meta | `position` | how far the log is applied (see below) |
 //! | meta | `thresholds` | horizon, garbage-collection threshold |
 //! | meta | `successions` | the sets that have ended, each with its replacement or 0 |
 //! | meta | `released` | the timestamp up to which multi-set commits may be forgotten |
 //! | meta | `revoked` | when a transaction that had lost a participant was last aborted |
-//! | meta | `ledger` | the epochs that are pinned, and the holds |
+//! | meta | `ledger` | the pinned epochs, and the holds that keep epochs readable beyond the retention |
 //! | meta | `E`, timestamp | a complete epoch above the GC threshold |
 //! | meta | `F`, gateway | its low watermark |
 //! | meta | `S`, instance | its highest known incarnation |
 //! | meta | `T`, transaction | batches staged, lowest and highest key |
 //! | meta | `B`, transaction | backlog entry: the range of its staged writes, and its timestamps if committed |
+//!
+//! `position` holds the index of the last applied entry, the number of commands already applied from the next entry,
+//! and the highest timestamp. The count of superseded bytes and the journal's state may follow.
 //!
 //! History is ordered by *prepare* timestamp, newest first. The version that matters at a snapshot S is the newest with
 //! a prepare at or below S. It is either committed at or below S or uncertain.

@@ -4,9 +4,10 @@
 //! mark → init plans and the CTEs that are read → main statement → the other CTEs → drop the mark → constraints
 //! ```
 //!
-//! A *part* is the main statement or a data-modifying CTE. Every part runs once and to completion. It reads as of the
-//! write mark, which hides the transaction's later writes. A locking read skips rows that another part has changed, so
-//! no row changes twice.
+//! A *part* is the main statement or a data-modifying CTE. Every part runs once and to completion. The *write mark*
+//! records the state of the transaction's own writes before the parts run. Every part reads as of that mark, so it sees
+//! none of the transaction's later writes. A locking read skips rows that another part has changed, so no row changes
+//! twice.
 
 use super::merge::merge;
 use super::statement_end::StatementEnd;

@@ -15,7 +15,7 @@ use crate::value::{Row, Value};
 /// The memory of an index entry besides its key.
 const ENTRY_BYTES: usize = 40;
 
-/// The rows for a [`RowTable`], as far as they have been read.
+/// The rows that have been read so far to build a [`RowTable`].
 pub(super) struct TableInput {
     pub rows: Vec<Row>,
     /// The memory that their table will take.
