@@ -45,8 +45,8 @@ pub(crate) enum Command {
     RaiseLevel { level: u32 },
     /// The full list of ended (removed or lost) replica sets. Ignored unless it is longer than the stored list.
     ReplaceSets(Vec<SetReplacement>),
-    /// The outcome of a transaction that has lost a participant. It counts only if the set's replacement count is still
-    /// the one at which it was decided.
+    /// The outcome of a transaction that has lost a participant. Ignored unless the stored list of ended sets still has
+    /// `replacement_count` entries, as it had when the outcome was decided.
     ResolveOrphan { txn: TxnId, replacement_count: usize, outcome: Outcome },
     /// The outcomes of commits at or below this timestamp need not be kept for lagging replicas.
     ReleaseOutcomes { up_to: Timestamp },

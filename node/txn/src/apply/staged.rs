@@ -276,8 +276,8 @@ impl Applier<'_> {
             let head = backlog_entry.head(txn, value.is_none())?;
             Some(Version { key: buffer.slice(key), value: value.map(|value| &buffer[value]), head })
         });
-        // Skipping the history is safe for readers. They already know the GC threshold, because a batch was written and
-        // published after the threshold last rose.
+        // Replaced versions that are too old to be read need not be kept. Readers already know the GC threshold,
+        // because a batch was written and published after the threshold last rose.
         if backlog_entry.needs_no_history(self.replicated.ledger.readable_from(self.replicated.gc_threshold)) {
             versions.for_each(|Version { key, value, head }| self.put_version(&key, value, head));
         } else {

@@ -151,8 +151,8 @@ async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
                 link.notify(Notification::Outcome(outcome), &found.txn);
             }
         }
-        // Either all participants have forgotten the outcome, or one has ended. Hold the watermark back until the
-        // survivors have resolved the transaction.
+        // Either all participants have forgotten the outcome, or one was removed or lost. Hold the watermark back until
+        // the remaining participants have resolved the transaction.
         Ok(None) => {
             for link in &links {
                 let mut backoff = Backoff::new();

@@ -88,8 +88,8 @@ pub struct InjectedFaults {
     pub keep_stale_batch: bool,
     /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13, bounded waiting).
     pub ignore_lock_order: bool,
-    /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30,
-    /// locks on scanned rows).
+    /// Check scanned rows only for changes since the transaction's snapshot, even if an older read view read them (rule
+    /// 30, locks on scanned rows).
     pub ignore_view_snapshot: bool,
     /// Commit although an explicit lock was lost, if its row is unchanged (rule 33, explicit locks).
     pub ignore_explicit_locks: bool,

@@ -17,7 +17,7 @@ use crate::protocol::{
     ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Hold, Operation, Reply, SetId,
 };
 
-/// The most epoch numbers that are tried for one snapshot.
+/// The most attempts to mark one snapshot as an epoch. Each attempt uses a higher epoch number.
 const NUMBERS_MAX: usize = 3;
 
 impl Coordinator {

@@ -1,9 +1,9 @@
 //! Takes global read snapshots for read-only transactions (rule 17).
 //!
 //! One task takes them, one at a time. A snapshot serves all sessions that requested one before it began, so it
-//! includes everything acknowledged before their requests. The task freezes the first set, which serializes the
-//! gateways, and then the other sets. It sends all of them the highest of their timestamps, which unfreezes them. If a
-//! set refuses, or its freeze has ended early, the task tries again.
+//! includes everything acknowledged before their requests. The task freezes the first set before the others, so that
+//! competing gateways take turns there. Each frozen set returns a timestamp. The task sends the highest to all of them
+//! as the snapshot, which unfreezes them. If a set refuses, or its freeze has ended early, the task tries again.
 //!
 //! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its highest
 //! prepare timestamp in another set, so the participants of such transactions are frozen too. The snapshot cannot be

@@ -65,7 +65,8 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Creates a coordinator whose transactions are numbered from `first_counter` on. These ids must never have been
-    /// used, so the incarnation must be durable before the gateway serves. Must be called within a tokio runtime.
+    /// used, so the incarnation number in `gateway` must be on disk before the gateway serves clients. Must be called
+    /// within a tokio runtime.
     pub fn new(
         gateway: GatewayId,
         first_counter: u64,
@@ -106,7 +107,7 @@ impl Coordinator {
         background::inquire(&self.shared, &self.shared.link(set), txn, refuse).await
     }
 
-    /// The sets that have ended, as far as this gateway knows.
+    /// The sets that were removed or lost, and their replacements, as far as this gateway knows.
     pub fn set_replacements(&self) -> Vec<SetReplacement> {
         self.shared.router.set_replacements()
     }

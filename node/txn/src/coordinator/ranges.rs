@@ -18,7 +18,7 @@ const BATCH_RANGES: usize = 2048;
 /// The limits of one set's page of one range.
 const PAGE_ROWS: u32 = 4096;
 const PAGE_BYTES: u32 = 1 << 20;
-/// Pages grow by this factor with each further attempt, to get past runs of hidden rows quickly.
+/// Pages grow by this factor with each further attempt, to get past runs of deleted or dropped rows quickly.
 const PAGE_GROWTH: u32 = 8;
 /// No further batch is read once the rows take this much memory.
 const RESULT_BYTES: usize = 4 << 20;
@@ -134,7 +134,8 @@ impl RangeState {
     /// Moves the rows of the collected pages into the result, and returns their size.
     fn merge_pages(&mut self, reverse: bool) -> usize {
         let pages = std::mem::take(&mut self.pages);
-        // A set whose response ended before this range may hold its first row.
+        // A set's response was full before it reached this range. That set may hold the range's next row, so discard
+        // the other sets' pages.
         if pages.len() < self.sets.len() {
             return 0;
         }

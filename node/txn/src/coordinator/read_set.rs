@@ -16,7 +16,8 @@ use crate::protocol::{LockMode, LockRelease, LockSessionId, PredicateRead, Requi
 const LOG_MAX: usize = 32_768;
 /// The most bytes of keys that a commit can claim in [`LockMode::KeyShare`], by listing them in its request.
 const KEY_SHARE_BYTES_MAX: usize = 256 << 10;
-/// The most bytes of further key shares, for which the commit relies on its lock session instead.
+/// The most bytes of key shares that the commit cannot list. For these, it checks that its lock session (an unbroken
+/// period of holding locks in the set) is still current.
 const UNCLAIMED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Debug)]
@@ -178,8 +179,8 @@ impl ReadSet {
         }
     }
 
-    /// Makes the commit rely on the lock session of an explicit lock. An earlier session is kept, since its loss must
-    /// be noticed.
+    /// Makes the commit rely on the lock session of an explicit lock. If an earlier explicit lock's session is
+    /// recorded, that one stays, so that the commit fails if the earlier lock was lost.
     pub(crate) fn add_explicit_lock(&mut self, lock_session: LockSessionId) {
         if self.explicit_lock_session.is_none() {
             self.explicit_lock_session = Some(lock_session);

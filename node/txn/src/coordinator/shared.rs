@@ -245,8 +245,8 @@ impl CoordinatorState {
         loop {
             let sent_at = Instant::now();
             let response = match self.call(link, operation.clone()).await {
-                // A lock from a deposed leader is unknown to the new one, where the transaction's lock session may have
-                // begun.
+                // Retry if a deposed leader granted the lock. The new leader does not know that lock, and the
+                // transaction's lock session may have begun at the new leader.
                 Ok(response) if takes_locks && response.result.is_ok() && response.term < link.term() => None,
                 Ok(response) => Some(response.result),
                 Err(CallError::Unavailable(_)) => return Err(unavailable),

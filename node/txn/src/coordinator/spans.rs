@@ -10,7 +10,8 @@ use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next
 
 /// The most spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
-/// This many more spans are kept for locked keys. Most of those will be staged, which removes them.
+/// This many more spans are kept for locked keys. Most locked keys are later written and staged, which removes their
+/// spans.
 const LOCKED_MAX: usize = 1 << 19;
 /// See [`SpanSet::add_keys`].
 const KEYS_PER_MERGED_SPAN: usize = 32;

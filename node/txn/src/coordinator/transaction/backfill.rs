@@ -26,8 +26,8 @@ const ATTEMPTS_MAX: usize = 6;
 
 impl Transaction {
     /// Commits the ascending writes of each set, all sets in parallel. Returns the writes that were skipped because
-    /// their keys are or were in use, or because they exceed a batch. Fails if the key of `guard` has another value.
-    /// Needs feature level 3.
+    /// their keys are or were in use, or because they exceed a batch. `guard` is a key and its expected value, and the
+    /// call fails if the stored value differs. Needs feature level 3.
     pub async fn backfill(
         &self,
         guard: (Bytes, Bytes),

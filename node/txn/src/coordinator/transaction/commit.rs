@@ -22,8 +22,8 @@ use crate::coordinator::{InjectedFaults, RetryCause};
 use crate::failpoint;
 use crate::protocol::{COMMIT_BYTES_MAX, Operation, Outcome, SetId, Write};
 
-/// A transaction with more than `UNSTAGED_MAX` bytes buffered for one set stages its writes, except in sets with at
-/// most `UNSTAGED_REST`.
+/// If any set has more than `UNSTAGED_MAX` bytes of buffered writes, the commit first stages the writes of every set
+/// that has more than `UNSTAGED_REST` bytes.
 const UNSTAGED_MAX: usize = COMMIT_BYTES_MAX / 2;
 const UNSTAGED_REST: usize = 128 << 10;
 

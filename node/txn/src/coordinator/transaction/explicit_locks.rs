@@ -3,7 +3,7 @@
 //! The client may use such a lock as a mutex for anything, so validating the locked row cannot replace it. A lock
 //! session is an unbroken period in which a transaction holds its locks in one set. The transaction commits only if, in
 //! every set, the session in which it took its first explicit lock is still current. A commit or prepare names that
-//! session. A transaction without writes asks the leaders for their current one.
+//! session. A transaction without writes instead asks each leader which session is current.
 
 use bytes::Bytes;
 use futures::future::try_join_all;

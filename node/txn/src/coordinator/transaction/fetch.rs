@@ -1,8 +1,9 @@
 //! One attempt to read in one replica set: at this instance's own element if it has the rows, otherwise at the leader.
 //!
-//! A reader asks the leader which log index covers its snapshot, together with other sessions, and then reads at its
-//! own element. A writer never waits for its own element. If that element may lack the rows, the writer reads at the
-//! leader, and skips the leadership check because the commit validates.
+//! A transaction without writes or locks (a *reader*) asks the leader which log index covers its snapshot, in a request
+//! shared with other sessions. It then reads at the local element. A writer never waits for the local element. If that
+//! element may lack the rows, the writer reads at the leader, and skips the leadership check because the commit
+//! validates.
 //!
 //! A [`Fetch`] only borrows the transaction, so that several sets can be read concurrently. The caller must hand its
 //! [`FetchState`] to [`Transaction::finish_fetch`] before it uses the rows.
@@ -193,8 +194,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// Whether this request needs a quorum check. It does if all reads so far had one, so that the transaction can end
-    /// without validation.
+    /// Whether this request needs a quorum check. The check is useful only while the transaction can still end without
+    /// validation: it is not writing, and all its reads had a check in the set that issued the snapshot.
     fn needs_quorum_check(&mut self, writing: bool) -> bool {
         self.state.has_unconfirmed_reads |= writing || !self.is_origin();
         !self.state.has_unconfirmed_reads

@@ -1,5 +1,6 @@
-//! The locks of foreign keys (rule 31, guards): key shares for the child's side, guards for the parent's, and probes.
-//! All need feature level 4 and `Options::detects_deadlocks`.
+//! The locks of foreign keys (rule 31, guards): key shares, taken when a referencing row is written; guards, taken when
+//! a referenced row is removed; and probes, which wait but lock nothing. All need feature level 4 and
+//! `Options::detects_deadlocks`.
 //!
 //! None of these keys joins the read set. Instead, a commit *claims* its key shares by listing them. For guards, and
 //! for key shares that it cannot list, it names its lock session. The sets of one call get their requests in parallel,
@@ -50,9 +51,9 @@ impl Transaction {
         self.parts.iter().any(|part| part.link.set == set && part.read_set.has_too_many_key_shares())
     }
 
-    /// Holds rows against removal, and returns the newest values of each check's reads. For a check without reads, the
-    /// snapshot advances to the rows themselves. The call then fails with a conflict if the last writers of these rows
-    /// have also changed something that this transaction read earlier.
+    /// Locks each check's `rows` against removal, and returns the newest values of its `reads`. For a check without
+    /// `reads`, the snapshot advances to include the newest versions of `rows`. The call then fails with a conflict if
+    /// the last writers of these rows have also changed something that this transaction read earlier.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
         for (number, response) in self.request_locks(checks, LockMode::KeyShare).await? {

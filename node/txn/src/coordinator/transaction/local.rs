@@ -22,14 +22,14 @@ use crate::protocol::SetId;
 const RECENT_RESPONSE_MS: u64 = 100;
 
 impl Transaction {
-    /// Takes the snapshot from the local element of a set, if a lease shows that it is current. Returns whether it did,
-    /// which it never does after a read or write.
+    /// Takes the snapshot from the local element of a set, if a lease shows that it is current. Returns whether it took
+    /// the snapshot. Always returns `false` after a read or write.
     pub fn begin_by_lease(&mut self, set: SetId) -> bool {
         self.begin_locally(set, true)
     }
 
-    /// Like [`Self::begin_by_lease`], without a lease. The transaction fails if the element lacks a change to its
-    /// reads, so the caller should be able to retry it automatically.
+    /// Like [`Self::begin_by_lease`], without a lease. The transaction fails if it reads a row whose latest change the
+    /// element has not applied, so the caller should be able to retry it automatically.
     pub fn begin_optimistically(&mut self, set: SetId) -> bool {
         let last_response = self.shared.link(set).last_response_ms.load(Ordering::Relaxed);
         self.shared.milliseconds() <= last_response + RECENT_RESPONSE_MS && self.begin_locally(set, false)
@@ -43,8 +43,8 @@ impl Transaction {
             return false;
         };
         let (snapshot, index) = local.newest_snapshot();
-        // Check again. After the lease has ended, the element may apply entries that a leader which grants no leases
-        // does not return to its readers yet.
+        // Check again, because the lease may have just ended. The snapshot could then include entries that the leader,
+        // if it grants no leases, does not show to its own readers yet.
         if by_lease && !local.is_current() {
             return false;
         }

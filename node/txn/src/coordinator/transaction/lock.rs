@@ -55,7 +55,8 @@ impl LockParams<'_> {
         }
     }
 
-    /// Whether the response's row has been locked or read in a way that the commit relies on.
+    /// Whether the commit depends on this row's lock or value. False for a probe, and for an absent row with
+    /// `existing_only`.
     fn is_relied_on(&self, row: &LockedRow) -> bool {
         self.mode != LockMode::Probe && (row.value.is_some() || !self.existing_only)
     }
@@ -359,7 +360,8 @@ impl Transaction {
         request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
         let (usual, began) = (self.shared.config.lock_timeout, Instant::now());
-        // A lock holder must not keep others waiting for as long as a set is down.
+        // A transaction in doubt may stay so for as long as a set is down. A lock holder aborts instead of waiting for
+        // it, so that its own locks do not block others that long.
         let aborts_on_doubt = wait_policy.holds_locks && self.lock_wait_limit == LockWaitLimit::Configured;
         wait_policy.holds_locks &= !self.options.detects_deadlocks;
         loop {

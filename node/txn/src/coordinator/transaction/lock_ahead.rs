@@ -78,8 +78,8 @@ impl Transaction {
     }
 
     /// Groups the keys that are not locked yet by set. Stops before a key that may be locked already, since that lock
-    /// could not be released after a miss. Also stops before a set that is down, whose error belongs to a later
-    /// statement. Returns the number of keys covered too.
+    /// must not be released if an earlier key turns out to be held. Also stops before a set that is down, whose error
+    /// belongs to a later statement. Returns the number of keys covered too.
     fn keys_to_try(&mut self, keys: &[(SetId, Bytes)]) -> (Vec<SetKeys>, usize) {
         let mut sets: Vec<SetKeys> = Vec::new();
         for (position, (set, key)) in keys.iter().enumerate() {

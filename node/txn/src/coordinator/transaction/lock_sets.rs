@@ -153,8 +153,8 @@ impl Transaction {
     }
 
     /// Locks the same keys exclusively in each of the sets, and reads their newest values. Without contention, that
-    /// takes two round trips. All callers must name the same set first: they queue there, so the other locks need no
-    /// order.
+    /// takes two round trips. All callers must list the same set first. Competing callers then wait in that set, so the
+    /// other sets can be locked in any order.
     pub async fn lock_in_all_sets(&mut self, sets: &[SetId], keys: &[Bytes]) -> Result<Vec<Values>, TxnError> {
         let mut values = vec![Values::new(); sets.len()];
         let Some((first, others)) = sets.split_first().filter(|_| !keys.is_empty()) else { return Ok(values) };
@@ -209,7 +209,8 @@ impl Transaction {
         is_possible && self.may_try_locks()
     }
 
-    /// Whether [`Self::try_locks`] may be used before a wait. It would ignore a short lock timeout.
+    /// Whether [`Self::try_locks`] may run before the lock requests that wait. Not with a fixed wait limit, which
+    /// `try_locks` would ignore.
     pub(super) fn may_try_locks(&self) -> bool {
         self.options.detects_deadlocks
             && !matches!(self.lock_wait_limit, LockWaitLimit::Fixed(_))

@@ -68,8 +68,8 @@ pub struct Options {
     /// Read under shared locks. This blocks writers, but lets a multi-set transaction finish after its validation has
     /// failed repeatedly.
     pub shared_locks: bool,
-    /// Wait for locks regardless of the holder's age, and check for deadlocks meanwhile. Needs feature level 2. All but
-    /// the default [`LockParams`] need this option.
+    /// Wait for locks regardless of the holder's age, and check for deadlocks meanwhile. Needs feature level 2. Any
+    /// non-default [`LockParams`] requires this option.
     pub detects_deadlocks: bool,
     /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
     pub batches: bool,
@@ -128,8 +128,8 @@ pub struct Transaction {
     is_local: bool,
     /// The snapshot is an epoch. It is global too, but its log indexes are requested on demand.
     is_historical: bool,
-    /// The reads need validation: one had no quorum check or was outside the snapshot's origin, or the snapshot has
-    /// advanced.
+    /// The reads need validation: one had no quorum check or was in a set other than `snapshot_origin`, or the snapshot
+    /// has advanced.
     has_unconfirmed_reads: bool,
     /// All reads so far have been validated with a quorum check.
     validated: bool,
@@ -179,7 +179,8 @@ struct TxnPart {
     writes: WriteBuffer,
     /// The log index that a replica must have applied to serve reads at the snapshot.
     index: Option<LogIndex>,
-    /// A snapshot, and the log index that is enough to read system rows up to it.
+    /// A timestamp, and the log index that a replica must have applied to read system rows (such as the catalog's) at
+    /// snapshots up to that timestamp.
     system_index: Option<(Timestamp, LogIndex)>,
     /// Set if the transaction may hold locks or staged writes in the set.
     lock_registration: Option<LockRegistration>,

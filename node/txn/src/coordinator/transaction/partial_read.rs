@@ -1,8 +1,8 @@
 //! Reads that omit the rows of in-doubt transactions, for callers that accept a partial result.
 //!
-//! A transaction whose participant is down keeps its write intents until that set returns or is given up. These reads
-//! decide nothing about it. They learn its keys one at a time and read around them, so an omitted key is neither
-//! returned nor validated.
+//! A transaction whose participant is down keeps its write intents until that set returns or is evicted. These reads do
+//! not resolve the transaction. They find its keys one at a time, by hitting their intents, and retry without them, so
+//! an omitted key is neither returned nor validated.
 
 use std::collections::BTreeSet;
 

@@ -71,7 +71,7 @@ pub(super) struct SetRequest<'a> {
     /// This many of the reads must be executed. The others are left out if the response is full.
     required: usize,
     pub(super) results: Vec<ReadResult>,
-    /// The state of the last attempt, until the transaction has taken it over.
+    /// The state of the last attempt, until `finish_fetch` applies it to the transaction.
     state: Option<FetchState>,
     /// The snapshot must advance to this timestamp (rule 3, uncertainty interval).
     uncertain: Option<Timestamp>,

@@ -24,7 +24,7 @@ use super::{Options, ReadView, SetReads, Transaction};
 use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId};
 
-/// The prefetched pages of the process, and of one scan, may take the memory limit divided by these numbers.
+/// Prefetched pages may use 1/`PROCESS_SHARE` of the memory limit in total, and 1/`SCAN_SHARE` for one scan.
 const PROCESS_SHARE: usize = 16;
 const SCAN_SHARE: usize = 64;
 const SCAN_BYTES_MAX: usize = 64 << 20;

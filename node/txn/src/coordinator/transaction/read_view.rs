@@ -53,9 +53,10 @@ impl ReadView {
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.faults.lock_newer_rows
     }
 
-    /// Must be called after locking rows in `set` for which [`Self::is_older_than`] is false. Unless the view has read
-    /// there or its global snapshot covers the set, the set has not made the view's snapshot safe, and may have
-    /// committed below it since. The rows then belong to the view only if all its reads are still valid.
+    /// Must be called after locking rows in `set` for which [`Self::is_older_than`] is false. Does nothing if the view
+    /// has read in that set at a safe snapshot, or its global snapshot covers the set. Otherwise the set may have
+    /// committed below the view's snapshot after it was taken. The locked rows are then consistent with the view only
+    /// if all the view's reads are still valid, so this validates them.
     pub(super) async fn validate_for_locks_in(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.read_set.is_empty());

@@ -21,7 +21,7 @@ const RECOMMITS_MAX: usize = 2;
 const CLEANUP_MAX: Duration = Duration::from_secs(2);
 
 impl Transaction {
-    /// Declares that the outcome will not be requested by the transaction's id, so that the commit may use a new one.
+    /// Lets the commit retry under a new transaction id. The caller must not use the current id to look up the outcome.
     pub fn allow_new_id(&mut self) {
         self.aborts_sent = Some(Vec::new());
     }

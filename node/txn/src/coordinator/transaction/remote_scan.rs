@@ -19,7 +19,7 @@ use super::Transaction;
 use crate::protocol::{ReadOp, ReadResult};
 use crate::traits::{RemotePage, RemotePageRequest};
 
-/// Each page may spend the replica's read time divided by this in the network and in the replica's queue.
+/// A page's network and queueing delay may be 1/`OVERHEAD_SHARE` of the time that the replica took to read it.
 const OVERHEAD_SHARE: u32 = 2;
 /// The total delay that a scan may accumulate beyond the overhead that [`OVERHEAD_SHARE`] permits.
 const ALLOWANCE: Duration = Duration::from_millis(150);

@@ -74,8 +74,8 @@ impl Transaction {
         self.send_releases(|part| part.read_set.forget_locks()).await
     }
 
-    /// Stops validating these system keys. A rollback to a savepoint never does that. No remaining write may rely on
-    /// them.
+    /// Removes these system keys from the read set, where a rollback to a savepoint leaves them. No remaining write may
+    /// depend on their values.
     pub fn forget_system_keys(&mut self, keys: &BTreeSet<Bytes>) {
         self.parts.iter_mut().for_each(|part| part.read_set.forget_system_keys(keys));
     }

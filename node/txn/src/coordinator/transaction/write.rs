@@ -43,8 +43,8 @@ impl Transaction {
         self.stage_if_needed().await
     }
 
-    /// A duplicate key is a result that is newer than the snapshot, so the reads must be valid up to now (rule 11,
-    /// validation before results).
+    /// Validates the reads before a duplicate key error is returned. That error reveals data that may be newer than the
+    /// snapshot, so the reads must still be valid now (rule 11, validation before results).
     async fn validate_before_error(&mut self, error: TxnError) -> TxnError {
         if !matches!(error, TxnError::Duplicate { .. }) {
             return error;
