@@ -34,9 +34,9 @@ pub const JOB_POINTS: &[&str] = &["job.backup", "job.distribution"];
 /// Steps of an element that fail once: `NAME=fail`.
 pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy"];
 
-/// Points that pause (`NAME=hold`): an element's step until its desired state changes, all serving of sessions and
-/// transactions, or a distribution just before its end is recorded. With `grid.level`, a new grid stays one feature
-/// level behind until it is finalized.
+/// Points that pause (`NAME=hold`). `element.close` pauses the closing of an element until its desired state changes.
+/// `instance.serving` pauses all serving of sessions and transactions. `distribution.reached` pauses a distribution
+/// just before its end is recorded. With `grid.level`, a new grid stays one feature level behind until it is finalized.
 pub const PAUSE_POINTS: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
 
 /// Protocol rules that can be disabled (`NAME=break`), to show that an end-to-end test would notice. The grid then

@@ -14,7 +14,7 @@ use crate::protocol::SetId;
 /// Number of a slot, from 0.
 pub type Slot = u16;
 
-/// The owner of a slot whose set has ended, until the slot is assigned to another set.
+/// The owner of a slot whose set was removed or lost, until the slot is assigned to another set.
 pub(super) const NO_OWNER: SetId = 0;
 
 /// The first byte of the map's catalog row. The rest is encoded with postcard.

@@ -45,8 +45,8 @@ pub enum VersionBump {
     Quiet,
     /// All transactions must notice it. Every catalog row that transactions validate gets a new value.
     Announced,
-    /// Like `Announced`, with values and versions above any that a lost set may have returned. Holds the number of
-    /// ended sets.
+    /// Like `Announced`, but the catalog's versions and ids jump above any that a lost set may have returned. Holds the
+    /// number of sets that were removed or lost.
     AfterLoss(usize),
 }
 

@@ -161,8 +161,8 @@ impl Mover<'_> {
                 .map(|set| (*set, Member { filling: false, has_moved_rows: sources.contains(set) }))
                 .collect();
         } else if members.iter().any(|set| !goal.slots.contains(set)) {
-            // Remove a set without slots. It was being filled, and kept the catalog when all owners were lost. The
-            // management plane ends the set afterwards.
+            // Remove a set without slots. Such a set was still being filled when all slot owners were lost, and stayed
+            // in the map because it had the catalog. The management plane then records the set as removed.
             next.members.retain(|set, _| goal.slots.contains(set));
         } else if map.goal_version < goal.version {
             // Store the goal's version, so that movers with older goals stop.
@@ -301,8 +301,8 @@ impl Mover<'_> {
         );
         changed.extend_from_slice(&markers);
         let mut txn = self.coordinator.begin(background_options());
-        // Lock a single key first. As a lock holder, the mover then yields to older transactions, instead of blocking
-        // writers while it waits.
+        // Lock a single key first, because only a transaction that holds a lock gives up its waits for older ones. The
+        // mover then yields to writers, instead of blocking them while it waits.
         txn.lock_get(source, &[self.schema.map_key()]).await?;
         for set in sets {
             txn.lock_get(*set, &changed).await?;

@@ -1,8 +1,8 @@
 //! Copies and deletes rows between two changes of the map, in small batches.
 //!
-//! Rows are found by scans that are not validated with the copy, so writers cannot make them fail. That suffices,
-//! because every write after the map has named a target also goes to the target. Each row is read again under a lock
-//! before it is copied, so writers wait instead of failing.
+//! The scans that find the rows run outside the copying transaction, so concurrent writes cannot fail its validation.
+//! No row is missed, because once the map names a target, every write also goes to the target. Each row is read again
+//! under a lock before it is copied, so writers wait instead of failing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

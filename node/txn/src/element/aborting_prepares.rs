@@ -2,10 +2,11 @@
 //! [system key](crate::protocol::is_system_key), and a large transaction at its prepare. The latter would otherwise
 //! lose all its work to any short transaction that has just read one of its rows.
 //!
-//! Both kinds make other commits fail, but perhaps in only one set. Those commits still prepare in their other sets,
-//! and conflict there until their abort arrives. To avoid losing against transactions that never commit, a transaction
-//! of either kind waits for their outcomes and is validated again. Correctness does not depend on this wait. The
-//! waiting transaction is refused after [`OUTCOME_TIMEOUT`], or earlier if its other participants treat it as in doubt.
+//! A transaction of either kind makes competing transactions fail, but perhaps in only one set. The competitors still
+//! prepare in their other sets, and cause conflicts there until their abort arrives. To avoid losing against
+//! transactions that never commit, a transaction of either kind waits for their outcomes and is validated again.
+//! Correctness does not depend on this wait. The waiting transaction is refused after [`OUTCOME_TIMEOUT`], or earlier
+//! if its other participants treat it as in doubt.
 
 use std::time::Duration;
 

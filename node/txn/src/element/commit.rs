@@ -255,8 +255,8 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Checks that all batches have arrived, and that no other transaction holds a staged key as read or shared. Other
-    /// writers were excluded when the keys were staged.
+    /// Checks that all batches have arrived, and that no other transaction has a read intent or a shared lock on a
+    /// staged key. Other writers were excluded when the keys were staged.
     fn check_staged(&self, state: &mut State, txn: TxnId, batches: u32) -> Result<(), Failure> {
         let staged = state.staged.get(&txn);
         if staged.map_or(0, |staged| staged.batches) != batches {

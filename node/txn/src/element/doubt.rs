@@ -149,8 +149,8 @@ impl ReplicaSet {
         let missing: Vec<SetId> =
             others.iter().zip(&responses).filter(|(_, response)| response.is_none()).map(|(set, _)| *set).collect();
         let mut decision = decide(at, &responses);
-        // A set forgets an outcome only after all participants have it. So a commit would have arrived here meanwhile,
-        // and it takes precedence.
+        // A set forgets an outcome only after all participants have it. If the transaction committed, this set has
+        // therefore recorded the commit by now, and that record overrides the decision to abort.
         let forgotten = responses.iter().any(|response| matches!(response, Some(TxnStatus::Forgotten)));
         if forgotten
             && !responses.iter().any(|response| matches!(response, Some(TxnStatus::Ended(_))))

@@ -65,9 +65,9 @@ impl ReplicaSet {
     /// Serves a request that has locked a single key from the intent of an early-released commit, if nothing else
     /// blocks it.
     ///
-    /// The request must have begun to wait (at `since`) before that commit was prepared. A later request may come from
-    /// the commit's own client. That client contends with no other, and must not fail because a leader change has lost
-    /// the outcome.
+    /// The request must have begun to wait (at `since`) before that commit was prepared. A later request may be the
+    /// next transaction of the client that committed. If it read the intent, it would fail when a leader change loses
+    /// the proposed outcome, and a client must not fail without contention.
     pub(super) fn read_early_released(
         &self,
         txn: TxnId,

@@ -1,5 +1,5 @@
-//! The leader's side of epochs (rule 20). It logs marks and holds, finds epochs, compares two of them, and keeps the GC
-//! threshold below the epochs within the retention.
+//! The leader's side of epochs (rule 20). It logs epoch marks and the holds that keep epochs readable, finds epochs,
+//! compares two of them, and keeps the GC threshold below the epochs within the retention.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -161,7 +161,8 @@ impl ReplicaSet {
         let mut bound = Timestamp(u64::MAX);
         let listed = self.store.scan_epoch_records(bound, false, |listed| {
             passed += 1;
-            // The absolute difference keeps an epoch from a clock far ahead from being retained until that time.
+            // Use the absolute difference. Otherwise an epoch created by a clock that was far ahead would be retained
+            // until that future time.
             let is_recent = Duration::from_millis(now_ms.abs_diff(listed.epoch.time_ms)) < time;
             if (is_recent && state.superseded_bytes.saturating_sub(listed.superseded_bytes) <= bytes)
                 || passed > EXPIRED_EPOCHS_MAX

@@ -34,7 +34,8 @@ impl InstallPacing {
     }
 
     /// The size of the next chunk as a multiple of the usual size, or 0 for none. `used` is when the set was last used.
-    /// `waiting` is the number of transactions in the backlog, which is never slowed down if it has several.
+    /// `waiting` is the number of transactions in the backlog. With more than one, even a busy set installs a chunk at
+    /// every tick.
     pub(super) fn next_chunk(&mut self, now: Duration, used: Duration, waiting: usize) -> usize {
         if now >= used + IDLE_AFTER {
             return IDLE_FACTOR;

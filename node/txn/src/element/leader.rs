@@ -38,7 +38,8 @@ pub(crate) struct Leader {
     pub(crate) term: Term,
     /// The highest timestamp assigned or promised.
     pub(crate) last_timestamp: Timestamp,
-    /// Proposals that are not applied yet, by timestamp, each with the transaction whose intents end with it.
+    /// Proposals that are not applied yet, by timestamp, each with the transaction whose in-flight intents are removed
+    /// when the proposal is applied or lost.
     pub(crate) in_flight: BTreeMap<Timestamp, Option<TxnId>>,
     pub(crate) in_flight_intents: IntentTable,
     /// Staged batches in flight, each in the order of its keys.
@@ -240,8 +241,8 @@ impl Leader {
         clock.merge(at);
     }
 
-    /// Proposes a command with the timestamp that was just assigned. The in-flight intents of `intent_owner` end with
-    /// the proposal.
+    /// Proposes a command with the timestamp that was just assigned. The in-flight intents of `intent_owner` are
+    /// removed when the proposal is applied or lost.
     pub(crate) fn propose(
         &mut self,
         log: &Arc<dyn ReplicaLog>,

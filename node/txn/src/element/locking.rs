@@ -201,8 +201,8 @@ impl ReplicaSet {
 
     /// Takes the locks of a request, and reads its rows. With `yields_to_older`, the transaction counts as a lock
     /// holder from its first key on, and gives up in a possible deadlock with an older one. The response to such a
-    /// request needs a real log index, so the request never reads an intent whose lock was released early (rule 28,
-    /// early lock release).
+    /// request must not have `NO_INDEX` as its log index, so the request never reads an intent whose lock was released
+    /// early (rule 28, early lock release).
     async fn lock_and_read(
         &self,
         request: &LockRequest,
@@ -278,7 +278,8 @@ impl ReplicaSet {
         let is_bulk = keys.len() >= BULK_KEYS_MIN && request.mode.is_exclusive();
         let taken = if is_bulk { self.lock_leading_keys(txn, wait_policy.age, keys, request.mode)? } else { 0 };
         let (keys, holds_locks) = (&keys[taken..], wait_policy.holds_locks || (yields_to_older && taken > 0));
-        // If a transaction has both locked and staged a key, the wait for it happens in the key's queue.
+        // Wait for staged writers only on keys that no other transaction has locked. For a locked key, this request
+        // waits in the key's lock queue, even if the holder has also staged it.
         let (unlocked, staged): (Vec<Span>, _) = {
             let mut state = self.lock_leader_state()?;
             let locks = &leader(&mut state).locks;
@@ -440,8 +441,9 @@ impl ReplicaSet {
         };
         // The channel closes if leadership is lost, or the transaction has ended meanwhile.
         let grant: GrantResult = received.map_err(|_| Failure::NotLeader { hint: None })?;
-        // A late request can take a lock for a transaction that has ended. Its gateway's next watermark would release
-        // that lock, but this waiter may be what holds the watermark back.
+        // A late request can take a lock for a transaction that has ended. Release that lock here. The gateway's next
+        // watermark would release it too, but the watermark cannot advance if this waiter is an older transaction of
+        // the same gateway.
         if let Err(Some(holder)) = grant
             && let Some(ApplyResult::Ended(_) | ApplyResult::Forgotten) = self.recorded_result(holder)?
         {

@@ -155,7 +155,8 @@ impl LockTable {
             }
             _ => self.take_out_of_run(key),
         }
-        // The waiters for a free key are blocked by a span or a key share, which may be this transaction's.
+        // An upgrade goes to the front of the queue, because the key's waiters may be blocked by this transaction's own
+        // span lock or key share.
         let is_first = self.is_upgrade(txn, key);
         if self.blockers(key, txn, mode, if is_first { 0 } else { u64::MAX }).next().is_none() {
             self.grant(key, (txn, wait_policy.age), mode);

@@ -109,8 +109,8 @@ pub struct Options {
     pub recent_commits_max: usize,
     /// The most staged writes that one tick installs. With 0, a write is installed only when its key is written again.
     pub install_writes: u32,
-    /// How long the only transaction in the backlog stays there after its commit. Its writes are still being flushed,
-    /// and are often read next.
+    /// How long after a commit the installation of its staged writes is delayed, if the backlog has no other
+    /// transaction. These writes are still being flushed, and are often read next.
     pub install_delay: Duration,
     /// Runs the pushdown plans of scans.
     pub pushdown: Arc<dyn PushdownEngine>,
@@ -207,7 +207,7 @@ pub struct ReplicaSet {
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
     target_level: AtomicU32,
-    /// How many staged writes apply can install within the time for one chunk, as last measured.
+    /// The number of staged writes that can be installed in the time allowed for one chunk, as last measured.
     install_pace: AtomicU32,
     /// See [`ReplicaSet::set_low_on_disk`].
     is_low_on_disk: AtomicBool,

@@ -191,7 +191,8 @@ impl ReplicaSet {
         }
         let log = self.log.get().expect("an element that leads is attached");
         leader.extend_horizon(log, &self.clock, &self.options, candidate.plus(self.options.horizon_ahead / 2));
-        // Any timestamp from the last applied entry on will do, but a promise must not exceed the horizon.
+        // The snapshot may be any timestamp at or above that of the last applied entry, but must not exceed the
+        // horizon.
         let snapshot = candidate.min(horizon);
         if snapshot < max_timestamp {
             return Err(Wait::Horizon(max_timestamp));
@@ -388,8 +389,8 @@ impl PendingWrites {
         }
     }
 
-    /// The intent that blocks a read, given the span that its result covers. In a reverse scan, the first staged write
-    /// says nothing about later ones, so it blocks the read even if it lies outside that span.
+    /// The intent that blocks a read, given the span that its result covers. Only the staged write with the lowest key
+    /// is known. It blocks a reverse scan even if it lies outside that span, because higher staged keys may lie inside.
     fn conflict(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<KeyConflict> {
         let span = span_read(read, result);
         let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });

@@ -2,7 +2,7 @@
 //!
 //! A staged key is exclusive to its transaction once its batch is validated. Other writers are refused as if it were
 //! locked. Readers are not, because the transaction gets its timestamp only when it prepares. The prepare therefore has
-//! to check only what others have read meanwhile.
+//! to check only whether other transactions have read the staged keys meanwhile.
 //!
 //! Staging releases the key's lock. Otherwise the end of the transaction would block the leader while it drops all its
 //! locks.

@@ -81,7 +81,7 @@ pub(crate) struct PreparedTxn {
     pub(crate) participants: Vec<SetId>,
     /// Its staged writes lie in this span.
     pub(crate) staged: Option<Span>,
-    /// The keys that it holds in [`crate::protocol::LockMode::KeyShare`], under any leader.
+    /// The keys that it holds in [`crate::protocol::LockMode::KeyShare`]. Each new leader grants these locks again.
     key_shares: Vec<Bytes>,
     /// Whether it may release its locks before its outcome is applied. See [`may_release_early`].
     pub(crate) may_release_early: bool,

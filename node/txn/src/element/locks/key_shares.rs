@@ -1,4 +1,5 @@
-//! The locks that validation cannot replace: key shares and guards. Also the release of locks at a savepoint.
+//! Key shares (FOR KEY SHARE) and guards (locks that refuse commits which have read the key). Validation cannot replace
+//! these locks. This module also releases locks at a rollback to a savepoint.
 //!
 //! A commit that relies on such a lock names the lock session in which it was granted. It is refused if the leader has
 //! dropped the transaction's locks since. Within a lock session, only a [`LockRelease`] removes such a lock.
@@ -57,7 +58,7 @@ impl LockTable {
         }
     }
 
-    /// Gives a committing transaction a key share, for which it cannot wait.
+    /// Grants a key share without queueing, because a committing transaction cannot wait for locks.
     pub(crate) fn grant_key_share(&mut self, txn: TxnId, key: &Bytes) {
         self.take_out_of_run(key);
         self.grant(key, (txn, 0), LockMode::KeyShare);

@@ -179,7 +179,8 @@ async fn staged_keys_are_exclusive_and_late_readers_are_found_at_the_prepare() {
     set.call(stage(1, 3, 0, writes(&[("k", Some("new")), ("x", Some("new"))]))).await.unwrap();
     assert!(is_conflict(&set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("other"))])).await));
     assert!(is_conflict(&set.call(stage(1, 5, 0, writes(&[("k", Some("other"))]))).await));
-    // Another transaction reads the key and prepares. It precedes the staged one, which must not get a lower timestamp.
+    // Another transaction reads the key and prepares. That reader serializes first, so the staging transaction must not
+    // get a lower timestamp.
     set.call(prepare(1, 6, snapshot, &["k"], &[("y", Some("v"))])).await.unwrap();
     let preparing = set.send(prepare_staged(1, 3, 1));
     set.run_until_idle().await;
