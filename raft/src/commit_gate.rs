@@ -50,7 +50,8 @@ struct Grant {
 }
 
 impl State {
-    /// The state for `term`. `None` if that term is over: the vote has then changed, so all its promises have expired.
+    /// The state for `term`, or `None` if that term is over. No lease of an earlier term is still valid, because voters
+    /// change their votes only after their promises have expired.
     fn for_term(&mut self, term: u64) -> Option<&mut State> {
         if term > self.term {
             *self = State { term, ..State::default() };

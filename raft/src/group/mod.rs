@@ -235,9 +235,9 @@ impl Group {
         self.inner.leadership.vote()
     }
 
-    /// A quorum check without messages. The caller has seen `voter` hold its [vote](Group::vote) for this element in
-    /// `term`. Returns whether that proves that this element led at that moment, which requires the two votes to be a
-    /// quorum.
+    /// A quorum check without messages. The caller has observed that `voter` had [voted](Group::vote) for this element
+    /// in `term`. Returns `true` if that vote and this element's own form a quorum, which proves that this element led
+    /// at the time of the observation.
     pub fn is_confirmed_by(&self, term: u64, voter: ElementId) -> bool {
         let is_approved = |element| element == self.inner.element || element == voter;
         self.inner.voters().is_quorum_where(is_approved) && self.inner.leadership.votes_for_itself(term)

@@ -15,7 +15,7 @@ pub struct SetReplacement {
     pub replacement: Option<SetId>,
 }
 
-/// The set that responds for `set` after these replacements: the set itself, its replacement, or none.
+/// The set that takes the place of `set` after these replacements: the set itself, its replacement, or none.
 #[must_use]
 pub fn surviving_set(set_replacements: &[SetReplacement], set: SetId) -> Option<SetId> {
     set_replacements.iter().try_fold(set, |set, ended| if ended.set == set { ended.replacement } else { Some(set) })

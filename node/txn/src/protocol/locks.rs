@@ -59,8 +59,8 @@ pub enum LockMode {
     KeyShare,
     /// Takes no lock, but waits like [`LockMode::KeyShare`], and reads the newest version.
     Probe,
-    /// Refuses commits that have read the key (rule 31, guards). The request waits only for such commits that are
-    /// already in progress.
+    /// While the guard is held, the leader refuses other transactions' commits that have read the key (rule 31,
+    /// guards). The lock request waits only for such commits that are already in progress.
     Guard,
 }
 
@@ -141,7 +141,7 @@ impl RequiredLocks {
     }
 }
 
-/// Locks that a transaction releases before its end. Its waiting requests for them end too.
+/// Locks that a transaction releases before it ends. The release also ends its requests that still wait for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRelease {
     /// The release's sequence number. It increases within the transaction, so that a late duplicate cannot release a

@@ -124,7 +124,8 @@ pub enum Operation {
     /// commits and prepares until [`Operation::Cut`] arrives or the freeze expires. Idempotent. Returns
     /// [`Reply::Frozen`] once all commands that already have a timestamp are applied.
     Freeze {
-        /// This set is frozen before the others. Snapshots take turns here, with a pause for writers between them.
+        /// Whether this set is frozen before the others. Concurrent global snapshots queue at that first set, which
+        /// lets writers run between two freezes.
         first: bool,
     },
     /// The second step of a global snapshot, sent when all sets are frozen. It ends the freeze, and later timestamps
@@ -257,8 +258,8 @@ pub enum Operation {
         /// The request fails until the log has recorded this many set replacements.
         replacement_count: usize,
     },
-    /// Allows the set to forget old multi-set commits, because every replica that could revive a set has their outcomes
-    /// (rule 19, outcome retention for revived replicas). Idempotent. Returns [`Reply::Done`].
+    /// Allows the set to forget the outcomes of old multi-set commits. Every replica from which a lost set could be
+    /// revived has them already (rule 19, outcome retention for revived replicas). Idempotent. Returns [`Reply::Done`].
     ReleaseOutcomes {
         /// Commits at or below this timestamp may be forgotten.
         up_to: Timestamp,

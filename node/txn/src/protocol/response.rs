@@ -110,7 +110,7 @@ pub enum Reply {
     PredicateValid {
         /// The log index that a replica must have applied to read at the advanced snapshot.
         index: LogIndex,
-        /// Rows in the range have changed that do not match the predicate.
+        /// Whether any non-matching rows in the range have changed.
         has_changes: bool,
         /// The start of the part that still has to be validated.
         resume: Option<Bytes>,
@@ -168,7 +168,8 @@ pub enum Refusal {
         /// The other transaction, if it is known.
         with: Option<TxnId>,
     },
-    /// An inserted key exists (23505). The request's reads were valid, and a quorum check has followed the discovery.
+    /// An inserted key exists (23505). The request's reads were valid, and the leader passed a quorum check after it
+    /// found the key.
     Duplicate {
         /// The key.
         key: Bytes,

@@ -1,7 +1,8 @@
 //! Clients that lock one row, and then read and write another without a lock (rule 33, explicit locks).
 //!
-//! The locked row never changes, so its validation proves nothing. The unvalidated reads are recorded as reads of their
-//! transaction. The history is thus serializable only if no transaction has committed that had lost its lock.
+//! The locked row never changes, so validating it cannot reveal a lost lock. The commit does not validate the reads of
+//! the other row, but the history records them. So the history is serializable only if no transaction commits after
+//! losing its lock.
 
 use std::sync::Arc;
 

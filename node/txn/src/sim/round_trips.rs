@@ -219,7 +219,8 @@ fn a_cascade_takes_one_round_trip_to_find_the_children_and_one_to_lock_them() {
     }
 }
 
-/// The first round trip and message get the snapshot. An instance that leads one of the sets saves both.
+/// Getting the snapshot costs the first round trip and one message. A gateway whose instance leads one of the sets
+/// needs neither.
 #[test]
 fn the_messages_of_an_index_read_grow_with_instances_and_not_with_sets() {
     let cost = |sets, batches| super::runtime().block_on(async { Grid::start(sets, batches).await.index_read().await });

@@ -129,7 +129,7 @@ pub(crate) struct SimFaults {
     pub(crate) return_moved_rows: bool,
     /// Global snapshots leave out the sets that are being filled.
     pub(crate) snapshots_skip_filling_sets: bool,
-    /// At durability 0 no command is synced.
+    /// At durability 0, even epoch marks are acknowledged without an fsync, like all other commands.
     pub(crate) unsynced_marks: bool,
     /// After a power cut, sets do not roll back to an epoch.
     pub(crate) skip_epoch_rollback: bool,
@@ -522,8 +522,8 @@ impl World {
         same.map_err(|_| "no checkpoint is reached in the end")?
     }
 
-    /// Whether some set keeps changing its leader, and has a prepared transaction throughout the next minute. It
-    /// samples, since a replica forgets the age of a prepared transaction when it restarts.
+    /// Whether some set keeps changing its leader, and has a prepared transaction throughout the next minute. This
+    /// function polls the replicas, since a replica forgets the age of a prepared transaction when it restarts.
     async fn elections_keep_a_transaction_in_doubt(&self) -> bool {
         let mut sets: Vec<_> = self.sets.iter().map(|set| (set, set.term())).collect();
         for _ in 0..600 {

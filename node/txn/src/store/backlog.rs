@@ -53,8 +53,8 @@ impl BacklogEntry {
         self.committed.is_some() && self.start <= key && key < self.end
     }
 
-    /// Whether the versions that the transaction's writes replace are unreadable, given that nothing before
-    /// `readable_from` can be read.
+    /// Whether no reader can need the versions that this transaction overwrites. `readable_from` is the oldest readable
+    /// timestamp.
     pub(crate) fn needs_no_history(&self, readable_from: Timestamp) -> bool {
         self.committed.is_none_or(|[_, commit, _]| commit <= readable_from)
     }

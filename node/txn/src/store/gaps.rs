@@ -291,7 +291,8 @@ impl Exceptions {
 }
 
 impl Gap {
-    /// The first exceptions in a range that may be live at the snapshot. Deletions up to `old` stop being exceptions.
+    /// Returns the range's first exceptions that may be live rows at `snapshot`. On the way, removes the exceptions
+    /// that were deleted at or before both `snapshot` and `old`.
     fn exceptions_in(&mut self, keys: Range<&[u8]>, reverse: bool, [snapshot, old]: [Timestamp; 2]) -> Vec<Bytes> {
         let (mut found, mut absorbed) = (Vec::new(), Vec::new());
         let mut range = self.exceptions.keys.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));

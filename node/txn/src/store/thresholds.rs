@@ -39,8 +39,8 @@ impl Thresholds {
                     && version.changed_at() <= self.gc_threshold
                     && self.pinned.first().is_none_or(|oldest| version.commit <= *oldest)
             }),
-            // If the next version was committed at or below the threshold, reads from there on see it or find it
-            // uncertain.
+            // A version is obsolete once the next one is committed at or below the threshold. Reads at or above the
+            // threshold then see the newer version, or find it uncertain.
             Family::History => record::superseded_at(value).is_some_and(|superseded| {
                 let version = record::history_version(value).and_then(VersionHead::decode);
                 let is_seen_at = |epoch| version.is_none_or(|version| (version.commit..superseded).contains(epoch));

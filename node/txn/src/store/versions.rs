@@ -1,8 +1,9 @@
 //! Reads rows: at a snapshot, in their newest version, or only to see whether they have changed.
 //!
-//! A version is visible at a snapshot if its commit and its outcome are at or below it. It is uncertain if its prepare
-//! is at or below the snapshot, but its commit or its outcome is above (rule 3, uncertainty interval). At a global
-//! snapshot, the commit timestamp alone decides (rule 17, global read snapshots).
+//! A version has three timestamps: prepare, commit, and outcome (when this set logged the transaction's outcome). It is
+//! visible if its commit and outcome timestamps are at or below the snapshot. It is uncertain if its prepare timestamp
+//! is at or below the snapshot, but one of the other two is above (rule 3, uncertainty interval). At a global snapshot,
+//! the commit timestamp alone decides (rule 17, global read snapshots).
 //!
 //! `rows` has every key with a readable version. A scan therefore walks only `rows`, and looks into `history` for keys
 //! whose newest version is too new. The two need no common RocksDB snapshot: a version moves to `history` in the batch
@@ -182,7 +183,8 @@ impl Store {
             Some(own) if start < end => self.staged_page(own, start, end, &page)?,
             _ => StagedPage::default(),
         };
-        // Stop after the last own staged write that was fetched, or the page could miss a later one.
+        // If only some of the transaction's staged writes were fetched, end the scan where that fetch stopped.
+        // Otherwise the page could miss the later ones.
         let (start, end) = match (&own.resume, page.reverse) {
             (Some(resume), false) => (start, resume),
             (Some(resume), true) => (resume, end),

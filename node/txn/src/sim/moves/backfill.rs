@@ -21,7 +21,7 @@ use crate::sim::world::{Feature, SimFaults};
 use crate::sim::{TRACE, number, runtime, trace};
 
 const ROWS: u8 = 12;
-/// A catalog row that no change of the map touches.
+/// A catalog row that stays the same when the distribution map changes.
 const UNRELATED: Bytes = Bytes::from_static(&[0, 0, 0, 2, 0]);
 /// The third byte of a key shows whether it is a row or an index entry.
 const ROW: u8 = 0;

@@ -14,14 +14,14 @@ use crate::protocol::{Outcome, TxnId};
 use crate::sim::history::{ClientResult, Key, Record, strictly_serializable};
 use crate::sim::world::{new_record, writer_of};
 
-/// The number of lost sets as of the last recovery before this catalog version. A recovery stores that number in the
-/// version's high 32 bits.
+/// The *generation* of a catalog version: how many sets had been lost at the last recovery. Each recovery stores that
+/// count in the version's high 32 bits.
 fn generation(version: u64) -> u64 {
     version >> 32
 }
 
 impl Grid {
-    /// Records the values with which closed slots are reopened.
+    /// Records the value that each lost slot has when the recovery reopens it to clients.
     pub(super) async fn record_lost_slots(
         &self,
         coordinator: &Coordinator,

@@ -68,7 +68,7 @@ struct Model {
     lost: BTreeMap<SetId, u64>,
     /// The replacement sets, each with the number of commands that it inherited.
     inherited: BTreeMap<SetId, usize>,
-    /// Every set that any goal has assigned a slot to.
+    /// Every assignment of a slot to a set, in the initial map or in any goal so far.
     assigned: BTreeSet<(Slot, SetId)>,
     /// The initial sets that are in every goal and not lost.
     stable_sets: BTreeSet<SetId>,

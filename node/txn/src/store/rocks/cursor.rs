@@ -25,7 +25,7 @@ pub(super) struct RocksCursor<'a> {
     iterator: DBRawIterator<'a>,
     /// The key that was visited last.
     last: Vec<u8>,
-    /// The end of the previous range, if the iterator is at the first entry from there on. Otherwise empty.
+    /// The end key of the previous range, if the iterator is on the first entry at or after that key. Otherwise empty.
     previous_end: Vec<u8>,
     /// The number of further ranges that seek without stepping.
     pause: usize,
