@@ -188,7 +188,7 @@ impl RaftStateMachine<Types> for Adapter {
         Ok(())
     }
 
-    /// Returns a log position that any snapshot sent from here will at least include. This needs no flush.
+    /// Returns a lower bound on the last log id of any snapshot that this element will send. This needs no flush.
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotData>>, io::Error> {
         if self.applied.is_none() {
             return Ok(None);

@@ -218,8 +218,8 @@ async fn run_bulk_rounds(
     let mut failed_at: Option<Instant> = None;
     // If the consensus task has ended, dropping the check fails it for its callers.
     let forward = |check| drop(consensus.send(check));
-    // One timer serves many rounds. While it is set, a round's own timer is not the earliest, and so costs no system
-    // call.
+    // One timer serves many rounds. Setting a timer costs a system call only if it is the runtime's earliest. While
+    // this one is pending, it expires before a round's own timeout, so that timeout costs none.
     let mut timer = std::pin::pin!(aligned_tick(RESPONSE_EXPECTED));
     let rounds = async {
         while let Some(first) = waiting.recv().await {

@@ -8,8 +8,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::{Instant, Sleep};
 
-/// The period of an idle instance's background checks. It is two default heartbeat intervals, so the instance is awake
-/// anyway.
+/// The period of an idle instance's background checks. It is two default heartbeat intervals, so the checks run when
+/// the instance wakes for a heartbeat anyway.
 pub const IDLE_TICK: Duration = Duration::from_millis(300);
 
 /// Sleeps until the next multiple of `period` since the Unix epoch. Instances whose clocks agree therefore receive each

@@ -1,8 +1,8 @@
 //! Witnesses: voters that store the log but do not apply its commands.
 //!
 //! To Raft, a witness is an ordinary voter. It must be electable, because it may be the only survivor with a committed
-//! entry. As leader it replicates its log, and the code that runs it then makes it step down. Leadership is transferred
-//! to a witness only as a last resort.
+//! entry. As leader it replicates its log, and the user of this crate then makes it step down. Leadership is
+//! transferred to a witness only as a last resort.
 //!
 //! A witness receives only the log position of a snapshot, and never sends a snapshot. A member that needs entries that
 //! the witness has purged must wait for another leader. So purging on a witness can cost time, but not correctness.

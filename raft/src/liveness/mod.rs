@@ -15,8 +15,8 @@
 //! | [`backoff`] | Churn, stall, packet loss | Delays pre-votes, for a bounded time | Never delays a transfer |
 //!
 //! The first three rows move a live leader through [`transfer`]. They restrict only transfers: a draining or unhealthy
-//! instance can still win an election. Read leases come before every policy, because a vote cannot change until its
-//! promises have expired.
+//! instance can still win an election. Read leases override every policy: a voter that has promised to keep its vote
+//! for a lease cannot change it until that promise expires.
 //!
 //! The state that hosts and groups keep for these policies is in `liveness_state`.
 

@@ -38,8 +38,9 @@ use crate::peers::{Class, Identity, Peers, Service};
 use crate::tick::aligned_tick;
 use crate::types::{ElementId, GroupId, InstanceId, Types};
 
-/// How long a group must be idle to become quiescent. This is well above `RECENT_CONTACT`. So if a leader stops its
-/// heartbeats for a leadership transfer, it has no recent responses by then, and does not become quiescent.
+/// How long a group must be idle to become quiescent. This is well above `group::RECENT_CONTACT`, the time for which a
+/// response counts as recent. So a leader that has stopped its heartbeats for a leadership transfer has no recent
+/// responses by then, and does not become quiescent.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 
 impl Group {

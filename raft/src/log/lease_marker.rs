@@ -1,4 +1,5 @@
-//! A marker file that makes promises for read leases (see `lease`) hold across a restart.
+//! A marker file that keeps read leases (see `lease`) safe across a restart. A lease relies on each voter's *promise*
+//! not to change its vote for a time.
 //!
 //! Promises are kept only in memory. So a process that finds the marker waits until every promise of the previous
 //! process has expired. The marker is synced, because a virtual machine can reboot within that time.

@@ -13,8 +13,8 @@
 //! torn write if the last record contains a sector of zeros, or ends with zeros.
 //!
 //! If groups were relaxed (see `unsynced`), any number of final writes may be torn. The log then ends at the first
-//! record with an unwritten part. If that was really corruption and synced writes are lost, the log marks that other
-//! instances keep reveal it (see `peers::log_marks`).
+//! record with an unwritten part. If that was really corruption and synced writes are lost, the loss is detected
+//! through the write counts that peers record for this log (see `peers::log_marks`).
 
 use std::io;
 use std::path::{Path, PathBuf};

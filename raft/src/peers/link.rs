@@ -293,7 +293,7 @@ impl Task {
         let mut has_called = false;
         // When the oldest unanswered ping was sent.
         let mut pinged: Option<Instant> = None;
-        // Checks whether the peer responds through a relay. Runs only while that ping is overdue.
+        // Checks whether the peer responds through a relay. Runs only while the oldest unanswered ping is overdue.
         let mut detour: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut sent_long: Option<Instant> = None;

@@ -516,7 +516,8 @@ impl Peers {
         self.shared.bulk_runtime.get()
     }
 
-    /// Sets the runtime for all other connections, regardless of which runtime first uses them.
+    /// Sets the runtime for the connections that do not run on the bulk runtime, regardless of which runtime first uses
+    /// them.
     pub(crate) fn set_runtime(&self, runtime: tokio::runtime::Handle) {
         self.shared.runtime.get_or_init(|| runtime);
     }

@@ -9,7 +9,7 @@ use crate::catalog::{Index, IndexPlacement, Table};
 use crate::statistics::advice::PredictedCost;
 use crate::statistics::traces::{AccessKind, KEY_COLUMNS_MAX, TracedAccess};
 
-/// The work in each set of a read that goes to all of them, including its global read snapshot.
+/// The work per replica set of a read that goes to all sets, including taking its global read snapshot.
 const FAN_OUT_WORK: f64 = 2.0;
 /// The work of a statement that reads only duplicated rows, from a replica set on its own instance.
 const NEARBY_WORK: f64 = 0.5;
@@ -20,7 +20,7 @@ const TWO_PHASE_WORK: f64 = 6.0;
 const ROWS_PER_REQUEST: f64 = 200.0;
 /// The rows that a read with a LIMIT is assumed to return.
 const LIMITED_ROWS: f64 = 20.0;
-/// The work of gateways and followers for each unit at a leader. All instances share it.
+/// The work that gateways and followers do per unit of work at a leader. It is spread evenly over all instances.
 const SHARED_WORK: f64 = 1.6;
 
 /// The distribution map.
@@ -48,7 +48,7 @@ pub(super) fn mix(first: u64, second: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// The sums of some traces, each counted with its weight.
+/// The total cost of some traces, each multiplied by its sampling weight.
 #[derive(Clone)]
 pub(super) struct Load {
     /// By replica set.
@@ -151,7 +151,7 @@ pub(super) fn slot_of(access: &TracedAccess, layout: &Layout) -> Option<u16> {
     }
 }
 
-/// The one set of an access, if its key decides that.
+/// The replica set that an access goes to, if the layout and the access's key determine a single one.
 fn set_of(access: &TracedAccess, layout: &Layout, sets: &ReplicaSets) -> Option<usize> {
     match layout {
         Layout::Home(slot) => Some(sets.owner(*slot)),
@@ -164,7 +164,8 @@ fn set_of(access: &TracedAccess, layout: &Layout, sets: &ReplicaSets) -> Option<
     }
 }
 
-/// The sets of a read through an index that has a placement: that of its entries, and those of its rows.
+/// The replica sets that a read through an index with its own placement visits, for the rows and for the index entries.
+/// A `None` item stands for all sets.
 fn placed_read(
     group: &Group,
     access: &TracedAccess,
@@ -183,7 +184,7 @@ fn placed_read(
     let rows = match (read.is_covering, read.is_limited) {
         (true, _) => 0.0,
         (false, true) => found.min(LIMITED_ROWS),
-        // Any more rows would add little: these already lie in nearly all sets.
+        // Cap the rows at three per replica set: that many already reach nearly all sets.
         (false, false) => found.min(3.0 * sets.count as f64),
     };
     let own = set_of(access, layout, sets);
@@ -229,7 +230,7 @@ fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets,
             }
             let placed = placed_read(group, access, assignment, sets, &mut draw);
             is_placed |= placed.is_some();
-            // The entry's set, and then the row's.
+            // An indirect read visits two replica sets: first the index entry's, then the row's.
             let is_indirect = set.is_none() && access.kind == AccessKind::EntryLookup;
             for set in placed.unwrap_or_else(|| if is_indirect { vec![draw(), draw()] } else { vec![set] }) {
                 read_targets.add(set);

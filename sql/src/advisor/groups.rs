@@ -43,7 +43,7 @@ impl Layout {
         }
     }
 
-    /// Whether the placements of the table's indexes apply.
+    /// Whether the rows are spread over the replica sets by a hash. Index placements apply only to such tables.
     pub(super) fn is_hashed(&self) -> bool {
         matches!(self, Layout::Hash(_) | Layout::RowId)
     }
@@ -77,12 +77,13 @@ pub(super) struct MemberIndex {
     pub(super) choices: Vec<IndexPlacement>,
 }
 
-/// Whether an index is a [`MemberIndex`].
+/// Whether the advisor models this index's placement separately from its table's, as a [`MemberIndex`].
 pub(super) fn is_member(index: &Index) -> bool {
     index.is_placeable() && !index.unique && !index.global && !index.building
 }
 
-/// Tables that transactions use together. Its traces name tables and indexes by their positions in these lists.
+/// Tables that transactions use together. The group's traces identify tables and indexes by their positions in
+/// `members` and `indexes`, instead of by id.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) members: Vec<Member>,

@@ -1,9 +1,9 @@
-//! Picks the layouts of each group, and then the replica sets of the groups that lie whole in one.
+//! Picks the layouts of each group of tables. Then picks a replica set for each group that is stored in a single slot.
 //!
 //! Moving one table of a group rarely pays by itself, so the search changes one table or index at a time from each of
 //! three starting points: the present layouts, all tables in one home slot, and all tables hashed by the key column
-//! that they share. The last is tried with and without index placements. A change must gain clearly, so that noise in
-//! the sample proposes nothing, and advice that was followed is not reversed.
+//! that they share. The last is tried with and without index placements. A change must lower the cost by a clear
+//! margin, so that sampling noise causes no proposals, and later advice does not reverse advice that was followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,7 +197,8 @@ fn balance_homes(groups: &[Group], proposals: &mut [Assignment], sets: &ReplicaS
         }
     }
     let limit = IMBALANCE_MAX * before.iter().sum::<f64>() / sets.count as f64;
-    // Groups with much work come first. A finer order would let noise decide which of two similar groups moves.
+    // Sort into only two classes, heavy groups first. Sorting by exact work would let sampling noise decide which of
+    // two similar groups moves.
     homes.sort_by_key(|(_, _, work)| *work < limit / 2.0);
     homes.retain(|&(_, set, work)| {
         let stays = after[set] + work <= limit || after[set] == 0.0;

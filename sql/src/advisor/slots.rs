@@ -1,8 +1,8 @@
 //! Proposes slots to move from busy replica sets to idle ones.
 //!
-//! Hashing gives every set the same number of slots, but not the same work if a key has few values, such as tenants.
-//! Only a slot that occurs in many traces can be distinguished from the others, and only such slots move. A slot that
-//! is the home of a table stays, because it may hold most of the database.
+//! Hashing gives every set the same number of slots, but not the same work if a key has few values, such as tenants. A
+//! slot's work can be estimated only if the slot occurs in many traces, so only such slots move. A slot that is the
+//! home of a table stays, because it may hold most of the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,8 @@ impl Work {
         Work { by_set: vec![0.0; sets], variances: vec![0.0; sets], by_slot: BTreeMap::new() }
     }
 
-    /// Adds one trace. Its work in a set is divided among the `slots` that it names there.
+    /// Adds one trace. `slots` are the slots that it accesses. Its work in each replica set is divided evenly among
+    /// those of them that the set owns.
     fn add(&mut self, by_set: &[f64], slots: &BTreeSet<u16>, sets: &ReplicaSets) {
         for (set, work) in by_set.iter().enumerate().filter(|(_, work)| **work > 0.0) {
             self.by_set[set] += work;

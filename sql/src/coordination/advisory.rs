@@ -167,7 +167,8 @@ impl Coordination {
         if self.registry_entry.shared().advisory_locks.get(&lock) == Some(&true) {
             return Ok(());
         }
-        // The holder may be waiting for a lock that this statement has already unlocked.
+        // The holder of `lock` may be waiting for another lock, which this statement has unlocked but whose row is not
+        // deleted yet.
         self.release_unused().await;
         self.registry_entry.shared().waiting_for = Some(lock);
         let ended = self.await_lock(lock, timeout).await;

@@ -92,8 +92,8 @@ impl WaitGraph {
     }
 
     /// If the session with this token is the victim of a deadlock, returns the process id of the next session in the
-    /// cycle. Of the sessions in a cycle that wait for advisory locks, the victim has the highest token. A cycle
-    /// through a queued DDL lock needs no victim, because the waiter moves ahead of that lock in the queue.
+    /// cycle. The victim is the session with the highest token among those in the cycle that wait for advisory locks. A
+    /// cycle through a queued DDL lock needs no victim, because the waiter moves ahead of that lock in the queue.
     pub(super) fn find_deadlock(mut self, token: SessionToken) -> Option<i32> {
         self.lock_waits.retain(|wait| !wait.is_queued);
         let ranks_lower = |other: SessionToken| other < token || self.sessions[&other].waiting_for.is_none();

@@ -13,7 +13,8 @@ pub struct Build {
     pub(crate) table: u32,
     /// The id of the index, or the storage id of the shadow table.
     pub(crate) index: u32,
-    /// The session that began the build; 0 after an instance has resumed it, and negative if only its rollback remains.
+    /// The process id of the session that began the build. It is 0 once an instance has resumed the build in the
+    /// background, and negative if the build only remains to be rolled back.
     pub(crate) process_id: i32,
     pub(crate) rows_done: u64,
     /// The key at which the scan of the table resumes.

@@ -82,7 +82,8 @@ pub struct StatementContext {
     pub(crate) session_state: Arc<SessionState>,
     pub(crate) top_level: Arc<TopLevel>,
     pub(crate) nesting: Nesting,
-    /// Set only while an [attempt](waits) is repeated.
+    /// The requests to other instances and their results. Set only while a built-in function or system table is
+    /// evaluated again because it [has to wait for them](waits).
     pub(crate) waits: Option<Arc<Mutex<Waits>>>,
 }
 
@@ -109,7 +110,7 @@ pub(crate) struct SessionState {
     has_transaction_state: AtomicBool,
     row_identifiers: Mutex<RowIdentifiers>,
     deferred: Mutex<Deferred>,
-    /// The labels that the open transaction added, by their enum and sort key.
+    /// The enum labels that the open transaction has added, as the enum type's OID and the label's sort key.
     new_labels: Mutex<BTreeSet<(u32, Vec<u8>)>>,
 }
 
@@ -432,7 +433,8 @@ impl SideEffects for StatementContext {
             }
             SequenceCall::Next(oid) => {
                 let sequence = find(oid)?;
-                // A repeated attempt must not take a second value: it has requested one already.
+                // If this call is evaluated again (see `waits`), its value comes from the request below. It must not
+                // also take one from the cache.
                 if !self.is_retry()
                     && let Some(number) = numbers.try_next(database, sequence)?
                 {

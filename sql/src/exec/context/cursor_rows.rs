@@ -1,7 +1,8 @@
 //! Tracks a transaction's changes to rows that its FOR UPDATE and FOR SHARE cursors have buffered.
 //!
 //! As in PostgreSQL, such a cursor skips a row that its own transaction has updated or deleted since the DECLARE.
-//! Statements are numbered like savepoints, so ROLLBACK TO can undo their changes here too.
+//! Statements and savepoints are numbered by one counter, so ROLLBACK TO can discard the changes recorded after its
+//! savepoint.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -46,7 +46,8 @@ pub(crate) enum Position {
     Held,
 }
 
-/// The part of a cursor from DECLARE that statements can see.
+/// The name and position of a cursor that DECLARE created. Other statements need them for WHERE CURRENT OF and to
+/// detect duplicate names.
 pub(crate) struct DeclaredCursor {
     name: String,
     position: Mutex<Position>,
@@ -187,7 +188,7 @@ impl Cursors {
 }
 
 impl RoutineState {
-    /// Reserves the name of a cursor of the session, as long as the result is kept.
+    /// Reserves the name of a cursor that DECLARE creates, until the returned value is dropped.
     pub(crate) fn reserve_cursor_name(&self, name: &str) -> Arc<DeclaredCursor> {
         let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), position: Mutex::default() });
         let declared = &mut self.state().cursors.declared;
@@ -282,7 +283,8 @@ impl RoutineState {
         Ok(Some((query, missing)))
     }
 
-    /// Returns a query to its cursor, with its next rows; `None` if it has ended. Errors: 34000, 53200.
+    /// Puts a query back into its cursor, and appends the `rows` that it has produced. `rows` is `None` if the query
+    /// has ended. Errors: 34000, 53200.
     pub(crate) fn add_cursor_rows(
         &self,
         name: &str,

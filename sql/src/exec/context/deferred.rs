@@ -8,8 +8,8 @@ use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Timing, TriggerEvent};
 use crate::value::Row;
 
-/// Beyond this many pending values, each statement checks its own values at once, and queues only those that have no
-/// parent row.
+/// The limit on constraint values that are queued unchecked. Beyond it, each statement checks its own values at once,
+/// and queues only those that have no parent row.
 const UNCHECKED_MAX: usize = 65_536;
 
 /// The modes chosen by SET CONSTRAINTS; `true` is DEFERRED.

@@ -1,9 +1,10 @@
 //! Hides the writes of routines from the statements that are in progress around them.
 //!
 //! Each statement that calls routines, and each suspended query, has a read point. It reads as of a [`WriteMark`],
-//! which hides the transaction's later writes. A mark keeps buffered writes from being staged (sent to their replica
-//! sets before the commit), so a read point takes a mark only when a routine is about to write a table that its
-//! statement reads. A statement whose routines may read its own writes takes the mark at once instead.
+//! which hides the transaction's later writes. A mark has a cost: it keeps buffered writes from being staged (sent to
+//! their replica sets before the commit). So a read point takes a mark only when a routine is about to write a table
+//! that the statement reads. But if the routines may read what the statement writes, the mark is taken before the
+//! statement starts.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ enum Watch {
     Unmarked,
     /// The statement reads as of this mark. The number counts the savepoints that were made before the mark.
     Marked(WriteMark, u64),
-    /// The statement needs no such mark. The point only records that its tables are in use.
+    /// The statement needs no mark. The read point only records that the statement's tables are in use.
     Off,
 }
 
@@ -135,7 +136,7 @@ impl ReadPoints {
 }
 
 impl RoutineState {
-    /// Registers a statement that has seen no write of a routine so far.
+    /// Creates and registers the read point of a statement. The point hides what routines write from now on.
     pub(crate) fn read_point(&self, plan: &Arc<Plan>, transaction: &mut dyn Transaction) -> Arc<ReadPoint> {
         let reads = !matches!(plan.body, Body::CopyIn(_) | Body::Utility(_)) || plan.table_query.is_some();
         let watch = Mutex::new(if reads { Watch::Unmarked } else { Watch::Off });

@@ -26,7 +26,7 @@ pub(crate) struct TriggerCall<'a> {
     pub new_table: Option<Arc<Vec<Row>>>,
 }
 
-/// Runs routines on behalf of the layers that routines themselves use.
+/// Lets the executor's lower layers call routines without depending on the interpreters above them.
 ///
 /// Each method that takes a transaction runs the routine's statements in it, nested in the `caller`'s statement.
 pub(crate) trait RoutineRunner: Sync {

@@ -111,7 +111,8 @@ struct CompiledRoutines {
     /// The stamp of the catalog that the entries were compiled with.
     stamp: u64,
     count: usize,
-    /// By the type of the compiled form, the routine's id and the variant.
+    /// Keyed by the Rust type of the compiled form, the routine's id and a variant number. The variant is the table's
+    /// id for a trigger function, and otherwise 0.
     entries: HashMap<(TypeId, u32, u32), Vec<CompiledRoutine>>,
 }
 
@@ -220,8 +221,8 @@ impl RoutineState {
 
 /// The state of the session before a materialized view is filled.
 ///
-/// The query is code of the view's owner, which another user may run. So it runs as the owner, and must leave nothing
-/// in the session that could take effect later: no setting, temporary object or deferred trigger.
+/// The view's owner wrote the query, but another user may run it. So the query runs as the owner, and must leave
+/// nothing in the session that could take effect later: no setting, temporary object or deferred trigger.
 pub(crate) struct Restricted {
     pub caller: Arc<Rights>,
     pub settings: Mark,
