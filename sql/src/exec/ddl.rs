@@ -235,7 +235,7 @@ impl Editor<'_> {
         self.context.catalog = Arc::new(self.context.catalog.with(descriptor));
     }
 
-    /// Whether every instance of the grid can read schemas and comments.
+    /// Whether the grid has reached the feature level that added schemas, comments and other catalog descriptors.
     fn has_descriptors(&self) -> bool {
         self.context.database.feature_level() >= Feature::Descriptors.level()
     }
@@ -245,7 +245,7 @@ impl Editor<'_> {
         self.context.database.feature_level() >= feature.level()
     }
 
-    /// 0A000 unless every instance of the grid can read schemas and comments.
+    /// Fails with 0A000 unless `has_descriptors` is true. `feature` names the SQL feature in the message.
     fn require_descriptors(&self, feature: &str) -> Result<(), Error> {
         self.require_level(Feature::Descriptors.level(), feature)
     }
@@ -280,8 +280,8 @@ impl Editor<'_> {
 
     /// Keeps other transactions from changing the rows of a table.
     async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
-        // The transaction needs the new catalog to name duplicate keys. Publishing also refuses early any definition
-        // that the grid cannot store.
+        // The transaction needs the new catalog to name the constraint in a duplicate key error. Publishing also
+        // refuses early any definition that the grid cannot store.
         self.publish().await?;
         self.transaction.table_locks().block_writers(table).await
     }

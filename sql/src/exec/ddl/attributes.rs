@@ -54,7 +54,7 @@ impl Editor<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a composite type")));
         }
         let affected = self.require_unstored(&old.shape)?;
-        // A version above 0 selects the error messages for an existing relation.
+        // With a version above 0, errors are worded for an existing relation, not for one that is being created.
         let mut shape = Table { version: old.shape.version.max(1), ..old.shape.clone() };
         // As in PostgreSQL, drops come first and additions last.
         let mut ordered = Vec::from_iter(changes);

@@ -57,8 +57,9 @@ impl Editor<'_> {
         }
     }
 
-    /// Applies the [`Marker`] at the end of a comment, and returns the text to store. A marker changes only a table
-    /// that has no primary key yet, as in a dump that is being restored; otherwise it is text like the rest.
+    /// Applies the [`Marker`] at the end of a comment, and returns the text to store. Dumps use markers for properties
+    /// that PostgreSQL's syntax cannot express, such as a distribution. A table's marker applies only while the table
+    /// has no primary key, as during a restore; otherwise it is stored as ordinary text.
     async fn apply_marker<'t>(
         &mut self,
         target: &CommentTarget,

@@ -175,7 +175,7 @@ impl Editor<'_> {
                 if definition.is_no_inherit && !table.is_partitioned() && self.allows(Feature::Inheritance) {
                     table.inheritance.private_checks.push(check.id);
                 }
-                // A row that violates several checks is reported under the first name.
+                // If a row violates several checks, the error names the one that sorts first.
                 table.checks.sort_by(|a, b| a.name.cmp(&b.name));
                 self.save(table.clone())?;
                 self.check_rows(&table, &Constraint::Check(&check)).await
@@ -293,8 +293,9 @@ impl Editor<'_> {
         self.check_foreign_key(child.id, id).await
     }
 
-    /// The id of the unique index on the referenced columns. The first reference to a table's row key needs an
-    /// [anchor](Role::Anchor) index, which is returned too and which the caller must add.
+    /// The id of the unique index on the referenced columns. The first foreign key that references the key by which the
+    /// rows are stored needs a hidden [anchor](Role::Anchor) index. That index is returned too, and the caller must add
+    /// it.
     pub(super) async fn referenced_index(
         &mut self,
         parent: &Table,

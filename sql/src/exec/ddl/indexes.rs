@@ -205,7 +205,7 @@ impl Editor<'_> {
             match pages.next(&mut *apart).await {
                 Ok(Some(page)) => rows += page.len(),
                 Ok(None) => return Ok(false),
-                // A busy table is better treated as a large one.
+                // After a retryable error, assume that the table is busy, and build online.
                 Err(error) if error.is_retryable() => break,
                 Err(error) => return Err(error),
             }

@@ -34,8 +34,9 @@ fn excludes_all_readers(ddl: &Ddl) -> bool {
     }
 }
 
-/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on its targets. Even if it changes no query's result,
-/// it must exclude readers from the start, or later DDL of its block could deadlock with a reader that writes.
+/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on its targets. Such a statement must exclude readers
+/// from the start, even if it changes no query's result. Otherwise later DDL in the same transaction block could
+/// deadlock with a reader that goes on to write.
 fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
     let concerns_readers = |operation: &AlterOperation| match operation {
         AlterOperation::AddConstraint(constraint) => !matches!(constraint.rule, Rule::ForeignKey(_)),
@@ -181,7 +182,7 @@ impl Editor<'_> {
             }
             Change::Type(TypeStatement::Drop { names, .. })
             | Change::Grant(Grant { on: Objects::Types(names), .. }) => names.iter().filter_map(own_type).collect(),
-            // The others create objects, or check privileges only as they go.
+            // The other statements create objects, or check privileges only when they reach each object.
             _ => Vec::new(),
         }
     }

@@ -32,13 +32,14 @@ impl Editor<'_> {
         (self.context.database.has_auto_placement() && !table.is_temporary()).then_some(HOME_SLOT)
     }
 
-    /// Whether the placement advisor issued the statement. Of the sessions without a process id, only the advisor's
-    /// changes a distribution.
+    /// Whether the placement advisor issued the statement. The advisor's session has no process id, and no other
+    /// session without one changes a distribution.
     fn is_automatic(&self) -> bool {
         self.context.identity.process_id == 0
     }
 
-    /// Whether a table is in an automatic move that this statement cancels, rather than fail with 55006.
+    /// Whether the placement advisor is moving the table, and this statement cancels that move instead of failing with
+    /// 55006.
     pub(super) fn cancels_move(&self, table: &Table) -> bool {
         table.shadow_table.as_ref().is_some_and(ShadowTable::is_automatic) && !self.is_automatic()
     }
@@ -62,8 +63,8 @@ impl Editor<'_> {
         (table.distribution, table.home, table.is_pinned) = (distribution, None, self.default_home(table).is_some());
     }
 
-    /// Puts a new counter into the home slot, so that inserts there depend on no other replica set. A counter's slot is
-    /// the hash of its random name, and one name in 4,096 fits.
+    /// Puts a sequence's new counter row into the home slot, so that inserts there depend on no other replica set. The
+    /// slot is a hash of the counter's random id, so this tries successive ids. One in 4,096 hashes to the home slot.
     pub(super) fn place_counter(&self, sequence: &mut Sequence) {
         let is_new = self.context.catalog.sequence_by_id(sequence.id).is_none_or(|old| old.counter != sequence.counter);
         if is_new && self.context.database.has_auto_placement() && !sequence.is_temporary() {
@@ -97,7 +98,8 @@ impl Editor<'_> {
                 let (columns, home) = self.distribute_by_reference(&mut new, key.as_deref()).await?;
                 self.pin(&mut new, Distribution::Hash(columns));
                 new.home = home;
-                // A shadow row must have the key of its row.
+                // An online move needs each shadow row to have the same key as its original, so a new key needs a
+                // rewrite.
                 if new.key_columns() != old.key_columns() {
                     return self.rewrite(new, &[]).await;
                 }

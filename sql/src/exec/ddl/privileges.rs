@@ -111,7 +111,7 @@ impl Editor<'_> {
     /// The privileges of an object that the current user creates.
     pub(super) fn new_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>) -> Acl {
         let mut acl = self.default_acl(kind, schema, self.rights.existing_role(&RoleName::Current).ok());
-        // Defaults that were set while the grid was open apply to every superuser.
+        // Defaults that were set before the grid was secured have no owner, and are shared by all superusers.
         if self.rights.is_superuser {
             let (shared, initial) = (self.default_acl(kind, schema, None).grants, Acl::initial(kind, None).grants);
             // A built-in default privilege applies only if neither the user's defaults nor the shared ones revoke it.

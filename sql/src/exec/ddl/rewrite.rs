@@ -17,7 +17,7 @@ use crate::logical::target::codec;
 use crate::storage::{Placement, Scan, StoredRow};
 use crate::value::Value;
 
-/// Shorter rows are within the size limit under any key.
+/// A row up to this size stays within the row size limit whatever its new key is, so it needs no size check.
 const SHORT_ROW_BYTES: usize = 64 << 10;
 
 /// Whether the stored rows of `old` are valid in `new` as they are, unless a column of the new primary key is NULL.

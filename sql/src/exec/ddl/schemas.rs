@@ -44,7 +44,7 @@ impl Editor<'_> {
         Ok(schema.reference())
     }
 
-    /// A schema whose privileges or comment stay the same is not written.
+    /// Applies `change` to a schema, and stores the schema only if it has changed.
     pub(super) fn edit_schema(&mut self, id: u32, change: impl FnOnce(&mut Schema)) -> Result<(), Error> {
         let catalog = self.catalog();
         let Some(old) = catalog.schema_by_id(id) else { return Ok(()) };

@@ -22,7 +22,7 @@ use crate::storage::{Declarations, Transaction};
 use crate::temporary::DdlScope;
 use crate::virtual_tables::resolve;
 
-/// Whether a change only affects speed, so that it can wait for a pause in the writes.
+/// Whether a change affects only performance, so that it can yield to concurrent writers.
 fn is_background_work(change: &Change) -> bool {
     match change {
         Change::AlterTable { operations, .. } => {

@@ -155,8 +155,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// DISTRIBUTE BY REFERENCE. Returns the columns that hash like the parent's, and the parent's home. The columns
-    /// become part of the row key, and a primary key that lacks them becomes a global index.
+    /// DISTRIBUTE BY REFERENCE. Returns the foreign key columns that reference the parent's distribution key, and the
+    /// parent's home slot. The columns become part of the row key, and a primary key that lacks them becomes a global
+    /// index.
     pub(super) async fn distribute_by_reference(
         &mut self,
         table: &mut Table,

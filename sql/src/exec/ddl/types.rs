@@ -167,7 +167,8 @@ impl Editor<'_> {
         table.columns[position].domain = *domain;
         table.columns[position].collation = self.column_collation(collation.as_deref(), ty, *domain)?;
         (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
-        // Under another DateStyle the conversion depends on this session, so it is bound like that of an UPDATE.
+        // Unless DateStyle is ISO, the conversion depends on this session's settings. It is then bound like an UPDATE's
+        // SET expression, not like a generated column.
         let is_iso = self.context.format.date_output == crate::format::DateStyle::Iso;
         match self
             .context

@@ -32,8 +32,8 @@ pub(super) fn with_dependents(catalog: &Catalog, ids: impl IntoIterator<Item = u
     found
 }
 
-/// `ids` and the objects whose expressions may have a value of one of them. An expression may get such a value from a
-/// routine or from a field of a row, and then depends only on that routine or table.
+/// `ids` and the objects whose expressions may use them, even indirectly. For example, an expression may get a value of
+/// a type from a routine or from a field of a row. Its recorded dependency is then only on that routine or table.
 pub(super) fn with_indirect_users(catalog: &Catalog, ids: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let mut found = with_dependents(catalog, ids);
     let mut unvisited = Vec::from_iter(found.iter().copied());

@@ -2,7 +2,8 @@
 //!
 //! No child may be missed, not even one that commits later. Usually the scanned range is validated with the
 //! transaction. Without an index on exactly the foreign key, that range also holds the children of other parents. At
-//! READ COMMITTED the parents' entries are then guarded instead (rule 31, guards), and the scan uses a new read view.
+//! READ COMMITTED the parents' index entries are then *guarded* instead (rule 31, guards): transactions that have read
+//! them cannot commit until this one ends. The scan then uses a new read view.
 
 use std::collections::HashMap;
 
@@ -31,8 +32,8 @@ const RANGES_MAX: usize = 20_000;
 pub(crate) enum Purpose {
     /// All children are about to be deleted or updated.
     Change { deletes: bool },
-    /// Finding `enough` children is an error. `of_parent` is true if the transaction has removed the parents, and false
-    /// if they never existed.
+    /// Any child is a violation, and the search stops after `enough` of them. `of_parent` is true if the transaction
+    /// has removed the parents, and false if they never existed.
     Restrict { enough: usize, of_parent: bool },
 }
 
@@ -107,7 +108,7 @@ struct ChildSearch<'a> {
     index: Option<&'a Index>,
     /// Reads the columns of the foreign key.
     access: Access,
-    /// The index of each parent, by its values in key encoding, which is the same for the types of both sides.
+    /// Maps each parent's encoded key to its position in `parents`. Parent and child columns have the same encoding.
     positions: HashMap<Bytes, usize>,
 }
 

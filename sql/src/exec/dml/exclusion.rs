@@ -2,12 +2,13 @@
 //!
 //! Rows can conflict only if their `=` keys are equal. Such rows form a *group*, whose entries are adjacent in key
 //! order. A check scans the group in all replica sets, and that scan is validated with the transaction. Below
-//! SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. They lock a key that
-//! no index entry has. Correctness does not depend on that lock.
+//! SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. The group's lock is
+//! on a key that belongs to no index entry. Correctness does not depend on that lock.
 //!
-//! If the only other key is a range with `&&`, a check reads only the neighbours of its position: ranges sort by their
-//! lower bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent pairs there, also after
-//! its own entry has gone, because that entry may have hidden a conflict between its neighbours.
+//! If the only key besides the `=` keys is a range with `&&`, a check reads only the entries next to the new one:
+//! ranges sort by their lower bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent
+//! pairs there, even if the new entry has since been deleted, because that entry may have hidden a conflict between its
+//! neighbours.
 
 use std::collections::BTreeMap;
 

@@ -156,7 +156,7 @@ impl PendingConstraintChecks {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // Triggers may have changed the rows again.
+        // `acted` is true if triggers or referential actions may have changed the written rows again.
         let (mut constraint_checks, mut acted) =
             (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
         let mut cycles = CycleDetector::default();
@@ -176,7 +176,7 @@ impl PendingConstraintChecks {
                     let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
                     for (action, removed) in steps.into_iter().filter(|(_, removed)| !removed.is_empty()) {
                         let (old, new): (Vec<Row>, _) = removed.into_iter().unzip();
-                        // The default may be the very key that was removed.
+                        // SET DEFAULT needs the check too, because the child's default may equal the removed key.
                         if matches!(action, Action::NoAction | Action::SetDefault) {
                             constraint_checks.push(ConstraintCheck {
                                 table: child,

@@ -31,7 +31,7 @@ fn changed_everywhere(operation: &AlterOperation) -> Option<(&str, &'static str)
 /// The changes of a table that its children cannot derive from its new definition.
 struct Changes<'a> {
     dropped_checks: Vec<&'a str>,
-    /// The columns that have become NOT NULL. A child may allow NULL in others.
+    /// The columns that this statement made NOT NULL. A child may allow NULL in the parent's other NOT NULL columns.
     not_null: Vec<&'a str>,
 }
 

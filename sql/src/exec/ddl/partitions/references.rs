@@ -54,7 +54,7 @@ impl Editor<'_> {
         let catalog = self.catalog();
         for (child, key) in references {
             let link = catalog.link(*child, *key)?;
-            // A key that is NOT VALID must not get new orphans either.
+            // Check NOT VALID foreign keys too, because detaching must not leave more rows without a parent.
             let key = ForeignKey { valid: !link.key.is_unenforced, ..link.key.clone() };
             self.check_rows(link.child, &Constraint::Foreign(&key)).await.map_err(|mut error| {
                 if error.code == SqlState::FOREIGN_KEY_VIOLATION {

@@ -18,10 +18,10 @@ use crate::parse::ddl::RoutineBody;
 use crate::planner::sql_routine::definition::Definition;
 use crate::planner::sql_routine::pinned_relations;
 
-/// The changes of one statement that concern a routine.
+/// The name changes of one statement that may affect a routine's body.
 #[derive(Default)]
 struct NameChanges {
-    /// An object or a column has another name, or a routine has a new overload.
+    /// An object or a column was renamed or moved to another schema, or a routine has a new overload.
     has_other_names: bool,
     /// The former and the new names.
     names: Vec<String>,

@@ -16,7 +16,7 @@ pub(super) enum Step {
     Insert,
 }
 
-/// The keys that a statement's rows take and free. Changes are numbered from the first that takes one.
+/// The unique keys that a statement's row changes take and free. Numbering starts at the first buffered change.
 #[derive(Default)]
 pub(crate) struct KeyMoves {
     /// Whether inserted keys are tracked too, because the statement may insert a key before another row frees it.
