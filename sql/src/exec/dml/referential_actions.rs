@@ -156,14 +156,16 @@ impl<'c> Actions<'c> {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // Earlier steps may remove as many children as they have found, so one more proves a violation.
+        // Earlier steps may remove at most the children that they have found. If RESTRICT finds one child more than
+        // that, the constraint is certainly violated.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
             Some(enough) => Purpose::Restrict { enough, of_parent: true },
             None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
         let found = children(step.link, &step.old, purpose, context, transaction).await?;
-        // Statement triggers fire even without children, and for the columns of all steps.
+        // Keep a step without children if its table has triggers: statement triggers fire even if no row changes, and
+        // UPDATE OF considers the columns of all steps.
         if found.is_empty() && step.declaring_table(&context.catalog).triggers.is_empty() {
             return Ok(());
         }
@@ -327,7 +329,8 @@ impl ChildChanges<'_, '_> {
             }
             versions.push((child.step, before));
         }
-        // A trigger may keep the reference, and the child's type may round the new key to the removed one.
+        // The row may still reference the removed key: a trigger may have kept the old value, or the cast to the
+        // child's type may have rounded the new key to the old one. Such references are checked again.
         let is_changed = if self.triggers.is_some() { !versions.is_empty() } else { !applied.is_empty() };
         let ancestor = applied.iter().find_map(|(step, _)| moves::declaring_ancestor(step.link, &context.catalog));
         for (step, reference) in applied {

@@ -119,8 +119,8 @@ pub(crate) struct RowWriter {
     moved: WriteBuffer,
     /// Unique entries of updated rows, which are also buffered to avoid false duplicates.
     rekeyed: WriteBuffer,
-    /// The first unique entries that were removed, below SERIALIZABLE. They are locked, so that a transaction which
-    /// inserts the same key waits instead of making this one's commit fail.
+    /// Below SERIALIZABLE: the keys of removed unique entries, up to `KEYS_AT_ONCE`. They are locked, so that a
+    /// transaction which inserts the same key waits instead of making this transaction's commit fail.
     removed_unique_keys: Vec<(Placement, Bytes)>,
     /// Updated rows whose primary key or referenced key has changed. They need a stronger lock than the UPDATE took.
     with_new_keys: Vec<(Placement, Bytes)>,
@@ -162,7 +162,7 @@ impl RowWriter {
         }
     }
 
-    /// A writer that copies the table's own rows to new storage, which is no change for replication.
+    /// A writer that copies the table's own rows to new storage. The copies are not captured for logical replication.
     pub(crate) fn for_rewrite(target: Arc<Target>, keeps_values: bool) -> RowWriter {
         RowWriter { capture: None, keeps_values, ..RowWriter::new(target, KeyCheck::Storage) }
     }
@@ -280,7 +280,8 @@ impl RowWriter {
                 self.to_check = CHECKED_ROWS;
             }
         }
-        // Pruning cannot see buffered rows.
+        // Pruning the pending checks reads the table and cannot see buffered rows. So inserted rows are written first,
+        // and nothing is pruned while moved rows are buffered.
         if self.pending_checks.needs_pruning() && self.moved.bytes == 0 {
             self.inserted.write(table, transaction).await?;
             Box::pin(self.pending_checks.prune(table.id, context, transaction)).await?;
@@ -402,7 +403,7 @@ impl RowWriter {
             {
                 self.pending_checks.note_values(index.id, values);
             }
-            // The row's own key is checked for duplicates, so its anchor need not be.
+            // An anchor entry only repeats the row's key, which is already checked for duplicates.
             after.exclusive &= index.role != Role::Anchor;
             self.put(after, change_kind, transaction).await?;
         }
@@ -552,8 +553,9 @@ impl RowWriter {
 /// While the index is being built, the stored unique entry may belong to another row with the same key. That entry
 /// stays, since the builder would otherwise miss the duplicate.
 ///
-/// An absent entry is deleted all the same, which tells the builder that its row has changed (rule 29, bulk backfill).
-/// The lock keeps the builder from writing the entry meanwhile, which would fail this transaction.
+/// The delete is written even if the entry does not exist yet, so that the index builder detects that the row has
+/// changed (rule 29, bulk backfill). The lock on the entry's key keeps the builder from writing the entry meanwhile,
+/// which would fail this transaction.
 async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
     if index.building && entry.exclusive {
         let lock = if is_weak { ReadMode::UniqueCheck } else { ReadMode::EXCLUSIVE };

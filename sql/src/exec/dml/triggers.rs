@@ -200,8 +200,8 @@ impl Triggers {
                 continue;
             }
             if let (Some(_), Some(new)) = (old, &mut new) {
-                // Generated columns are computed after the last trigger. A row from another partition arrives with
-                // their values.
+                // Generated columns are computed after the last trigger, so an UPDATE's triggers see NULL. An INSERT's
+                // row is left as it is: one that moves in from another partition keeps its values.
                 self.target.generated.iter().for_each(|(position, _)| new[*position] = Value::Null);
             }
             let given = new.as_deref().map(Vec::as_slice);

@@ -124,7 +124,8 @@ impl<'a> Upserter<'a> {
                     let old = self.locked_row(index, entry, transaction).await?;
                     let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
                     let Some(new) = self.updated(new_row, &both, changes, transaction).await? else {
-                        // The lock may have been skipped, and its holder may be about to make the condition true.
+                        // An optimistic statement may not have locked the row. Another transaction may hold the lock
+                        // and be about to make the WHERE condition true.
                         if is_weak && transaction.statement().is_optimistic() {
                             transaction.get(&[(old.placement, old.key)], ReadMode::EXCLUSIVE).await?;
                         }

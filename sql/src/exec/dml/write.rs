@@ -149,7 +149,7 @@ impl<'a> Changes<'a> {
         self.has_effects && transaction.marks().read_mark().is_some()
     }
 
-    /// The row that an UPDATE makes of `old`; `None` for a DELETE.
+    /// The updated version of `old`; `None` for a DELETE.
     async fn new_row(
         &self,
         plan: &ChangePlan,
@@ -587,8 +587,8 @@ async fn change_locked(
     }
 }
 
-/// 27000 if a routine or a trigger has changed a row under the next batch of `keys` that the statement would change.
-/// The locking read would skip it.
+/// Checks the next batch of `keys`. Fails with 27000 if a routine or a trigger has already changed a row that the
+/// statement would change. The locking read would silently skip such a row.
 async fn refuse_modified_keys(
     plan: &ChangePlan,
     keys: &[(Placement, Bytes)],

@@ -37,7 +37,7 @@ use crate::storage::{
     Database, Declarations, Placement, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
 };
 
-/// The `process_id` of a build that only has to be rolled back. Stored from feature level 4 on.
+/// The `process_id` of an abandoned build, which must be rolled back, not resumed. Stored from feature level 4 on.
 const ABANDONED: i32 = -1;
 
 pub(crate) struct RowScan {

@@ -17,7 +17,7 @@ pub(crate) fn violated_by_some_row(table: &Table, check: &str) -> Error {
 /// Rewords an error from writing a row as one about an existing row.
 pub(crate) fn reword_for_existing_row(table: &Table, mut error: Error) -> Error {
     match (&error.column, &error.constraint) {
-        // The violation of a domain does not name the row.
+        // A domain violation does not mention the row, so it needs no rewording.
         _ if error.data_type.is_some() => error,
         (Some(column), _) if error.code == SqlState::NOT_NULL_VIOLATION => contains_nulls(table, column),
         (_, Some(check)) if error.code == SqlState::CHECK_VIOLATION => violated_by_some_row(table, check),

@@ -179,7 +179,8 @@ struct IndexRepairer<'a> {
     index: &'a Index,
     bound: BoundIndex,
     context: &'a StatementContext,
-    /// The error of a recovered row that was absent when the index was created, and whose entry cannot be computed.
+    /// The first error from a row whose entry cannot be computed. Recovery can bring back such a row if it was absent
+    /// when the index was created.
     invalid_row_error: OnceLock<String>,
     /// A function's error that a retry would not fix. It says nothing about the row, so no entry is removed.
     function_error: OnceLock<String>,

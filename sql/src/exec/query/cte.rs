@@ -36,7 +36,7 @@ enum Progress {
     Failed(Error),
 }
 
-/// A reference's request for the row at `position`.
+/// A request by one reference to a CTE for the row at `position`.
 #[derive(Clone, Copy)]
 pub(crate) struct CteRequest {
     position: usize,

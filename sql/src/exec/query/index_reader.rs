@@ -252,7 +252,8 @@ impl IndexReader {
             // The key is copied, since a slice would keep its whole page in memory.
             match (self.seen.as_mut().map(|seen| seen.insert(Bytes::copy_from_slice(&key))), hit) {
                 (Some(false), _) => {}
-                // The rows of a union or of a search come in no order.
+                // The hit is the row itself and needs no fetch. It is returned after the fetched rows, which is allowed
+                // because a union or an inverted index search promises no order.
                 (_, Hit::Stored(entry))
                     if !access.ordered && self.mode == ReadMode::Client && is_row(&access.table, &entry) =>
                 {

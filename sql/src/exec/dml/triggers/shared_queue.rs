@@ -24,7 +24,8 @@ impl Triggers {
         Ok(())
     }
 
-    /// Records that row triggers may fire, so that referential actions expect rows to have changed again.
+    /// Records in `queue` that row triggers may fire. Referential actions then allow for a trigger having changed a
+    /// child row after they found it.
     pub(crate) fn announce_in(&self, queue: &mut TriggerQueue) {
         for event in &self.events {
             queue.set_of(&self.target.table, *event);

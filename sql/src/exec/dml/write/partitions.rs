@@ -88,7 +88,8 @@ impl Changes<'_> {
         self.partitions.as_ref().map_or(&self.triggers, |partitions| &partitions.current.triggers).as_deref()
     }
 
-    /// Whole rows of the current leaf, one after another, in the column order of the named table.
+    /// Reorders `count` concatenated whole rows of the current leaf into the column order of the table that the
+    /// statement names.
     pub(crate) fn in_named_order(&self, rows: Row, count: usize) -> Row {
         let Some(partitions) = &self.partitions else { return rows };
         rows.chunks((rows.len() / count).max(1)).flat_map(|row| partitions.leaf().to_ancestor(row)).collect()

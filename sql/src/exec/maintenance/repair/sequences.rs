@@ -24,9 +24,11 @@ pub(crate) async fn sequences(
 ) -> Result<Vec<String>, Error> {
     let database = &*context.database;
     let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
-    // A rollback to the last epoch loses no reserved range: an epoch follows each reservation before its first use.
+    // Only the loss of a replica set can lose a reserved range of values. A rollback to the database's last epoch
+    // cannot, because a range is used only after an epoch includes its reservation.
     let has_lost_blocks = database.sequences().has_lost_replica_set();
-    // The bounds in a set that was restarted from a survivor may lag as far as its counters.
+    // A replica set that was restarted from a surviving replica is not intact: its bounds may be as stale as its
+    // counters.
     let has_intact_set = !(0..SLOTS).all(lost);
     let (mut unbounded, mut exhausted) = (Vec::new(), Vec::new());
     for sequence in catalog.sequences().filter(|sequence| is_counted_in(sequence, lost)) {

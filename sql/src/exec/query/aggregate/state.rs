@@ -165,7 +165,7 @@ impl State {
             self.accumulator.update(&inputs[..call.arguments.len()])?;
             quorate_budget::check()?;
         }
-        // The result is a copy of the state.
+        // The result is a copy of the state, so check that there is memory for it.
         if self.accumulator.memory() > quorate_budget::SMALL {
             quorate_budget::admit(self.accumulator.memory())?;
         }

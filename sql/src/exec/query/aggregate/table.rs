@@ -201,7 +201,8 @@ impl Table {
                 deferred => {
                     let added = state.update(call, inputs)?;
                     self.held += added;
-                    // A single group's result has to fit in memory anyway.
+                    // Without a group key, a growing state is not deferred: the only group's result has to fit in
+                    // memory anyway.
                     if let Some(sorter) = deferred.filter(|_| added > 0 && !key.is_empty())
                         && !call.function.merges_exactly()
                     {

@@ -86,7 +86,8 @@ impl Cursor {
 
     /// Whether a further page is likely to cost less than fetching the candidates that it would rule out.
     fn is_worth_reading(&self, step: usize) -> bool {
-        // Ranges rule out nothing until they are read completely, so they are read in proportion to the candidates.
+        // A cursor over ranges rules out no row until it is read completely. So it reads further pages in proportion to
+        // the search steps taken since its last page.
         let until = if let Unread::Term(_) = self.unread { self.passed_at } else { step };
         until.saturating_sub(self.read_at) * ENTRIES_PER_ROW >= self.page_entries
     }

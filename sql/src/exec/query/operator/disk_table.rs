@@ -17,7 +17,7 @@ const BLOCK_BYTES: usize = 4 << 10;
 const INDEX_INTERVAL: usize = 16;
 
 pub(crate) struct DiskTable {
-    /// Each row is followed by its key and by the hash of that.
+    /// Each row is followed by its key and the key's hash.
     rows: Spool,
     index: Vec<i64>,
 }
