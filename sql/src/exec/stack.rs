@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use crate::parse::depth::with_statement_stack;
 
-/// Calls into an input of a plan with enough stack. Plans are as deep as their queries.
+/// Runs `step`, a call into a plan's input, and grows the stack first if needed. Plans nest as deeply as their queries.
 pub(super) fn with_stack<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }

@@ -111,7 +111,7 @@ pub(crate) async fn confirm_catalog(
         // COPY receives its data only once, so it cannot be retried with another catalog.
         Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(confirm_catalog_for_copy(plan, transaction)).await,
         Ok(plan) if !plan.shows_catalog => Ok(true),
-        // Errors, and answers about tables, must not come from an outdated catalog.
+        // A planning error, or a result that shows the catalog's contents, must not come from an outdated catalog.
         _ => transaction.catalog().is_current().await,
     }
 }
@@ -183,7 +183,7 @@ pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transacti
     }
 }
 
-/// Removes the values from a violated constraint's error, if they are of a table that the user may not read.
+/// Removes the column values from a constraint violation error if they come from a table that the user may not read.
 pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<&Rights>) {
     let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
     // A table that this catalog lacks was created by the user's own transaction.

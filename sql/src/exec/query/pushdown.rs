@@ -117,7 +117,7 @@ pub(crate) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>)
     pushdown_plan::encode(&parts, &mut fixed)
 }
 
-/// Whether rows may have to be put in order before they are decoded.
+/// Whether the replicas must return each row's key, so that the rows can be put in key order before they are decoded.
 fn is_keyed(access: &Access) -> bool {
     access.ordered || access.reverse
 }

@@ -147,8 +147,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Awaits the request of a built-in function. The request may hold a lock that others need, so the batcher awaits
-    /// it itself: a batched run is never suspended in the middle of one.
+    /// Awaits the request of a built-in function. The request may hold a lock that other runs need, so a batched run
+    /// must not be suspended during it. The batcher therefore awaits the request on the run's behalf.
     pub(super) fn wait(&mut self, wait: Wait) -> BoxFuture<'_, Result<Response, Error>> {
         match self {
             Reader::Direct(_) => wait,
@@ -416,7 +416,8 @@ impl RangeReader {
     }
 }
 
-/// Whether the transaction has written `key` since the write mark as of which it reads. False if no mark is in effect.
+/// Whether the transaction has written `key` since its read mark, the point after which its own writes are hidden from
+/// its reads. False if no mark is set.
 pub(crate) fn is_self_modified(transaction: &mut dyn Transaction, key: &bytes::Bytes) -> Result<bool, Error> {
     let marks = transaction.marks();
     marks.read_mark().map_or(Ok(false), |mark| marks.written_since(mark, key))

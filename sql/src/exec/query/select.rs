@@ -98,7 +98,7 @@ impl SelectStream {
             && matches!(&plan.source, Source::Table(access)
                 if matches!(access.path, Path::Range(_)) && access.as_of.is_none());
         let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, run, limit) };
-        // A table needs the limit to decide when to lock its rows.
+        // A table source gets the limit even if the plan does not stream, to decide when to lock its rows.
         let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
             source: SourceState::new(plan, run, limit, pushdown.as_ref())?,

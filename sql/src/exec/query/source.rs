@@ -146,7 +146,7 @@ impl SourceState {
         })
     }
 
-    /// The stream that a key filter [goes to](crate::physical::join_filter::Origin::Input).
+    /// The [input](crate::physical::join_filter::Origin::Input) to which a join's key filter is passed on, if any.
     pub(super) fn first_input(&mut self) -> Option<&mut SelectStream> {
         match self {
             SourceState::Subquery(stream) => Some(stream),
@@ -198,7 +198,8 @@ impl SourceState {
                 if *place == end {
                     return Ok(None);
                 }
-                // A row with calls is a batch of its own, and is evaluated only when it is needed.
+                // A row whose function calls must be awaited is a batch of its own, and is evaluated only when it is
+                // needed.
                 match rows[*place..end].iter().position(|row| row.iter().any(Expr::must_await)) {
                     Some(0) => {
                         *place += 1;

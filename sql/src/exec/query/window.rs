@@ -26,7 +26,7 @@ use crate::logical::relational::WindowCall;
 use crate::physical::operator::Window;
 use crate::value::{Row, Value, row_memory};
 
-/// The last pass, once the input has been read.
+/// The state of a window operator: its last pass, or `None` until the input has been read.
 #[derive(Default)]
 pub(crate) struct WindowState(Option<Box<Pass>>);
 

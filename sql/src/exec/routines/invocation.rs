@@ -27,7 +27,7 @@ pub(crate) struct Invocation<'a> {
     pub(super) transaction: &'a mut dyn Transaction,
     /// The routine's context. Its read point is that of the calling statement.
     pub(super) context: StatementContext,
-    /// The write mark as of which the transaction was reading when the routine was called.
+    /// The transaction's read mark when the routine was called. Reads do not see the transaction's writes after it.
     outer_mark: Option<WriteMark>,
     /// Whether the caller was read-only.
     pub(super) was_read_only: bool,
@@ -154,7 +154,7 @@ impl<'a> Invocation<'a> {
         self.check_limits()
     }
 
-    /// The write mark as of which the calling statement reads.
+    /// The write mark after which the transaction's writes are hidden from the calling statement.
     pub(super) fn caller_mark(&self) -> Option<WriteMark> {
         self.context.nesting.read_point.as_ref().and_then(|point| point.mark()).or(self.outer_mark)
     }
@@ -227,7 +227,7 @@ impl<'a> Invocation<'a> {
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);
         context.session_state.coordination.restore(subtransaction.coordination);
-        // Failed DDL may have moved the transaction to a newer catalog, or left its scope for temporary objects set.
+        // Failed DDL may have moved the transaction to a newer catalog, or left the session's `DdlScope` set.
         if !context.nesting.has_no_tables && !context.nesting.within_ddl {
             context.session_state.temporary.set_scope(Default::default());
             let catalog = self.transaction.catalog().read().await?;

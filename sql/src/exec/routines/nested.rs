@@ -29,8 +29,8 @@ use crate::storage::{DetachedReadView, TableAccess};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
-/// A loop prefetches this many bytes of its query's rows. If that is the whole result, the loop needs no write mark and
-/// keeps no table in use.
+/// A loop prefetches this many bytes of its query's rows. If that is the whole result, the query is finished: it needs
+/// no write mark to hide the loop's writes, and its tables no longer count as in use.
 const PREFETCH_BYTES: usize = 4 << 20;
 /// The row counts of a loop's first and later fetches if its query locks rows or has side effects, as in PostgreSQL.
 const FIRST_FETCH_ROWS: usize = 10;
@@ -47,7 +47,7 @@ pub(crate) struct NestedStatement {
 
 /// The result of a complete statement.
 pub(crate) struct Executed {
-    /// With a result type, each row is one converted value.
+    /// The result rows. If the caller gave a result type, each row is a single value, converted to that type.
     pub rows: Vec<Row>,
     /// The columns before that conversion; `None` if the statement returns no rows.
     pub columns: Option<Arc<[Column]>>,
@@ -159,7 +159,8 @@ impl Invocation<'_> {
             {
                 planned = Err(refusal);
             }
-            // After a COMMIT in a procedure, a statement cannot be retried when it meets DDL on a partition.
+            // Lock the partitions now instead of when a row reaches them: after a COMMIT in a procedure, the statement
+            // cannot be retried if it conflicts with DDL on a partition.
             if let Ok(plan) = &planned
                 && self.transaction.table_locks().involves_ddl()
                 && let Some(partitions) = plan.deferred_partitions()
@@ -173,8 +174,8 @@ impl Invocation<'_> {
         }
     }
 
-    /// Runs a statement. A query stops after `limit` rows, and a row change returns that many at most. With a limit of
-    /// zero a query runs to completion, and its rows are only counted.
+    /// Runs a statement. A query stops after `limit` rows, and DML returns at most that many. With a limit of zero a
+    /// query runs to completion, and its rows are only counted.
     pub(crate) async fn execute(
         &mut self,
         statement: &NestedStatement,

@@ -14,7 +14,7 @@ use crate::value::{Row, Value};
 
 /// A routine's body, compiled for the argument types and the result type of a call.
 struct Compiled {
-    /// Each with the text that its positions refer to.
+    /// The statements, each with the source text that its error positions refer to.
     statements: Vec<(NestedStatement, Arc<str>)>,
     /// `None` if it returns nothing.
     result: Option<ResultType>,

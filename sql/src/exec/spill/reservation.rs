@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::SpoolSpace;
 use crate::scratch::{MemoryLoan, Scratch};
 
-/// Memory is granted in steps of this size. The first step is granted however short memory is.
+/// Memory is granted in steps of this size. The first step is granted even if memory is scarce.
 const STEP_BYTES: usize = 256 << 10;
 
 /// The limits and the temporary space of the plan that an operator belongs to.

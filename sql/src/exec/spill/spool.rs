@@ -209,7 +209,7 @@ impl Spool {
         fits
     }
 
-    /// The rows in memory from `position` on, up to the next one on disk; `None` if that row is on disk.
+    /// The consecutive in-memory rows that start at `position`; `None` if the row at `position` is on disk.
     pub(crate) fn resident(&self, position: usize) -> Option<&[Row]> {
         if position < self.head.len() {
             return Some(&self.head[position..]);

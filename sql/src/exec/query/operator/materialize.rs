@@ -1,4 +1,4 @@
-//! Keeps the rows of an uncorrelated plan for all runs of a correlated one.
+//! Materializes an uncorrelated input of a correlated plan, so that all runs of that plan (one per outer row) share it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};

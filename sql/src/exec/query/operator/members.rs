@@ -101,7 +101,7 @@ impl Members {
         if self.overflow.is_none() && self.resident.others.len() <= UNHASHED_MAX {
             return self.test_each(tuples, places, results, operands, frame);
         }
-        // A test may read many rows, so equal tuples share one.
+        // Testing one tuple may read many rows, so each distinct tuple is tested only once.
         let mut first: HashMap<&Row, usize, RandomState> = HashMap::default();
         let distinct = places.iter().copied().filter(|place| *first.entry(&tuples[*place]).or_insert(*place) == *place);
         self.test_each(tuples, &Vec::from_iter(distinct), results, operands, frame)?;

@@ -35,8 +35,8 @@ impl State {
         }
     }
 
-    /// Reads the input unless its rows are already materialized, and leaves `Unstarted`. If the rows do not fit in
-    /// memory, returns those read so far.
+    /// Reads the input unless its rows are already materialized, and moves `self` out of the `Unstarted` state. If the
+    /// rows do not fit in memory, returns those read so far.
     async fn start(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         let kept = frame.materialized.entry(plan.id);
         let mut kept = kept.lock().await;

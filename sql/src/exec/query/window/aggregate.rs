@@ -50,7 +50,7 @@ impl FrameAggregate {
         FrameAggregate { before: Queue::new(function), after, cache, previous: None }
     }
 
-    /// The result for a frame, neither end of which may lie before that of the previous frame.
+    /// The aggregate's result for `frame`. The frame's start and end must not move backward between calls.
     pub(super) fn over(
         &mut self,
         frame: FrameRows,

@@ -146,7 +146,8 @@ impl Interpreter<'_, '_> {
                 let is_same = |fields: &[Field]| {
                     fields.iter().map(|it| (&it.name, &it.ty)).eq(columns.iter().map(|it| (&it.name, &it.ty)))
                 };
-                // Keeping the type makes it cheap to check the plans that use the record.
+                // Reuse the record's type if its fields are the same, so that checking the cached plans that use the
+                // record stays cheap.
                 let ty = match &self.state.shapes[*slot] {
                     Some(ty @ Type::Record(Some(fields))) if is_same(fields) => ty.clone(),
                     _ => Type::record(columns.iter().map(|it| Field::new(&it.name, it.ty.clone())).collect()),

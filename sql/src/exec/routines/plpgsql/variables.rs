@@ -1,4 +1,4 @@
-//! The values of a call's variables, and the views of them that SQL statements are planned with.
+//! The values of a call's variables, and the `Variables` implementations that expose them to SQL statements.
 
 use super::compile::Compiled;
 use crate::bind::variables::{NamedRelation, RoutineScope, Variables};
