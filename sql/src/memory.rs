@@ -163,7 +163,7 @@ impl MemoryDatabase {
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
     }
 
-    /// Leaves out a safeguard of concurrent DDL.
+    /// Disables a safeguard of concurrent DDL, for tests.
     pub fn inject(&self, fault: DdlFault) {
         self.state.lock().ddl_fault = Some(fault);
     }

@@ -5,10 +5,10 @@
 //! ```
 //!
 //! Transactions write their own [records](crate::storage::changes). Records are read in key order, and only from the
-//! snapshot of an epoch, because no record can later appear before an epoch. An LSN is a byte offset in that sequence,
-//! so every gateway computes the same LSNs. The *head* stores a recent end of the feed, from which LSNs are counted,
-//! and the *floor*, the position up to which records may be removed. The head and the slots are rows that are
-//! duplicated in every replica set.
+//! snapshot of an epoch, because no later commit can add a record that sorts before the records of that epoch. An LSN
+//! is a byte offset in that sequence, so every gateway computes the same LSNs. The *head* stores a recent end of the
+//! feed, from which LSNs are counted, and the *floor*, the position up to which records may be removed. The head and
+//! the slots are rows that are duplicated in every replica set.
 //!
 //! Invariants:
 //! - Changes are captured as long as a slot exists that is not lost (invalidated).

@@ -115,8 +115,9 @@ pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) ->
     Ok(Arc::new(estimates))
 }
 
-/// Caches a session's sample. Other sessions see it, so its values are left out unless the rows, the table's storage
-/// id and its column ids are committed. After a rollback, other tables and columns can get the same ids.
+/// Caches a session's sample. Other sessions see the cache, so column values are cached only if the sampled rows, the
+/// table's storage id and its column ids are all committed. The ids matter because other tables and columns can reuse
+/// them after a rollback.
 pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStatistics, origin: Origin) {
     let is_same = |other: &Arc<Table>| other.storage_id == table.storage_id && other.layout == table.layout;
     let is_committed = origin != Origin::Manual { uncommitted: true }

@@ -132,8 +132,8 @@ impl TemporaryStore {
     }
 }
 
-/// Copies the objects whose types `merged` has refreshed into the overlay. Rows may now get new enum labels, and must
-/// stay readable if another session drops the type.
+/// Updates the overlay's objects whose column types have a newer definition in `merged`. Temporary rows may now use the
+/// new enum labels, and must stay readable if another session drops the type.
 fn keep_refreshed_types(objects: &mut Overlay, merged: &Catalog) {
     for (id, old) in &objects.clone() {
         if let Some(new) = merged.object(*id)

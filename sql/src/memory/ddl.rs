@@ -18,7 +18,7 @@ use crate::storage::{CatalogAccess, Database as _, LockStrength, RowLock, curren
 pub enum DdlFault {
     /// No DDL lock is held, as if constant leader changes dropped them all. The catalog must still stay consistent.
     LocksAreLost,
-    /// Locks are lost, and edits are merged whatever else was committed.
+    /// No DDL lock is held, and edits are merged without a check for conflicts with concurrent commits.
     ConflictsAreIgnored,
     /// A table keeps its version when a relation with the same name appears in another schema.
     ShadowedTablesAreNotRenewed,

@@ -114,7 +114,8 @@ impl Feed {
 }
 
 /// The key ranges that no slot needs any more, in the replica set of `placement`, and the floor's LSN. Without
-/// `has_chunks`, records are not read. The floor is that of an epoch, so no rollback of the database can lower it.
+/// `has_chunks`, records are not read. The floor is read from an epoch's snapshot, so recovering the database to its
+/// last epoch cannot lower it.
 ///
 /// # Errors
 /// Fails if the epoch cannot be read.

@@ -20,8 +20,9 @@ const LEAD: u64 = 8;
 const OVERHEAD: u64 = 64;
 /// The transaction ids below this one have special meanings in PostgreSQL.
 const FIRST_XID: u32 = 3;
-/// More bytes than any database logs in a second. When a new history begins, the LSN jumps ahead by this much for each
-/// second since the old head was stored, so that no LSN is reused.
+/// More bytes than any database logs in a second. When the history id changes (rows were lost or replaced without
+/// change records), the LSN jumps ahead by this much for each second since the old head was stored, so that no LSN is
+/// reused.
 const BYTES_PER_SECOND_MAX: u64 = 256 << 20;
 /// [`read_records`] fetches no further page once it has read this many bytes.
 const READ_BYTES: usize = 2 << 20;
@@ -66,7 +67,7 @@ impl Position {
         }
     }
 
-    /// The position after the record that follows this one, except for the catalog version.
+    /// Advances this position past `record`, which must be the next record. The catalog version is not updated.
     pub(super) fn behind(self, record: &Record) -> Position {
         let (lsn, xid) = (self.lsn + record.size() + OVERHEAD, self.xid.checked_add(1).unwrap_or(FIRST_XID));
         Position { after: record.key, lsn, xid, ..self }
@@ -130,7 +131,7 @@ impl Feed {
         transaction.commit().await.map(|()| head.is_some_and(|head| head.floor.after <= position.after))
     }
 
-    /// The head of the present history. The first caller in a history stores it.
+    /// The head for the current history id. If the stored head is missing or has another id, stores a new one.
     pub(super) async fn head(&self) -> Result<Head, Error> {
         let (stored, history) = self.stored_head().await?;
         let now = self.timer.now().timestamp();

@@ -30,7 +30,7 @@ pub(super) enum Event {
 /// The record whose entries are being read.
 struct Open {
     record: Record,
-    /// The number of chunks read so far. The tail counts as the last.
+    /// The number of chunks read so far. `record.tail` counts as one more chunk, after the others.
     chunks_read: u32,
     unread: BytesMut,
     next: Lsn,
@@ -93,7 +93,7 @@ impl Reader {
         reader.validate(&*snapshot).await.map(|()| reader)
     }
 
-    /// Checks that the last read has missed no records that were removed.
+    /// Fails if records that the last read should have returned may have been removed.
     async fn validate(&self, snapshot: &dyn HistoricalSnapshot) -> Result<(), Error> {
         if self.feed.database.history().history_id(&snapshot.catalog())? != self.history {
             return Err(lost(&self.slot, SlotLoss::OtherHistory));

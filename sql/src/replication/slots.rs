@@ -251,8 +251,8 @@ impl Feed {
         }
     }
 
-    /// An uncommitted transaction that has set or cleared the capture flags; `None` if they are as wanted. Like other
-    /// DDL, it waits for the open writers.
+    /// Sets the tables' change capture flags to `is_on` in a new transaction, and returns it uncommitted; `None` if no
+    /// flag has to change. Like other DDL, the transaction waits for open writers.
     pub(super) async fn set_capture(&self, is_on: bool) -> Result<Option<Box<dyn Transaction>>, Error> {
         let mut transaction = self.begin()?;
         let Some(new) = locked_catalog(&mut *transaction, &[]).await?.with_capture(is_on) else { return Ok(None) };

@@ -1,8 +1,8 @@
 //! When a gateway samples which table in the background. The caller supplies the time.
 //!
-//! A table is sampled again when it is in use, the database has been written, and its interval has passed. The interval
-//! grows with the table, since a large table takes long to double, and with samples that found no change. A bulk write
-//! shortens the interval.
+//! A table is sampled again when it is in use, the database has been written, and its interval has passed. Larger
+//! tables have longer intervals, because they take longer to double in size. Each sample that finds no change also
+//! lengthens the interval. A bulk write shortens the interval.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -4,7 +4,8 @@
 //! reserves, so they are rarely written. The bound in a set that is down stays valid until half of the headroom has
 //! been drawn.
 //!
-//! Within an epoch a bound only advances. `setval` and CYCLE begin a new epoch, whose bound replaces all earlier ones.
+//! A counter has its own epoch number, unrelated to database epochs. Within one such epoch a bound only advances.
+//! `setval` and CYCLE begin a new epoch, whose bound replaces all earlier ones.
 
 use quorate_levels::Feature;
 
@@ -39,7 +40,8 @@ impl Bound {
         Bound { epoch: (stored >> 64) as u64, value: (stored as u64 ^ order_mask(steps)) as i64 }
     }
 
-    /// Whether the sequence's range has been narrowed to end before this bound, which then proves nothing.
+    /// Whether the sequence's range has been narrowed to end before this bound, which makes the bound unusable for a
+    /// repair.
     pub(crate) fn is_past_the_end(self, steps: SequenceParams) -> bool {
         if steps.increment > 0 { self.value > steps.max } else { self.value < steps.min }
     }

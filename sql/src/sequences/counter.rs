@@ -16,13 +16,13 @@ use crate::storage::{
     current_catalog, with_retries,
 };
 
-/// A range that is used up within this time is followed by one twice as large, and any other by a single value. At an
-/// interactive pace, values are therefore in order across all gateways.
+/// If a range is used up within this time, the next one is twice as large. Otherwise the next one has a single value.
+/// At an interactive pace, values are therefore in order across all gateways.
 const GROWTH_WINDOW: Duration = Duration::from_millis(500);
 pub(super) const RANGE_MAX: i64 = 1 << 14;
 /// The minimum size of a range at durability 0, where each range costs an epoch.
 const RELAXED_RANGE_MIN: i64 = 1 << 12;
-/// A gateway reserves at most one in this many of the remaining values, so that the others do not run out while it has
+/// A gateway reserves at most `1 / SHARE` of the remaining values, so that other gateways do not run out while it has
 /// plenty.
 const SHARE: i128 = 256;
 
@@ -215,7 +215,8 @@ pub fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
 }
 
 /// Repairs a counter that was lost, or has lost its last writes: invalidates the ranges of all gateways, and continues
-/// after the position `taken`. Values that open transactions hold are in no column yet, so one range is skipped.
+/// after the position `taken`. Skips one more range, because open transactions may have drawn values that are not
+/// stored in any table yet.
 pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken: Option<Bound>) -> Result<(), Error> {
     let SequenceParams { increment, min, max, .. } = sequence.params;
     with_retries(|| async {

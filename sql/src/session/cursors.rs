@@ -41,7 +41,7 @@ pub(super) struct Cursor {
     failed: bool,
     /// Its query has a locking clause.
     locks: bool,
-    /// Reserves the cursor's name against routines, and shares its position with WHERE CURRENT OF.
+    /// Keeps routines from opening a cursor with the same name, and holds the position that WHERE CURRENT OF reads.
     shared: Arc<DeclaredCursor>,
 }
 

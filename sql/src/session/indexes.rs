@@ -204,8 +204,8 @@ impl Session {
     }
 }
 
-/// The error of a statement whose build is committed and unfinished. The cause's own code would tell the client that
-/// nothing happened, so that code is kept only if the error ends the session.
+/// The error for a statement that has committed the start of a build but could not finish it. The SQLSTATE of `cause`
+/// would imply that nothing happened, so it is replaced by 40003 unless the error ends the session.
 fn unfinished_build_error(cause: Error) -> Error {
     let error = match cause.code.class() {
         "57" | "08" if cause.ends_transaction() => cause,
@@ -220,8 +220,8 @@ fn unfinished_build_error(cause: Error) -> Error {
     )
 }
 
-/// Writes the index entries of all rows. A resuming builder passes the progress that it has `last_seen`, and returns
-/// `false` if another session changes it: concurrent builders only slow each other down.
+/// Writes the index entries of all rows. A session that resumes a build passes the stored progress as `last_seen`. If
+/// another session then changes that progress, returns `false`, because concurrent builders only slow each other down.
 async fn backfill(
     mut build: Build,
     mut last_seen: Option<Build>,

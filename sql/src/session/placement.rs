@@ -1,7 +1,8 @@
 //! Runs the placement advisor, and follows its advice in a database with `PLACEMENT auto`.
 //!
-//! Time is divided into periods. A table moves only if the database was busy in two successive ones, and the advisor
-//! has proposed the same changes for its group after both. The state is in memory: another instance starts afresh.
+//! Time is divided into periods. A table moves only if the database was busy in two successive periods, and after both
+//! the advisor proposed the same changes for the table's group (the tables that move together). The state is in memory:
+//! another instance starts afresh.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -20,8 +21,8 @@ use crate::table_statistics::TableStatistics;
 
 /// A table is not moved again for this long, so that a changing workload cannot keep it moving.
 const MOVE_COOLDOWN: Duration = Duration::from_hours(24);
-/// An automatic move stops waiting for locks after this long. It has then blocked writers for at most half of that at a
-/// time, and a user's DDL, which needs the same DDL lock, for less than a second.
+/// An automatic move stops waiting for locks after this long. The move thus blocks writers for at most half of this
+/// timeout at a time. It blocks a user's DDL, which needs the same DDL lock, for less than a second.
 pub(super) const MOVE_LOCK_TIMEOUT: Duration = Duration::from_millis(900);
 /// A move needs this multiple of its table's size as free disk space.
 const SPACE_FACTOR: i64 = 2;
@@ -67,7 +68,7 @@ impl PlacementReviews {
         is_busy
     }
 
-    /// The changes of the groups whose advice is that of the previous period.
+    /// Returns the advice for each group whose changes were all proposed after the previous period too.
     fn confirmed(&mut self, advice: &[PlacementAdvice]) -> Vec<PlacementAdvice> {
         // Compare the statements without their HOME slot, because sampling noise decides which of several idle replica
         // sets is proposed.

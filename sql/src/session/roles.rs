@@ -44,7 +44,7 @@ impl Session {
         Ok(rights.is_superuser)
     }
 
-    /// Takes the values out of a violated constraint's error, if they are of a table that the user may not read.
+    /// Removes the row values from a constraint violation error if the user may not read their table.
     pub fn redact_error(&self, error: &mut Error) {
         redact_error(error, &self.cached_catalog(), self.identity.last_rights().as_deref());
     }

@@ -372,7 +372,8 @@ impl Session {
     }
 
     /// The characteristics that AND CHAIN passes on. As in PostgreSQL, a rollback first undoes what was set after a
-    /// savepoint, and an error without a savepoint has undone what BEGIN and SET TRANSACTION set.
+    /// savepoint, and in a failed block without a savepoint, the modes from BEGIN and SET TRANSACTION are already
+    /// undone.
     fn modes_to_chain(&self, commits: bool) -> TransactionModes {
         match self.savepoints.first() {
             None if self.block == Block::Failed => self.chained_modes,

@@ -327,8 +327,8 @@ impl CatalogAccess for TemporaryTransaction {
 
 #[async_trait]
 impl RowLocks for TemporaryTransaction {
-    /// Ignores the second list of keys, which it is optional to lock early. [`Transaction::get`] filters the temporary
-    /// keys.
+    /// Ignores the second list of keys (`next`), because locking those early is only an optimization.
+    /// [`Transaction::get`] filters the temporary keys.
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], _: &[(Placement, Bytes)]) -> Result<(), Error> {
         self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
     }
