@@ -148,7 +148,7 @@ SEEDS ?= 1000
 FIRST ?= 1
 .PHONY: simulate
 simulate: build
-	QUORATE_RUNS=$(RUNS) QUORATE_FIRST=$(FIRST) cargo test $(CARGO_SCOPE) --lib -- sim::random_grids sim::moves::nothing
+	QUORATE_RUNS=$(RUNS) QUORATE_FIRST=$(FIRST) cargo test --release $(RELEASE_UNIT_TESTS) -- sim::random_grids sim::moves::nothing
 	"$(BIN)/quorate-simulate" sweep --first $(FIRST) --seeds $(SEEDS)
 
 .PHONY: soak
