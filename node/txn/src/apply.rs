@@ -1,8 +1,8 @@
 //! Applies the commands of the log to an element's store, identically on every replica and at every replay.
 //!
 //! Nothing here reads a clock, draws a random number or depends on the order of a hash map. A call collects its changes
-//! in one batch, which includes the new log position. A command that must find earlier changes in the store writes the
-//! batch early, with the position of the last complete command.
+//! in one batch, which includes the new log position. If a command must read earlier changes from the store, the batch
+//! is written early, with the position of the last complete command.
 //!
 //! Any error is a [`FatalError`]: the replica can no longer be trusted, and its process must end.
 
@@ -62,12 +62,12 @@ pub enum FatalError {
     Invariant {
         /// The entry.
         index: LogIndex,
-        /// What is wrong.
+        /// A description of the violation.
         what: String,
     },
 }
 
-/// What an applied command changed, for the indexes in memory.
+/// A change that an applied command has made, which the in-memory indexes must follow.
 #[derive(Debug)]
 pub(crate) enum Effect {
     /// A command with this timestamp was applied, so earlier proposals of the same leader are no longer in flight.
@@ -90,9 +90,8 @@ pub(crate) enum Effect {
     Staged,
     /// Watermarks, incarnations, set replacements, released outcomes or the feature level have changed.
     Thresholds,
-    /// The ledger of epochs has changed.
     LedgerChanged,
-    /// A chunk of the backlog with this many writes was processed.
+    /// This many writes of the backlog (staged writes whose transaction has ended) were installed or dropped.
     Installed(usize),
     /// The rows of these ranges are gone.
     Discarded(Vec<Range<Bytes>>),
@@ -193,7 +192,6 @@ impl<'a> Applier<'a> {
         Ok(replies)
     }
 
-    /// Writes the batch, and publishes its effects.
     fn write_batch(&mut self, publish: Publish<'_>) -> Result<(), FatalError> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.put_position(self.replicated);
@@ -296,9 +294,9 @@ impl<'a> Applier<'a> {
     }
 
     fn prepare(&mut self, txn: TxnId, record: PrepareRecord, publish: Publish<'_>) -> Result<ApplyResult, FatalError> {
-        let again = self.faults.replace_first_prepare && self.replicated.prepared.contains_key(&txn);
+        let replaces_first = self.faults.replace_first_prepare && self.replicated.prepared.contains_key(&txn);
         if let Some(recorded) = self.recorded_result(txn)?
-            && !again
+            && !replaces_first
         {
             return Ok(recorded);
         }
@@ -546,8 +544,8 @@ impl<'a> Applier<'a> {
     }
 
     fn is_abandoned(&self, txn: TxnId) -> bool {
-        let over = self.replicated.is_forgotten(txn) || self.replicated.is_gateway_dead(txn.gateway());
-        over && !self.replicated.prepared.contains_key(&txn)
+        let is_finished = self.replicated.is_forgotten(txn) || self.replicated.is_gateway_dead(txn.gateway());
+        is_finished && !self.replicated.prepared.contains_key(&txn)
     }
 
     /// Installs the writes of one transaction, and returns their keys.

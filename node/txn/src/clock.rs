@@ -117,7 +117,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock over a source of time.
+    /// A clock that takes its physical readings from `time`.
     pub fn new(time: Arc<dyn TimeSource>) -> Self {
         Clock { last: AtomicU64::new(0), time }
     }

@@ -5,7 +5,6 @@ use bytes::{Buf as _, Bytes};
 
 use crate::clock::Timestamp;
 
-/// The input does not follow its format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the encoding is damaged or of another version")]
 pub(crate) struct DecodeError;
@@ -19,13 +18,11 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends a byte string.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// Appends an optional byte string.
 pub(crate) fn put_option(out: &mut Vec<u8>, bytes: Option<&Bytes>) {
     match bytes {
         None => out.push(0),
@@ -41,7 +38,7 @@ pub(crate) fn put_timestamp(out: &mut Vec<u8>, at: Timestamp) {
     out.extend_from_slice(&at.0.to_be_bytes());
 }
 
-/// Reads what the functions above have written, front to back.
+/// Decodes the output of the `put_*` functions, front to back.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader {
     rest: Bytes,
@@ -56,7 +53,6 @@ impl Reader {
         self.rest.is_empty()
     }
 
-    /// The input that has not been read yet.
     pub(crate) fn rest(self) -> Bytes {
         self.rest
     }

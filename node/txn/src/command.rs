@@ -17,7 +17,6 @@ use crate::store::record::{self, LoggedWrite, PrepareRecord};
 /// Version of the encoding; the first byte of every command.
 const COMMAND_VERSION: u8 = 1;
 
-/// A command with its term and timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedCommand {
     pub(crate) term: Term,
@@ -28,28 +27,52 @@ pub(crate) struct LoggedCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
     /// A validated single-set transaction. It commits at the command's timestamp.
-    Commit { txn: TxnId, writes: Vec<LoggedWrite> },
+    Commit {
+        txn: TxnId,
+        writes: Vec<LoggedWrite>,
+    },
     /// This set's validated part of a transaction. The record has the command's timestamp.
-    Prepare { txn: TxnId, record: PrepareRecord },
+    Prepare {
+        txn: TxnId,
+        record: PrepareRecord,
+    },
     /// A batch of a large transaction's writes.
-    Stage { txn: TxnId, batch: u32, writes: Vec<LoggedWrite> },
-    /// The outcome of a transaction.
-    Resolve { txn: TxnId, outcome: Outcome },
+    Stage {
+        txn: TxnId,
+        batch: u32,
+        writes: Vec<LoggedWrite>,
+    },
+    Resolve {
+        txn: TxnId,
+        outcome: Outcome,
+    },
     /// Abort the transaction unless it is prepared or ended.
-    Refuse { txn: TxnId },
+    Refuse {
+        txn: TxnId,
+    },
     /// Raises thresholds. With no threshold to raise, the command is a no-op.
     Maintenance(Maintenance),
     /// Hash the rows at this position.
-    Checkpoint { nonce: u64 },
+    Checkpoint {
+        nonce: u64,
+    },
     /// Commands after this one are applied at this feature level, unless it was reached already.
-    RaiseLevel { level: u32 },
+    RaiseLevel {
+        level: u32,
+    },
     /// The full list of ended (removed or lost) replica sets. Ignored unless it is longer than the stored list.
     ReplaceSets(Vec<SetReplacement>),
     /// The outcome of a transaction that has lost a participant. Ignored unless the stored list of ended sets still has
     /// `replacement_count` entries, as it had when the outcome was decided.
-    ResolveOrphan { txn: TxnId, replacement_count: usize, outcome: Outcome },
+    ResolveOrphan {
+        txn: TxnId,
+        replacement_count: usize,
+        outcome: Outcome,
+    },
     /// The outcomes of commits at or below this timestamp need not be kept for lagging replicas.
-    ReleaseOutcomes { up_to: Timestamp },
+    ReleaseOutcomes {
+        up_to: Timestamp,
+    },
     /// Marks a global snapshot that is to become an epoch.
     MarkEpoch(Epoch),
     /// Records that all sets of the epoch have marked it.
@@ -57,19 +80,24 @@ pub(crate) enum Command {
     /// Sets or replaces the [`Hold`] with this id, which keeps epochs readable.
     HoldEpochs(u64, Hold),
     /// Installs or drops at most `writes` of the transaction's staged writes in the backlog.
-    Install { txn: TxnId, writes: u32 },
+    Install {
+        txn: TxnId,
+        writes: u32,
+    },
     /// Removes the rows of these ranges, unless a timestamp before `since` can still be read.
-    Discard { since: Timestamp, ranges: Vec<Range<Bytes>> },
+    Discard {
+        since: Timestamp,
+        ranges: Vec<Range<Bytes>>,
+    },
 }
 
 /// Thresholds to raise. A threshold that is already higher stays unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Maintenance {
-    /// The highest timestamp that a leader may give to a reader as a safe snapshot.
+    /// The highest snapshot that a leader may issue. A new leader starts above it (rule 4, timestamp horizon).
     pub(crate) horizon: Timestamp,
     /// The lowest timestamp that can be read.
     pub(crate) gc_threshold: Timestamp,
-    /// Low watermarks of gateways.
     pub(crate) watermarks: Vec<(GatewayId, TxnId)>,
     /// Running gateway processes. Lower incarnations of the same instances have ended.
     pub(crate) incarnations: Vec<GatewayId>,
@@ -225,7 +253,6 @@ fn read_postcard<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, DecodeEr
 pub(crate) enum ApplyResult {
     /// The command had no effect: its entry belongs to another term, or was applied before a restart.
     Ignored,
-    /// Done.
     Done,
     /// The transaction's outcome, recorded by this command or an earlier one.
     Ended(Outcome),

@@ -1,4 +1,4 @@
-//! Failpoints: places where a test can crash the process, fail or pause a step, or disable a protocol rule.
+//! Failpoints: points where a test can crash the process, fail or pause a step, or disable a protocol rule.
 //!
 //! They are compiled into the binary and do nothing unless armed at start (`quorate start --failpoint NAME=ACTION`).
 //! Crash points lie between the steps of a commit, at the gateway and at a participant's leader. Fail points simulate
@@ -54,7 +54,6 @@ pub const RULE_POINTS: &[&str] = &[
     "rule.explicit_locks",
 ];
 
-/// What an armed point does.
 #[derive(Debug)]
 enum Action {
     Exit,
@@ -83,15 +82,16 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
             ("hold", PAUSE_POINTS),
             ("break", RULE_POINTS),
         ];
-        let can: Vec<&str> = kinds.iter().filter(|(_, points)| points.contains(&name)).map(|(can, _)| *can).collect();
+        let supported: Vec<&str> =
+            kinds.iter().filter(|(_, points)| points.contains(&name)).map(|(supported, _)| *supported).collect();
         let action = match action {
-            _ if can.is_empty() => {
+            _ if supported.is_empty() => {
                 let names: BTreeSet<&str> = kinds.iter().flat_map(|(_, points)| *points).copied().collect();
                 let names: Vec<&str> = names.into_iter().collect();
                 return Err(format!("there is no failpoint {name}; there are {}", names.join(", ")));
             }
-            _ if !can.contains(&action) => {
-                return Err(format!("failpoint {name} cannot {action}; it can {}", can.join(" or ")));
+            _ if !supported.contains(&action) => {
+                return Err(format!("failpoint {name} cannot {action}; it can {}", supported.join(" or ")));
             }
             "exit" => Action::Exit,
             "panic" => Action::Panic,
@@ -161,11 +161,11 @@ mod tests {
 
     #[test]
     fn unknown_failpoints_and_actions_are_reported() {
-        let say = |spec: &str| arm(&[spec.to_owned()]).expect_err("it is wrong");
-        assert!(say("gateway.nowhere=exit").contains("gateway.nowhere"));
-        assert!(say("gateway.before_prepare=sleep").contains("it can exit or panic"));
-        assert!(say("element.close=exit").contains("it can fail or hold"));
-        assert!(say("element.open=hold").contains("it can fail"));
-        assert!(say("gateway.before_prepare").contains("NAME=ACTION"));
+        let error_of = |spec: &str| arm(&[spec.to_owned()]).expect_err("it is wrong");
+        assert!(error_of("gateway.nowhere=exit").contains("gateway.nowhere"));
+        assert!(error_of("gateway.before_prepare=sleep").contains("it can exit or panic"));
+        assert!(error_of("element.close=exit").contains("it can fail or hold"));
+        assert!(error_of("element.open=hold").contains("it can fail"));
+        assert!(error_of("gateway.before_prepare").contains("NAME=ACTION"));
     }
 }

@@ -32,8 +32,8 @@ pub trait ReplicaLog: Send + Sync {
     /// of messages.
     async fn check_quorum(&self, term: Term) -> bool;
 
-    /// Whether the voucher's vote and this element's own form a quorum for `term`. If so, this element led when the
-    /// voucher was read. Sends no message.
+    /// Whether the sender's Raft vote and this element's own form a quorum for `term`. If so, this element was the
+    /// leader when the sender read its vote. Sends no message.
     fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool;
 
     /// Whether a lease shows that this element leads in `term` now (rule 27, local snapshots and read leases).
@@ -43,7 +43,7 @@ pub trait ReplicaLog: Send + Sync {
     }
 }
 
-/// Why a proposal has no reply.
+/// The reason why a proposal has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// The command may have been applied, or may still be.
@@ -130,7 +130,7 @@ pub trait SetRouter: Send + Sync {
         Vec::new()
     }
 
-    /// The vote that this instance's own element of a set holds now, if it has one.
+    /// The current Raft vote of this instance's own element of a set, if any.
     fn voucher(&self, set: SetId) -> Option<Voucher> {
         let _ = set;
         None
@@ -153,7 +153,7 @@ pub trait SetRouter: Send + Sync {
         None
     }
 
-    /// The instance that should scan `[start, end)` of a set in place of this instance's own element, if the range is
+    /// The instance that should scan `[start, end)` of a set instead of this instance's own element, if the range is
     /// large enough to be worth scanning remotely.
     fn scan_instance(&self, set: SetId, start: &[u8], end: &[u8]) -> Option<u32> {
         let _ = (set, start, end);
@@ -254,7 +254,7 @@ impl PushdownEngine for NoPushdown {
     }
 }
 
-/// Why a call has no response.
+/// The reason why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The request was certainly not sent, so it can be retried.

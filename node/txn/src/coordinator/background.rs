@@ -75,15 +75,13 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
                 return;
             }
             (Ok(Ok(Reply::Done)), Notification::Unlock) => return,
-            // The transaction is below the watermark, or its gateway counts as dead, so there is nothing left to
-            // deliver.
+            // The transaction is below the watermark, or its gateway counts as dead, so nothing is left to deliver.
             (Ok(Err(Failure::Refused(_))), _) => return,
             (Ok(Ok(other)), _) => {
                 tracing::error!(set = link.set, ?txn, ?other, "unexpected answer to an outcome");
             }
             (Err(_), _) if shared.has_set_ended(link.set) => return,
-            // Many messages pile up while a set is down. Only one of them probes for the leader, and the others wait
-            // for it.
+            // Messages pile up while a set is down. Only one probes for the leader, and the others wait for it.
             (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if probe_guard.is_none() => {
                 match link.leader_probe.try_lock() {
                     Ok(guard) => probe_guard = Some(guard),
@@ -104,26 +102,26 @@ pub(crate) async fn run_heartbeats_and_recovery(
     let mut work: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut ticker = tokio::time::interval(shared.config.heartbeat);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut all_at, mut is_idle) = (Instant::now(), false);
+    let (mut next_idle_heartbeat, mut is_idle) = (Instant::now(), false);
     loop {
         tokio::select! {
             biased;
             Some(()) = work.next(), if !work.is_empty() => {}
-            Some(found) = in_doubt.recv() => work.push(Box::pin(resolve(Arc::clone(&shared), found))),
+            Some(doubtful) = in_doubt.recv() => work.push(Box::pin(resolve(Arc::clone(&shared), doubtful))),
             now = ticker.tick() => {
-                let all = now >= all_at;
-                if all {
-                    all_at = (shared.config.next_idle_heartbeat)(now, shared.config.heartbeat_idle);
+                let is_due_for_all = now >= next_idle_heartbeat;
+                if is_due_for_all {
+                    next_idle_heartbeat = (shared.config.next_idle_heartbeat)(now, shared.config.heartbeat_idle);
                 }
                 let ended = shared.router.set_replacements();
                 for link in shared.links().into_iter().filter(|link| !any_ended(&ended, &[link.set])) {
-                    if (all || link.has_lock_holders()) && !link.heartbeat_in_flight.swap(true, std::sync::atomic::Ordering::AcqRel) {
+                    if (is_due_for_all || link.has_lock_holders()) && !link.heartbeat_in_flight.swap(true, std::sync::atomic::Ordering::AcqRel) {
                         work.push(Box::pin(send_heartbeat(Arc::clone(&shared), link)));
                     }
                 }
                 is_idle = !shared.links().iter().any(|link| link.has_lock_holders());
                 if is_idle {
-                    ticker.reset_at(all_at);
+                    ticker.reset_at(next_idle_heartbeat);
                 }
             }
             () = shared.first_lock_holder.notified(), if is_idle => {
@@ -140,15 +138,15 @@ async fn send_heartbeat(shared: Arc<CoordinatorState>, link: Arc<SetLink>) {
     link.heartbeat_in_flight.store(false, std::sync::atomic::Ordering::Release);
 }
 
-async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
-    let links: Vec<_> = found.participants.iter().map(|set| shared.link(*set)).collect();
-    let txn = found.txn.txn();
+async fn resolve(shared: Arc<CoordinatorState>, doubtful: InDoubt) {
+    let links: Vec<_> = doubtful.participants.iter().map(|set| shared.link(*set)).collect();
+    let txn = doubtful.txn.txn();
     let resolved = query_outcome(&shared, txn, &links, vec![None; links.len()], None).await;
     match resolved {
         Ok(Some(outcome)) => {
             tracing::info!(?txn, ?outcome, "resolved a transaction in doubt");
             for link in &links {
-                link.notify(Notification::Outcome(outcome), &found.txn);
+                link.notify(Notification::Outcome(outcome), &doubtful.txn);
             }
         }
         // Either all participants have forgotten the outcome, or one was removed or lost. Hold the watermark back until
@@ -165,10 +163,9 @@ async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
     }
 }
 
-/// Determines a transaction's outcome by asking its participants. A participant that has no record of the transaction
-/// refuses it permanently (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` has the prepare
-/// timestamps that are already known. Returns `Ok(None)` if the outcome was forgotten, a participant has ended, or
-/// `until` has passed.
+/// Queries the participants for the outcome. A participant that has no record of the transaction refuses it permanently
+/// (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` has the known prepare timestamps. Returns
+/// `Ok(None)` if the outcome was forgotten, a participant has ended, or `until` has passed.
 pub(crate) async fn query_outcome(
     shared: &CoordinatorState,
     txn: TxnId,

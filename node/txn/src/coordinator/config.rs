@@ -63,8 +63,7 @@ pub struct InjectedFaults {
     pub early_ack: bool,
     /// Advance the snapshot past uncertain versions without validating earlier reads (rule 3, uncertainty interval).
     pub advance_unvalidated: bool,
-    /// Take the highest of the sets' timestamps as a global snapshot without freezing them (rule 17, global read
-    /// snapshots).
+    /// Take a global snapshot without freezing the sets (rule 17, global read snapshots).
     pub skip_freeze: bool,
     /// In a partial snapshot, freeze only the sets that are read (rule 17, global read snapshots).
     pub skip_participant_freeze: bool,
@@ -82,7 +81,7 @@ pub struct InjectedFaults {
     pub skip_locked_validation: bool,
     /// Never find a deadlock (rule 13, bounded waiting).
     pub ignore_deadlocks: bool,
-    /// Forget that a key was read once it is staged, without validating it then (rule 26, validation of staged keys).
+    /// Drop a staged key from the read set without validating it (rule 26, validation of staged keys).
     pub skip_staged_validation: bool,
     /// Keep the results of a batch's other sets when one set advances the snapshot (rule 3, uncertainty interval).
     pub keep_stale_batch: bool,

@@ -1,9 +1,8 @@
 //! The gateway's side of epochs (rule 20): creating, finding, holding and comparing them.
 //!
 //! An epoch is a global snapshot that every set has *marked* in its log. A majority of each set has then synced
-//! everything below it, and keeps it readable. The gateway then tells the sets that the epoch is *complete*. Any
-//! gateway may create one at any time, and may die halfway. A mark that is never completed only leaves a gap in the
-//! numbers.
+//! everything below it, and keeps it readable. The gateway then records the epoch as *complete* in the sets. Any
+//! gateway may create one at any time. If it dies halfway, that only leaves a gap in the epoch numbers.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use crate::protocol::{
 };
 
 /// The most attempts to mark one snapshot as an epoch. Each attempt uses a higher epoch number.
-const NUMBERS_MAX: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 impl Coordinator {
     async fn epoch_request(&self, set: SetId, operation: EpochOperation) -> Result<EpochReply, TxnError> {
@@ -53,20 +52,21 @@ impl Coordinator {
         Ok(self.epoch_request_all(sets, &EpochOperation::Status).await?.1)
     }
 
-    /// Makes an epoch of the global snapshot that `reader` has taken of `sets`. `marked` is the highest epoch number
-    /// known to be in use. Returns `None` if an epoch with a later snapshot was marked first.
+    /// Makes an epoch of the global snapshot that `reader` has taken of `sets`. `last_number` is the highest epoch
+    /// number known to be in use. Returns `None` if an epoch with a later snapshot was marked first.
     pub async fn make_epoch(
         &self,
         reader: &Transaction,
         sets: &[SetId],
-        mut marked: u64,
+        mut last_number: u64,
     ) -> Result<Option<Epoch>, TxnError> {
         let at = reader.global_snapshot_at().ok_or_else(|| TxnError::Fatal("an epoch is made of a cut".into()))?;
         let time_ms = self.shared.clock.time().physical_ms();
-        for _ in 0..NUMBERS_MAX {
-            let epoch = Epoch { number: marked + 1, at, time_ms, sets: sets.to_vec() };
-            let marking = if self.shared.config.faults.mark_first_set_only { &sets[..1] } else { sets };
-            let (accepted, statuses) = self.epoch_request_all(marking, &EpochOperation::Mark(epoch.clone())).await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let epoch = Epoch { number: last_number + 1, at, time_ms, sets: sets.to_vec() };
+            let sets_to_mark = if self.shared.config.faults.mark_first_set_only { &sets[..1] } else { sets };
+            let (accepted, statuses) =
+                self.epoch_request_all(sets_to_mark, &EpochOperation::Mark(epoch.clone())).await?;
             if accepted {
                 self.epoch_request_all(sets, &EpochOperation::Complete(epoch.clone())).await?;
                 return Ok(Some(epoch));
@@ -74,13 +74,13 @@ impl Coordinator {
             if statuses.iter().any(|status| status.pinned.last().is_some_and(|last| *last >= at)) {
                 break;
             }
-            marked = statuses.iter().map(|status| status.last_marked).fold(marked + 1, u64::max);
+            last_number = statuses.iter().map(|status| status.last_marked).fold(last_number + 1, u64::max);
         }
         Ok(None)
     }
 
-    /// The complete epochs that a set can be read at, the newest first. The set knows every epoch that was created
-    /// while it was in the database.
+    /// The complete epochs that a set can be read at, the newest first. A set has every epoch that was created since it
+    /// joined the database.
     pub async fn find_epochs(&self, set: SetId, selector: EpochSelector) -> Result<Vec<Epoch>, TxnError> {
         match self.epoch_request(set, EpochOperation::Find(selector)).await? {
             EpochReply::Found(epochs) => Ok(epochs),
@@ -88,17 +88,20 @@ impl Coordinator {
         }
     }
 
-    /// Keeps epochs readable in `sets` for at least `time`, replacing the earlier hold with this name. `tracks_changes`
+    /// Keeps epochs readable in `sets` for at least `time`, replacing the earlier hold with this id. `tracks_changes`
     /// is as in [`Hold`]. Returns `false` if one of the epochs is no longer readable in some set.
     pub async fn hold_epochs(
         &self,
         sets: &[SetId],
-        name: u64,
+        hold_id: u64,
         epochs: Vec<Timestamp>,
         (time, tracks_changes): (Duration, bool),
     ) -> Result<bool, TxnError> {
         let until = epochs.iter().copied().fold(self.shared.clock.now(), Timestamp::max).plus(time);
-        Ok(self.epoch_request_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, tracks_changes })).await?.0)
+        Ok(self
+            .epoch_request_all(sets, &EpochOperation::Hold(hold_id, Hold { epochs, until, tracks_changes }))
+            .await?
+            .0)
     }
 
     /// Returns the first page of the rows in a range that differ between the epochs `since` and `at`. Without `since`,

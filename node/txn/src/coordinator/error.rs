@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::protocol::{Refusal, SetId, TxnId};
 
-/// Why a transaction must be retried.
+/// The reason why a transaction must be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryCause {
     /// Data that the transaction read has changed, or is about to change.
@@ -19,17 +19,17 @@ pub enum RetryCause {
     Lock,
     /// It was the youngest transaction in a deadlock.
     Deadlock,
-    /// A row that it locks is newer than its read view.
+    /// A row that it locks has changed since the snapshot of its read view.
     Newer,
     /// The leader changed, or a participant timed out and aborted it.
     LeaderChanged,
     /// An explicit lock was lost, or may have been, so another transaction may have held it.
     LockLost,
-    /// A batch of staged writes was lost, or may have been.
+    /// An earlier failure, such as a lost batch of staged writes, allows only a rollback.
     Doomed,
 }
 
-/// How an operation of a transaction failed.
+/// The error of a transaction's operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TxnError {
     /// 40001: the transaction has not committed, and may be retried at once.
@@ -62,7 +62,7 @@ pub enum TxnError {
         /// The set.
         set: SetId,
     },
-    /// 40003: the transaction may or may not have committed, and no reachable set can tell.
+    /// 40003: the transaction may or may not have committed, and no reachable set has its outcome.
     #[error("outcome of transaction {txn:?} is unknown")]
     Unknown {
         /// The transaction, for `txid_status`.
@@ -83,7 +83,6 @@ pub enum TxnError {
 }
 
 impl TxnError {
-    /// A conflict without details.
     pub(crate) fn conflict() -> Self {
         TxnError::Retry { cause: RetryCause::Conflict, key: None, with: None }
     }
@@ -101,7 +100,6 @@ impl TxnError {
         }
     }
 
-    /// The error for a refusal of the transaction `txn`.
     pub(crate) fn refused(refusal: Refusal, txn: Option<TxnId>) -> Self {
         match refusal {
             Refusal::Conflict { key, with } => TxnError::Retry { cause: RetryCause::Conflict, key, with },

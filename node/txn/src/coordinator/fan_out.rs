@@ -1,7 +1,7 @@
 //! Sends idempotent requests to many replica sets at once, with one message per instance.
 //!
-//! A batch is only a cheaper way to send its requests. Each request has its own response and its own voucher (the local
-//! element's Raft vote, for the quorum check). A request that the batch leaves unanswered is sent again on its own.
+//! A batch is only a cheaper way to send its requests. Each request has its own response and its own copy of the local
+//! element's Raft vote, for the quorum check. A request that the batch leaves unanswered is sent again on its own.
 //! Batches must therefore not contain commits or lock requests.
 
 use std::sync::atomic::Ordering;
@@ -13,7 +13,6 @@ use super::link::SetLink;
 use super::shared::CoordinatorState;
 use crate::protocol::{Failure, Operation, Reply, TxnId};
 
-/// An operation, and the set that it goes to.
 pub(crate) type Call<'a> = (&'a SetLink, Operation);
 
 impl CoordinatorState {

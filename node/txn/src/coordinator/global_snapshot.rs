@@ -7,7 +7,7 @@
 //!
 //! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its highest
 //! prepare timestamp in another set, so the participants of such transactions are frozen too. The snapshot cannot be
-//! read in these further sets, because the participants of their own prepared transactions were not frozen.
+//! read in these extra sets, because the participants of their own prepared transactions were not frozen.
 //!
 //! An unreachable set must not make the others freeze again and again. It is *suspect* until it responds to any
 //! request, and no snapshot includes it meanwhile. A transaction that gets no global snapshot validates its reads
@@ -27,7 +27,6 @@ use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, Operation, Reply, SetId, Term};
 use crate::traits::CallError;
 
-/// The most attempts for one snapshot.
 const ATTEMPTS_MAX: usize = 10;
 
 /// A snapshot of several sets as they were at one instant.
@@ -38,7 +37,6 @@ pub(crate) struct GlobalSnapshot {
     pub(crate) indexes: BTreeMap<SetId, LogIndex>,
 }
 
-/// A session's request for a snapshot of these sets.
 #[derive(Debug)]
 pub(crate) struct GlobalSnapshotRequest {
     sets: Vec<SetId>,
@@ -47,7 +45,6 @@ pub(crate) struct GlobalSnapshotRequest {
     sender: oneshot::Sender<Option<Arc<GlobalSnapshot>>>,
 }
 
-/// A set that is frozen.
 #[derive(Clone, Debug)]
 struct FrozenSet {
     term: Term,
@@ -92,11 +89,12 @@ impl CoordinatorState {
             let mut frozen = vec![Some(first_frozen)];
             frozen.extend(join_all(others.iter().map(|link| self.freeze(link, false, is_partial))).await);
             let named = frozen.iter().flatten().flat_map(|frozen| frozen.participants.iter().copied());
-            let further: BTreeSet<SetId> =
+            let extra_sets: BTreeSet<SetId> =
                 named.filter(|set| !sets.contains(set) && !self.config.faults.skip_participant_freeze).collect();
-            let is_unreachable = further.iter().any(|set| self.has_set_ended(*set)) || self.is_any_suspect(&further);
+            let is_unreachable =
+                extra_sets.iter().any(|set| self.has_set_ended(*set)) || self.is_any_suspect(&extra_sets);
             if !is_unreachable && frozen.iter().all(Option::is_some) {
-                links.extend(further.iter().map(|set| self.link(*set)));
+                links.extend(extra_sets.iter().map(|set| self.link(*set)));
                 frozen.extend(join_all(links[sets.len()..].iter().map(|link| self.freeze(link, false, false))).await);
             }
             if is_unreachable || frozen.iter().any(Option::is_none) {
@@ -108,10 +106,10 @@ impl CoordinatorState {
                 continue;
             }
             let Some(at) = frozen.iter().flatten().map(|frozen| frozen.at).max() else { continue };
-            let cuts = links.iter().zip(&frozen).map(|(link, frozen)| async move {
+            let unfreezes = links.iter().zip(&frozen).map(|(link, frozen)| async move {
                 Some((link.set, self.end_freeze(link, frozen.as_ref()?, Some(at)).await?))
             });
-            if let Some(indexes) = join_all(cuts).await.into_iter().collect::<Option<Vec<_>>>() {
+            if let Some(indexes) = join_all(unfreezes).await.into_iter().collect::<Option<Vec<_>>>() {
                 return Some(GlobalSnapshot { at, indexes: indexes.into_iter().take(sets.len()).collect() });
             }
         }
@@ -151,11 +149,11 @@ impl CoordinatorState {
 
     /// Unfreezes a set. Returns the log index that covers the snapshot `at`, if the set has accepted it.
     async fn end_freeze(&self, link: &SetLink, frozen: &FrozenSet, at: Option<Timestamp>) -> Option<LogIndex> {
-        let global_snapshot = match self.config.faults.skip_freeze {
+        let operation = match self.config.faults.skip_freeze {
             true => Operation::Snapshot { at, quorum_check: true },
             false => Operation::Cut { term: frozen.term, freeze_id: frozen.freeze_id, at },
         };
-        match self.call(link, global_snapshot).await.ok()?.result {
+        match self.call(link, operation).await.ok()?.result {
             Ok(Reply::Snapshot { snapshot, index }) if Some(snapshot) == at => Some(index),
             _ => None,
         }
@@ -163,25 +161,25 @@ impl CoordinatorState {
 }
 
 /// The task that takes global snapshots. Runs until it is aborted.
-pub(crate) async fn serve(shared: Arc<CoordinatorState>, mut wanted: mpsc::UnboundedReceiver<GlobalSnapshotRequest>) {
-    while let Some(first) = wanted.recv().await {
-        let mut all = vec![first];
-        while let Ok(next) = wanted.try_recv() {
-            all.push(next);
+pub(crate) async fn serve(shared: Arc<CoordinatorState>, mut queue: mpsc::UnboundedReceiver<GlobalSnapshotRequest>) {
+    while let Some(first) = queue.recv().await {
+        let mut batch = vec![first];
+        while let Ok(next) = queue.try_recv() {
+            batch.push(next);
         }
         // Fail the requests that include a suspect set now. Otherwise the shared snapshot would also fail for the
         // sessions that need only other sets.
-        for refused in all.extract_if(.., |wanted| shared.is_any_suspect(&wanted.sets)) {
+        for refused in batch.extract_if(.., |request| shared.is_any_suspect(&request.sets)) {
             drop(refused.sender.send(None));
         }
-        let is_partial = all.iter().any(|wanted| wanted.is_partial);
-        let mut sets: Vec<SetId> = all.iter().flat_map(|wanted| wanted.sets.iter().copied()).collect();
+        let is_partial = batch.iter().any(|request| request.is_partial);
+        let mut sets: Vec<SetId> = batch.iter().flat_map(|request| request.sets.iter().copied()).collect();
         sets.sort_unstable();
         sets.dedup();
         let global_snapshot = shared.make_global_snapshot(&sets, is_partial).await.map(Arc::new);
-        for wanted in all {
+        for request in batch {
             // The session may have stopped waiting.
-            let _ = wanted.sender.send(global_snapshot.clone());
+            let _ = request.sender.send(global_snapshot.clone());
         }
     }
 }

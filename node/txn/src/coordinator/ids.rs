@@ -97,12 +97,10 @@ impl TxnIdAllocator {
         }
     }
 
-    /// All ids below this one are finished.
     pub(crate) fn watermark(&self) -> TxnId {
         TxnId(self.watermark.load(Ordering::Acquire))
     }
 
-    /// The number of unfinished transactions.
     pub(crate) fn open_count(&self) -> usize {
         self.inner.lock().open.len()
     }

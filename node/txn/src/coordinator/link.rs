@@ -12,7 +12,7 @@ use super::ids::TxnIdGuard;
 use super::snapshot_batcher::SnapshotBatcher;
 use crate::protocol::{Outcome, SetId, Term};
 
-/// After a wait for the local element has timed out, reads bypass it for this many times that wait.
+/// After a wait for the local element has timed out, reads bypass it for this multiple of the timeout.
 const LAG_BACKOFF_FACTOR: u32 = 10;
 
 #[derive(Debug)]
@@ -20,11 +20,9 @@ pub(crate) struct SetLink {
     pub(crate) set: SetId,
     /// The highest term in any response from the set's leaders, or zero.
     term: AtomicU64,
-    /// The number of transactions that hold locks in the set.
     lock_holders: AtomicUsize,
     /// Notified when `lock_holders` rises from zero.
     first_lock_holder: Arc<Notify>,
-    /// A heartbeat is in flight.
     pub(crate) heartbeat_in_flight: AtomicBool,
     /// The set did not respond to a freeze. Cleared by any response from a leader.
     pub(crate) suspect: AtomicBool,
@@ -81,7 +79,6 @@ impl SetLink {
         }
     }
 
-    /// The highest term known.
     pub(crate) fn term(&self) -> Option<Term> {
         Some(self.term.load(Ordering::Acquire)).filter(|term| *term > 0)
     }
@@ -100,13 +97,11 @@ impl SetLink {
         self.lags_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Whether some transaction holds locks in the set.
     pub(crate) fn has_lock_holders(&self) -> bool {
         self.lock_holders.load(Ordering::Acquire) > 0
     }
 
-    /// Queues a notification. After the coordinator has stopped, it is dropped, and the leader notices the gateway's
-    /// silence instead.
+    /// Queues a notification. A stopped coordinator drops it, and the leader times the gateway out instead.
     pub(crate) fn notify(&self, notification: Notification, txn: &Arc<TxnIdGuard>) {
         let _ = self.jobs.send(DeliveryJob { notification, txn: Arc::clone(txn), _done: None });
     }

@@ -14,8 +14,7 @@
 //! - A transaction that reads without a quorum check validates all its reads with a quorum check before it ends (rule
 //!   7, ReadIndex; rule 11, validation before results).
 //! - A commit that may have been executed is never reported as failed (rule 6, ambiguous proposals).
-//! - The watermark passes a transaction only when no participant can ask about it any more (rule 10, outcome
-//!   retention).
+//! - The watermark passes a transaction only when no participant can query it any more (rule 10, outcome retention).
 
 mod background;
 mod config;
@@ -74,12 +73,12 @@ impl Coordinator {
         clock: Arc<Clock>,
         config: Config,
     ) -> Coordinator {
-        let (in_doubt, found) = mpsc::unbounded_channel();
-        let (snapshot_requests, wanted) = mpsc::unbounded_channel();
+        let (in_doubt, in_doubt_queue) = mpsc::unbounded_channel();
+        let (snapshot_requests, snapshot_queue) = mpsc::unbounded_channel();
         let ids = TxnIdAllocator::new(gateway, first_counter);
         let shared = Arc::new(CoordinatorState::new(sets, clock, config, ids, in_doubt, snapshot_requests));
-        shared.spawn(global_snapshot::serve(Arc::clone(&shared), wanted));
-        shared.spawn(background::run_heartbeats_and_recovery(Arc::clone(&shared), found));
+        shared.spawn(global_snapshot::serve(Arc::clone(&shared), snapshot_queue));
+        shared.spawn(background::run_heartbeats_and_recovery(Arc::clone(&shared), in_doubt_queue));
         Coordinator { shared }
     }
 
@@ -132,7 +131,7 @@ impl Coordinator {
         let ended = self.set_replacements().len();
         let all = futures::future::try_join_all(sets.iter().map(|set| self.oldest_prepared(*set))).await?;
         if self.set_replacements().len() != ended {
-            // A set may have responded and then ended, and its replacement may know less.
+            // A set may have responded and then ended, and its replacement may lack some of its outcomes.
             return Ok(());
         }
         let known = all.into_iter().map(|(oldest, max_timestamp)| oldest.map_or(max_timestamp, Timestamp::prev)).min();
@@ -148,7 +147,7 @@ impl Coordinator {
         self.shared.wait_graph().await
     }
 
-    /// The time since a set's leader last heard from an instance's gateway. A live gateway sends a heartbeat every
+    /// The time since a set's leader last received a message from an instance's gateway. Live ones send one every
     /// second.
     pub async fn gateway_silence(&self, set: SetId, instance: u32) -> Result<Duration, TxnError> {
         match self

@@ -12,20 +12,20 @@ use crate::clock::Timestamp;
 pub(crate) struct OpenSnapshots(Mutex<BTreeMap<Timestamp, u32>>);
 
 impl OpenSnapshots {
-    pub(crate) fn open(&self, at: Timestamp) {
-        *self.0.lock().entry(at).or_insert(0) += 1;
+    pub(crate) fn open(&self, snapshot: Timestamp) {
+        *self.0.lock().entry(snapshot).or_insert(0) += 1;
     }
 
-    pub(crate) fn close(&self, at: Timestamp) {
+    pub(crate) fn close(&self, snapshot: Timestamp) {
         let mut open = self.0.lock();
-        let count = open.get_mut(&at).expect("only open snapshots are closed");
+        let count = open.get_mut(&snapshot).expect("only open snapshots are closed");
         *count -= 1;
         if *count == 0 {
-            open.remove(&at);
+            open.remove(&snapshot);
         }
     }
 
     pub(crate) fn oldest(&self) -> Option<Timestamp> {
-        self.0.lock().first_key_value().map(|(at, _)| *at)
+        self.0.lock().first_key_value().map(|(snapshot, _)| *snapshot)
     }
 }

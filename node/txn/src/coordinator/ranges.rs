@@ -2,7 +2,7 @@
 //!
 //! [`RangeMerge`] sends nothing itself. The caller passes each of its batches to
 //! [`Transaction::read_batch`](super::Transaction::read_batch), may drop rows from the pages, and hands them back. One
-//! batch is usually enough. More follow if deleted or dropped rows have left a range short of the rows wanted.
+//! batch is usually enough. More follow if a range has too few rows because some were deleted or dropped.
 //!
 //! The rows of a range have no gaps: a row is kept only if every set of the range has been read up to its key.
 
@@ -13,7 +13,6 @@ use bytes::Bytes;
 use super::{Page, ScanRange, SetReads, SetResults};
 use crate::protocol::SetId;
 
-/// The most ranges in one batch.
 const BATCH_RANGES: usize = 2048;
 /// The limits of one set's page of one range.
 const PAGE_ROWS: u32 = 4096;
@@ -22,14 +21,14 @@ const PAGE_BYTES: u32 = 1 << 20;
 const PAGE_GROWTH: u32 = 8;
 /// No further batch is read once the rows take this much memory.
 const RESULT_BYTES: usize = 4 << 20;
-/// Memory accounted for a row beside its key and value.
+/// Memory accounted for a row in addition to its key and value.
 const ROW_OVERHEAD: usize = 64;
 
 /// The first rows of one range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MergedRange {
     /// Keys and values in scan order. Fewer than were wanted only if the range is complete or the result has grown too
-    /// large. Even then, the first range has a row or is complete, so a caller that asks again makes progress.
+    /// large. Even then, the first range has a row or is complete, so a caller that repeats the scan makes progress.
     pub rows: Vec<(Bytes, Bytes)>,
     /// The range has no further rows.
     pub complete: bool,
@@ -42,7 +41,7 @@ pub struct RangeMerge {
     reverse: bool,
     rows_wanted: u32,
     bytes: usize,
-    /// For each set of the last batch, the ranges that it was asked for.
+    /// For each set of the last batch, the positions in `ranges` that were requested from it.
     requested: Vec<(SetId, Vec<usize>)>,
 }
 
@@ -86,13 +85,13 @@ impl RangeMerge {
         self.requested.clear();
         for (number, range) in self.ranges.iter().enumerate().filter(is_wanted).take(BATCH_RANGES) {
             for &set in &range.sets {
-                let at = batch.iter().position(|reads| reads.set == set).unwrap_or_else(|| {
+                let position = batch.iter().position(|reads| reads.set == set).unwrap_or_else(|| {
                     batch.push(SetReads { set, ..SetReads::default() });
                     self.requested.push((set, Vec::new()));
                     batch.len() - 1
                 });
-                self.requested[at].1.push(number);
-                batch[at].ranges.push(ScanRange {
+                self.requested[position].1.push(number);
+                batch[position].ranges.push(ScanRange {
                     start: range.unread.start.clone(),
                     end: range.unread.end.clone(),
                     reverse: self.reverse,
@@ -106,7 +105,7 @@ impl RangeMerge {
         (!batch.is_empty()).then_some(batch)
     }
 
-    /// The set that the result at this position of the last batch comes from, and the ranges of its pages.
+    /// For the entry at `position` of the last batch: its set, and the number of each page's range.
     pub fn requested(&self, position: usize) -> (SetId, &[usize]) {
         let (set, numbers) = &self.requested[position];
         (*set, numbers)

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::spans::{SPANS_SEARCHED_MAX, SPANS_SMALL, SpanSet};
+use super::spans::{SMALL_SPANS_MAX, SPANS_SEARCHED_MAX, SpanSet};
 use crate::protocol::{LockMode, LockRelease, LockSessionId, PredicateRead, RequiredLocks, Span, is_system_key};
 
 /// The most entries in the undo log. When it is full, its entries become permanent.
 const LOG_MAX: usize = 32_768;
-/// The most bytes of keys that a commit can claim in [`LockMode::KeyShare`], by listing them in its request.
+/// The most bytes of [`LockMode::KeyShare`] keys that a commit can *claim*, that is, list in its request.
 const KEY_SHARE_BYTES_MAX: usize = 256 << 10;
 /// The most bytes of key shares that the commit cannot list. For these, it checks that its lock session (an unbroken
 /// period of holding locks in the set) is still current.
@@ -45,17 +45,16 @@ impl Entry {
     }
 }
 
-/// The reads and locks of a transaction in one replica set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadSet {
     permanent: SpanSet,
     /// The newest savepoint that can be rolled back to, if reads are logged.
     savepoint: Option<u64>,
     log: Vec<Entry>,
-    /// Ascending savepoints, each with the position of the first entry after it.
-    starts: Vec<(u64, usize)>,
+    /// Ascending savepoints, each with the position in `log` of the first entry after it.
+    savepoint_starts: Vec<(u64, usize)>,
     /// The keys of the lock request that has no response yet.
-    requested: Vec<(Bytes, LockMode)>,
+    unanswered: Vec<(Bytes, LockMode)>,
     key_shares: BTreeSet<Bytes>,
     key_share_bytes: usize,
     /// Key share locks that do not fit into the commit request. No savepoint releases them.
@@ -83,7 +82,6 @@ impl ReadSet {
         keys.any(|key| self.may_contain(key, SPANS_SEARCHED_MAX))
     }
 
-    /// See [`SpanSet::may_contain`].
     pub(crate) fn may_contain(&self, key: &Bytes, searched_max: usize) -> bool {
         let contains = |entry: &Entry| match entry {
             Entry::Read(span) => span.contains(key),
@@ -94,14 +92,13 @@ impl ReadSet {
     }
 
     pub(crate) fn is_small(&self) -> bool {
-        self.permanent.is_small() && self.log.len() <= SPANS_SMALL
+        self.permanent.is_small() && self.log.len() <= SMALL_SPANS_MAX
     }
 
     pub(crate) fn add_key(&mut self, key: Bytes) {
         self.add(is_system_key(&key), Entry::Read(Span::key(key)));
     }
 
-    /// Adds the keys of `[start, end)`, unless the range is empty.
     pub(crate) fn add_range(&mut self, start: Bytes, end: Bytes) {
         if start < end {
             self.add(is_system_key(&start), Entry::Read(Span::range(start, end)));
@@ -120,7 +117,7 @@ impl ReadSet {
         self.permanent.predicate_reads()
     }
 
-    /// See [`SpanSet::take_points`]. Writes that a savepoint rolls back are not staged, so the log is left alone.
+    /// See [`SpanSet::take_points`]. Ignores the undo log, because writes that can be rolled back are not staged.
     pub(crate) fn take_points<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Span> {
         self.permanent.take_points(keys)
     }
@@ -130,14 +127,12 @@ impl ReadSet {
         self.permanent.take_points(keys.iter());
     }
 
-    /// The spans without a predicate.
     pub(crate) fn plain_spans(&mut self) -> Vec<Span> {
         let mut spans = self.permanent.plain_spans();
         spans.extend(self.log.iter().filter_map(Entry::span));
         spans
     }
 
-    /// See [`SpanSet::finalize`].
     pub(crate) fn finalize(&mut self) -> Vec<Span> {
         self.make_permanent();
         self.permanent.finalize()
@@ -192,7 +187,6 @@ impl ReadSet {
         self.explicit_lock_session
     }
 
-    /// Whether there are key shares or guards.
     pub(crate) fn has_key_shares_or_guards(&self) -> bool {
         !self.key_shares.is_empty() || !self.guards.is_empty() || self.has_unclaimed_key_shares()
     }
@@ -205,21 +199,21 @@ impl ReadSet {
         RequiredLocks { lock_session, key_shares: self.key_shares.iter().cloned().collect() }
     }
 
-    /// To be called before a request for locks is sent, so that a savepoint releases them even if it fails.
+    /// Must precede a lock request, so that a rollback to a savepoint releases the locks even if the request fails.
     pub(crate) fn record_request(&mut self, keys: &[Bytes], mode: LockMode) {
         self.log_pending_request();
         if self.savepoint.is_some() && !matches!(mode, LockMode::Unlocked | LockMode::Probe) {
-            self.requested.extend(keys.iter().filter(|key| !is_system_key(key)).map(|key| (key.clone(), mode)));
+            self.unanswered.extend(keys.iter().filter(|key| !is_system_key(key)).map(|key| (key.clone(), mode)));
         }
     }
 
     /// Must be called when the response to the last lock request is recorded.
     pub(crate) fn record_response(&mut self) {
-        self.requested.clear();
+        self.unanswered.clear();
     }
 
     fn log_pending_request(&mut self) {
-        for (key, mode) in std::mem::take(&mut self.requested) {
+        for (key, mode) in std::mem::take(&mut self.unanswered) {
             self.add(false, Entry::Requested(key, mode));
         }
     }
@@ -229,8 +223,8 @@ impl ReadSet {
         if self.log.len() == LOG_MAX {
             self.make_permanent();
         }
-        if self.starts.last().is_none_or(|(last, _)| *last != savepoint) {
-            self.starts.push((savepoint, self.log.len()));
+        if self.savepoint_starts.last().is_none_or(|(last, _)| *last != savepoint) {
+            self.savepoint_starts.push((savepoint, self.log.len()));
         }
         self.log.push(entry);
     }
@@ -244,29 +238,27 @@ impl ReadSet {
         }
     }
 
-    /// Makes the log permanent.
     fn make_permanent(&mut self) {
-        self.starts.clear();
+        self.savepoint_starts.clear();
         let mut log = std::mem::take(&mut self.log);
         log.drain(..).for_each(|entry| self.add_permanent(entry));
         self.log = log;
     }
 
-    /// Sets the newest savepoint that can be rolled back to. The log entries of later savepoints then belong to this
-    /// one.
+    /// Sets the newest savepoint that can be rolled back to. It takes over the log entries of later savepoints.
     pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
         self.log_pending_request();
         self.savepoint = savepoint;
         let Some(savepoint) = savepoint else { return self.make_permanent() };
-        let first = self.starts.partition_point(|(known, _)| *known < savepoint);
-        self.starts.truncate(first + 1);
-        self.starts.iter_mut().skip(first).for_each(|(known, _)| *known = savepoint);
+        let first = self.savepoint_starts.partition_point(|(known, _)| *known < savepoint);
+        self.savepoint_starts.truncate(first + 1);
+        self.savepoint_starts.iter_mut().skip(first).for_each(|(known, _)| *known = savepoint);
     }
 
     /// Takes the entries since the newest savepoint out of the log.
     fn take_newest(&mut self) -> Vec<Entry> {
         self.log_pending_request();
-        let start = self.starts.last().filter(|(known, _)| Some(*known) == self.savepoint);
+        let start = self.savepoint_starts.last().filter(|(known, _)| Some(*known) == self.savepoint);
         self.log.split_off(start.map_or(self.log.len(), |(_, start)| *start))
     }
 
@@ -316,7 +308,7 @@ impl ReadSet {
             (&release.key_shares, LockMode::KeyShare),
             (&release.guards, LockMode::Guard),
         ];
-        self.requested =
+        self.unanswered =
             kinds.into_iter().flat_map(|(keys, mode)| keys.iter().map(move |key| (key.clone(), mode))).collect();
         release
     }
@@ -326,8 +318,8 @@ impl ReadSet {
     pub(crate) fn check(&self) {
         assert_eq!(self.key_share_bytes, self.key_shares.iter().map(Bytes::len).sum::<usize>());
         assert_eq!(self.unclaimed_bytes, self.unclaimed.iter().map(Bytes::len).sum::<usize>());
-        assert!(self.starts.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "savepoints are out of order");
-        assert!(self.starts.last().is_none_or(|(_, start)| *start <= self.log.len()));
+        assert!(self.savepoint_starts.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "savepoints are out of order");
+        assert!(self.savepoint_starts.last().is_none_or(|(_, start)| *start <= self.log.len()));
     }
 }
 

@@ -38,7 +38,6 @@ pub(crate) struct CoordinatorState {
     tasks: Mutex<JoinSet<()>>,
     /// Commits whose outcome must be determined in the background.
     pub(crate) in_doubt: mpsc::UnboundedSender<background::InDoubt>,
-    /// The queue of the task that takes global snapshots.
     pub(crate) global_snapshot_requests: mpsc::UnboundedSender<global_snapshot::GlobalSnapshotRequest>,
     /// The highest timestamp of a commit that this gateway has acknowledged, or of a prepare whose transaction failed
     /// with a duplicate key.
@@ -64,9 +63,8 @@ impl Backoff {
 #[derive(Debug)]
 pub(crate) enum DeliveryResult {
     /// Committed or prepared at this timestamp.
-    At(Timestamp),
-    /// Staged.
-    Done,
+    Accepted(Timestamp),
+    Staged,
     /// Refused permanently.
     Refused(Refusal),
     /// The set is unreachable, and no copy of the request was executed.
@@ -110,7 +108,7 @@ impl CoordinatorState {
         self.violations.load(Ordering::Acquire)
     }
 
-    /// The link to a set, with its tasks. Must be called within a tokio runtime.
+    /// The link to a set. The first call creates it and spawns its tasks. Must be called within a tokio runtime.
     pub(crate) fn link(self: &Arc<Self>, set: SetId) -> Arc<SetLink> {
         if let Some(link) = self.links.read().get(&set) {
             return Arc::clone(link);
@@ -122,13 +120,13 @@ impl CoordinatorState {
         let (jobs, queue) = mpsc::unbounded_channel();
         let link = Arc::new(SetLink::new(set, jobs, Arc::clone(&self.first_lock_holder)));
         links.insert(set, Arc::clone(&link));
-        let with = || (Arc::clone(self), Arc::clone(&link));
-        let (shared, own) = with();
-        self.spawn(async move { own.new_snapshots.serve(&shared, &own).await });
-        let (shared, own) = with();
-        self.spawn(async move { own.foreign_snapshots.serve(&shared, &own).await });
-        let (shared, own) = with();
-        self.spawn(background::run_delivery_queue(shared, own, queue));
+        let handles = || (Arc::clone(self), Arc::clone(&link));
+        let (shared, task_link) = handles();
+        self.spawn(async move { task_link.new_snapshots.serve(&shared, &task_link).await });
+        let (shared, task_link) = handles();
+        self.spawn(async move { task_link.foreign_snapshots.serve(&shared, &task_link).await });
+        let (shared, task_link) = handles();
+        self.spawn(background::run_delivery_queue(shared, task_link, queue));
         link
     }
 
@@ -171,7 +169,7 @@ impl CoordinatorState {
     }
 
     async fn call_at(&self, link: &SetLink, clock: Timestamp, operation: Operation) -> Result<Response, CallError> {
-        let waits = match &operation {
+        let wait_ms = match &operation {
             Operation::Read { wait_policy, .. } | Operation::ReadAtGlobalSnapshot { wait_policy, .. } => {
                 wait_policy.limit_ms
             }
@@ -181,7 +179,7 @@ impl CoordinatorState {
             Operation::LockKeys(request) => request.0.wait_policy.limit_ms,
             _ => 0,
         };
-        let limit = self.config.response_timeout + Duration::from_millis(waits.into());
+        let limit = self.config.response_timeout + Duration::from_millis(wait_ms.into());
         let request = self.build_request(link, self.sender(), clock, operation);
         let result = tokio::time::timeout(limit, self.router.call(link.set, request)).await;
         link.down.store(matches!(result, Ok(Err(CallError::Unavailable(_)))), Ordering::Relaxed);
@@ -207,9 +205,8 @@ impl CoordinatorState {
         operation: Operation,
     ) -> Request {
         quorate_budget::Charge::current().add_requests(1);
-        // The voucher is the local element's current Raft vote, for the leader's quorum check. It must not be read
-        // earlier: it must be read after every session that shares this request has started, and after every read that
-        // the request validates.
+        // The leader counts the local element's Raft vote towards its quorum check. The vote must be read after every
+        // session that shares this request has started, and after every read that the request validates.
         let voucher = operation.needs_quorum_check().then(|| self.router.voucher(link.set)).flatten();
         Request { sender, clock, voucher, operation }
     }
@@ -251,7 +248,7 @@ impl CoordinatorState {
                 Ok(response) => Some(response.result),
                 Err(CallError::Unavailable(_)) => return Err(unavailable),
                 Err(CallError::NotSent(_)) => {
-                    // The router has searched for a leader during the whole call.
+                    // The router spent the whole call searching for a leader, so that time counts too.
                     failing_since.get_or_insert(sent_at);
                     None
                 }
@@ -324,7 +321,7 @@ impl CoordinatorState {
         &self,
         link: &SetLink,
         sent: Timestamp,
-        make: impl Fn(Term) -> Operation,
+        operation_for: impl Fn(Term) -> Operation,
     ) -> Result<DeliveryResult, TxnError> {
         let mut backoff = Backoff::new();
         let mut failing_since: Option<Instant> = None;
@@ -338,15 +335,15 @@ impl CoordinatorState {
                 Err(error) => return Err(error),
             };
             let sent_at = Instant::now();
-            match self.call_at(link, sent, make(term)).await {
+            match self.call_at(link, sent, operation_for(term)).await {
                 Ok(response) => match response.result {
-                    Ok(Reply::Committed(at) | Reply::Prepared(at)) => return Ok(DeliveryResult::At(at)),
-                    Ok(Reply::Done) => return Ok(DeliveryResult::Done),
+                    Ok(Reply::Committed(at) | Reply::Prepared(at)) => return Ok(DeliveryResult::Accepted(at)),
+                    Ok(Reply::Done) => return Ok(DeliveryResult::Staged),
                     Ok(other) => return Err(unexpected("Committed or Prepared", &other)),
                     Err(Failure::Refused(Refusal::WrongTerm)) => match response.term {
-                        Some(now) if now > term => continue,
+                        Some(leader_term) if leader_term > term => continue,
                         // The leader has seen an earlier copy, which was refused or lost.
-                        Some(now) if now == term => return Ok(DeliveryResult::Unknown),
+                        Some(leader_term) if leader_term == term => return Ok(DeliveryResult::Unknown),
                         // A deposed leader.
                         _ => {}
                     },

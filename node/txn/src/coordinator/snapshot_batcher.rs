@@ -47,8 +47,7 @@ struct Waiter {
     sender: oneshot::Sender<Result<SnapshotResponse, TxnError>>,
 }
 
-/// The right to send. When it is dropped, even by cancellation, it passes to the batcher's task if requests are
-/// waiting.
+/// The right to send. When dropped, even by cancellation, it passes to the batcher's task if requests are waiting.
 struct SendPermit<'a>(&'a SnapshotBatcher);
 
 impl Drop for SendPermit<'_> {

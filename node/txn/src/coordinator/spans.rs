@@ -1,8 +1,8 @@
 //! The spans that a transaction has read in one replica set, which its commit validates.
 //!
-//! Spans are appended as they come, and sorted and merged now and then. A point read thus costs one push, and a scan of
-//! a million pages keeps one span. Beyond [`SPANS_MAX`], neighbors are joined into ranges, which can only add
-//! conflicts. Predicate reads are kept separately, as long as they are few.
+//! Spans are appended unsorted, and sorted and merged whenever their number has doubled. A point read thus costs one
+//! push, and a scan of a million pages keeps one span. Beyond [`SPANS_MAX`], neighbors are joined into ranges, which
+//! can only add conflicts. Predicate reads are kept separately, as long as they are few.
 
 use bytes::Bytes;
 
@@ -10,17 +10,15 @@ use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next
 
 /// The most spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
-/// This many more spans are kept for locked keys. Most locked keys are later written and staged, which removes their
-/// spans.
-const LOCKED_MAX: usize = 1 << 19;
-/// See [`SpanSet::add_keys`].
+/// The most spans for locked keys, in addition to `SPANS_MAX`. Most locked keys are later written and staged, which
+/// removes their spans.
+const LOCKED_SPANS_MAX: usize = 1 << 19;
 const KEYS_PER_MERGED_SPAN: usize = 32;
 /// The most predicate reads, since each is validated by a message of its own. Further ones become plain spans.
 const PREDICATE_READS_MAX: usize = 16;
 /// Beyond this many spans, searching for a key costs more than it can save.
 pub(super) const SPANS_SEARCHED_MAX: usize = 256;
-/// See [`SpanSet::is_small`].
-pub(super) const SPANS_SMALL: usize = 64;
+pub(super) const SMALL_SPANS_MAX: usize = 64;
 /// The most bytes of the spans' keys in a commit, which needs space for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
 
@@ -32,7 +30,7 @@ pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SpanSet {
     spans: Vec<Span>,
-    /// The length after the last normalization. The spans are normalized again when their number has doubled.
+    /// The number of spans after they were last sorted and merged.
     normalized_len: usize,
     /// About how many of the spans are locked keys.
     locked_keys: usize,
@@ -44,7 +42,7 @@ impl SpanSet {
         self.spans.is_empty() && self.predicate_reads.is_empty()
     }
 
-    /// Whether the key was read. Beyond `searched_max` spans, any key may have been.
+    /// Whether the key may have been read. Always true if there are more than `searched_max` spans.
     pub(crate) fn may_contain(&self, key: &Bytes, searched_max: usize) -> bool {
         self.spans.len() > searched_max
             || self.spans.iter().any(|span| span.contains(key))
@@ -63,7 +61,7 @@ impl SpanSet {
 
     /// Whether validating the set takes one small message and little work.
     pub(crate) fn is_small(&self) -> bool {
-        self.spans.len() <= SPANS_SMALL && self.predicate_reads.is_empty()
+        self.spans.len() <= SMALL_SPANS_MAX && self.predicate_reads.is_empty()
     }
 
     pub(crate) fn add_key(&mut self, key: Bytes) {
@@ -86,9 +84,8 @@ impl SpanSet {
         }
     }
 
-    /// Adds a key that was read under a lock.
     pub(crate) fn add_locked_key(&mut self, key: Bytes) {
-        self.locked_keys = LOCKED_MAX.min(self.locked_keys + 1);
+        self.locked_keys = LOCKED_SPANS_MAX.min(self.locked_keys + 1);
         self.add_key(key);
     }
 
@@ -123,7 +120,6 @@ impl SpanSet {
         points
     }
 
-    /// Adds the keys of `[start, end)`, unless the range is empty.
     pub(crate) fn add_range(&mut self, start: Bytes, end: Bytes) {
         if start >= end {
             return;

@@ -1,10 +1,10 @@
 //! A transaction's write buffer for one replica set.
 //!
 //! Each write has a flag, `insert`, for whether its key had to be absent when the transaction first wrote it. The
-//! leader checks that flag. Deleting an own insert therefore leaves a deletion with the flag, and inserting after an
-//! own delete leaves a plain write.
+//! leader checks that flag. An insert followed by a delete therefore leaves a deletion with the flag, and a delete
+//! followed by an insert leaves a write without it.
 //!
-//! The first write to a key after a savepoint saves the key's previous state, its *image*, in an [`UndoLayer`]. A
+//! The first write to a key after a savepoint saves the key's previous state, its *undo image*, in an [`UndoLayer`]. A
 //! savepoint thus costs nothing by itself, and a rollback costs as much as the writes since. Every key with an image is
 //! *pinned* in the buffer while others are staged, because staged writes cannot be rolled back individually.
 
@@ -35,8 +35,7 @@ struct UndoLayer {
     before: BTreeMap<Bytes, Option<BufferedWrite>>,
 }
 
-/// A key in byte order. Its first bytes are compared as one integer, which decides most comparisons without calling
-/// `memcmp`.
+/// A key in byte order. Its first bytes are compared as integers, which avoids most calls of `memcmp`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     head: [u64; 2],
@@ -64,11 +63,10 @@ pub(crate) struct WriteBuffer {
     writes: BTreeMap<Key, BufferedWrite>,
     /// The bytes of `writes`.
     bytes: usize,
-    /// The bytes of the pinned writes.
     pinned_bytes: usize,
     /// Ordered by savepoint, the oldest first.
     layers: Vec<UndoLayer>,
-    /// Bytes of `layers`.
+    /// The bytes of `layers`.
     image_bytes: usize,
     /// Incremented when the layers are dropped, which unpins all keys at once.
     generation: u64,
@@ -89,10 +87,10 @@ impl Default for WriteBuffer {
 
 /// An insert has found a value that this transaction has written.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct OwnDuplicate;
+pub(crate) struct DuplicateInBuffer;
 
-fn accounted_bytes(key: &Bytes, pending: &BufferedWrite) -> usize {
-    OVERHEAD + key.len() + pending.value.as_ref().map_or(0, Bytes::len)
+fn accounted_bytes(key: &Bytes, buffered: &BufferedWrite) -> usize {
+    OVERHEAD + key.len() + buffered.value.as_ref().map_or(0, Bytes::len)
 }
 
 fn accounted_image_bytes(key: &Bytes, before: &Option<BufferedWrite>) -> usize {
@@ -116,7 +114,7 @@ impl WriteBuffer {
 
     /// This transaction's write to `key`. `Some(None)` is a deletion.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
-        self.writes.get(key).map(|p| &p.value)
+        self.writes.get(key).map(|buffered| &buffered.value)
     }
 
     /// Buffers a write. `savepoint` is the newest savepoint, if there is one.
@@ -126,18 +124,18 @@ impl WriteBuffer {
         value: Option<Bytes>,
         insert: bool,
         savepoint: Option<u64>,
-    ) -> Result<(), OwnDuplicate> {
+    ) -> Result<(), DuplicateInBuffer> {
         let pin_generation = if savepoint.is_some() { self.generation } else { 0 };
         let (key, insert) = match self.writes.entry(key.into()) {
             // The common case in a large transaction. It needs one search, and no clone of the key.
-            Entry::Vacant(place) if savepoint.is_none() => {
-                let pending = BufferedWrite { value, insert, pin_generation };
-                self.bytes += accounted_bytes(&place.key().bytes, &pending);
-                place.insert(pending);
+            Entry::Vacant(entry) if savepoint.is_none() => {
+                let buffered = BufferedWrite { value, insert, pin_generation };
+                self.bytes += accounted_bytes(&entry.key().bytes, &buffered);
+                entry.insert(buffered);
                 return Ok(());
             }
-            Entry::Vacant(place) => (place.into_key().bytes, insert),
-            Entry::Occupied(before) if insert && before.get().value.is_some() => return Err(OwnDuplicate),
+            Entry::Vacant(entry) => (entry.into_key().bytes, insert),
+            Entry::Occupied(before) if insert && before.get().value.is_some() => return Err(DuplicateInBuffer),
             Entry::Occupied(before) => (before.key().bytes.clone(), before.get().insert),
         };
         let before = self.replace(&key, Some(BufferedWrite { value, insert, pin_generation }));
@@ -154,7 +152,7 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Replaces the key's buffered write by `after`, and returns the previous one.
+    /// Returns the key's previous buffered write.
     fn replace(&mut self, key: &Bytes, after: Option<BufferedWrite>) -> Option<BufferedWrite> {
         if let Some(after) = &after {
             let size = accounted_bytes(key, after);
@@ -173,7 +171,7 @@ impl WriteBuffer {
         before
     }
 
-    /// Rolls back to a savepoint, which stays.
+    /// Undoes the writes since a savepoint, which remains usable.
     pub(crate) fn roll_back_to(&mut self, savepoint: u64) {
         while let Some(layer) = self.layers.pop_if(|layer| layer.savepoint >= savepoint) {
             for (key, before) in layer.before {
@@ -223,7 +221,7 @@ impl WriteBuffer {
         older
     }
 
-    /// Forgets all savepoints, and keeps their writes.
+    /// Keeps the savepoints' writes.
     pub(crate) fn forget_savepoints(&mut self) {
         if !self.layers.is_empty() {
             self.layers.clear();
@@ -232,18 +230,18 @@ impl WriteBuffer {
         }
     }
 
-    /// Removes the unpinned writes, and returns them in key order, in batches of about `limit` bytes. Keys for which
-    /// `stays` is true remain in the buffer.
-    pub(crate) fn take(&mut self, limit: usize, stays: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
+    /// Removes the unpinned writes, and returns them in key order, in batches of about `limit` bytes. Skips the keys
+    /// for which `keep_buffered` is true.
+    pub(crate) fn take(&mut self, limit: usize, keep_buffered: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
         let (mut batches, mut pinned, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
-        for (key, pending) in std::mem::take(&mut self.writes) {
-            if pending.pin_generation == self.generation || stays(&key.bytes) {
-                pinned.push((key, pending));
+        for (key, buffered) in std::mem::take(&mut self.writes) {
+            if buffered.pin_generation == self.generation || keep_buffered(&key.bytes) {
+                pinned.push((key, buffered));
                 continue;
             }
-            let size = accounted_bytes(&key.bytes, &pending);
+            let size = accounted_bytes(&key.bytes, &buffered);
             self.bytes -= size;
-            let write = Write { key: key.bytes, value: pending.value, insert: pending.insert };
+            let write = Write { key: key.bytes, value: buffered.value, insert: buffered.insert };
             match batches.last_mut().filter(|_| sum + size <= limit) {
                 Some(batch) => {
                     batch.push(write);
@@ -259,17 +257,16 @@ impl WriteBuffer {
         batches
     }
 
-    /// All writes in key order, left in place.
+    /// A copy of all writes, in key order.
     pub(crate) fn to_vec(&self) -> Vec<Write> {
-        let copy = |(key, p): (&Key, &BufferedWrite)| Write {
+        let copy = |(key, buffered): (&Key, &BufferedWrite)| Write {
             key: key.bytes.clone(),
-            value: p.value.clone(),
-            insert: p.insert,
+            value: buffered.value.clone(),
+            insert: buffered.insert,
         };
         self.writes.iter().map(copy).collect()
     }
 
-    /// Whether there are own writes in `[start, end)`.
     pub(crate) fn has_writes_in(&self, start: &Bytes, end: &Bytes) -> bool {
         start < end && self.range(start, end).next().is_some()
     }
@@ -295,10 +292,10 @@ impl WriteBuffer {
         end: &Bytes,
     ) -> impl DoubleEndedIterator<Item = (&Bytes, &Option<Bytes>)> {
         let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-        self.writes.range::<[u8], _>(bounds).map(|(key, pending)| (&key.bytes, &pending.value))
+        self.writes.range::<[u8], _>(bounds).map(|(key, buffered)| (&key.bytes, &buffered.value))
     }
 
-    /// The keys that a rollback to the savepoint restores, some perhaps several times.
+    /// The keys that a rollback to the savepoint restores. May yield duplicates.
     pub(crate) fn written_after(&self, savepoint: u64) -> impl Iterator<Item = &Bytes> {
         self.layers.iter().rev().take_while(move |layer| layer.savepoint >= savepoint).flat_map(|it| it.before.keys())
     }

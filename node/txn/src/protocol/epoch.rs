@@ -48,8 +48,8 @@ pub struct Hold {
 pub enum EpochOperation {
     /// Changes nothing. Returns [`EpochReply::EpochStatus`], without a quorum check.
     Status,
-    /// Logs that a global snapshot is to become an epoch. Accepted only if it is later than all earlier marks. Returns
-    /// [`EpochReply::EpochStatus`].
+    /// Logs (*marks*) a global snapshot as a candidate epoch. Accepted only if it is later than all earlier ones.
+    /// Returns [`EpochReply::EpochStatus`].
     Mark(Epoch),
     /// Logs that all sets of the epoch have marked it. Returns [`EpochReply::EpochStatus`].
     Complete(Epoch),
@@ -81,7 +81,7 @@ pub enum EpochReply {
         /// The set's status.
         status: EpochStatus,
     },
-    /// Complete epochs that can be read here, the newest first.
+    /// The complete epochs that the set can be read at, newest first.
     Found(Vec<Epoch>),
     /// A page of changes, which may be empty.
     Changes(ChangePage),

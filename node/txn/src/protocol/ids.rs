@@ -74,7 +74,7 @@ impl TxnId {
 pub struct GatewayId(pub u32);
 
 impl GatewayId {
-    /// The process that the `incarnation`th start of an instance has created.
+    /// The id of an instance's process with this incarnation (start count).
     pub fn new(instance: u32, incarnation: u32) -> Self {
         assert!(instance < 1 << 10, "instance numbers have 10 bits");
         assert!(incarnation < 1 << INCARNATION_BITS, "incarnations have {INCARNATION_BITS} bits");
@@ -86,7 +86,7 @@ impl GatewayId {
         self.0 >> INCARNATION_BITS
     }
 
-    /// Which start of the instance this is.
+    /// The instance's start count when this process began.
     pub fn incarnation(self) -> u32 {
         self.0 & ((1 << INCARNATION_BITS) - 1)
     }

@@ -27,7 +27,7 @@ pub fn next_key(key: &[u8]) -> Bytes {
     next.into()
 }
 
-/// A single key, or all keys of `[start, end)`. A span that was read includes its absent keys.
+/// A single key, or all keys of `[start, end)`. A read of a span also covers the keys that have no row.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Span {
     /// First key.
@@ -57,7 +57,6 @@ impl Span {
         Span { start: key, end: Some(Bytes::new()) }
     }
 
-    /// Whether this span was created by [`Span::key_share`].
     pub(crate) fn is_key_share(&self) -> bool {
         self.end.as_ref().is_some_and(Bytes::is_empty)
     }

@@ -51,8 +51,7 @@ pub enum LockMode {
     Unlocked,
     /// Like [`LockMode::Exclusive`], but also conflicts with [`LockMode::KeyShare`]. SQL's FOR UPDATE.
     Removal,
-    /// Like [`LockMode::Removal`], for a row whose key changes. Later requests that find the row gone learn that it has
-    /// moved.
+    /// Like [`LockMode::Removal`], for a row whose key changes. Later lock responses list the deleted row in `moved`.
     Move,
     /// Conflicts with [`LockMode::Removal`] and deletion. The row may change meanwhile, so it does not join the read
     /// set.
@@ -76,7 +75,7 @@ impl LockMode {
     }
 }
 
-/// The additions to a [`LockRequest`] from feature level 4 on.
+/// Options of a [`LockRequest`], from feature level 4 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockOptions {
     /// Keys without a row are neither waited for nor kept locked.
@@ -185,7 +184,8 @@ pub struct WaitEdge {
     pub in_doubt: bool,
 }
 
-/// The age of the grid's own backfills. They count as the youngest transactions, and hold their locks only briefly.
+/// The `WaitPolicy::age` of background backfills. They count as the youngest transactions, and hold their locks only
+/// briefly.
 pub const BACKGROUND_AGE: u64 = u64::MAX;
 
 /// How long a request may wait for locks and intents, and its priority in a deadlock.

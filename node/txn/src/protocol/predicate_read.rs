@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::{Span, WaitPolicy};
 use crate::clock::Timestamp;
 
-/// A read of the rows in `[start, end)` that match a predicate. The reader knows of the other rows only that they do
-/// not match.
+/// A read of the rows in `[start, end)` that match a predicate. A change to a row that matches neither before nor
+/// afterwards is no conflict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PredicateRead {
     /// First key.

@@ -26,7 +26,7 @@ pub enum ReadOp {
         end: Bytes,
         /// Descending order.
         reverse: bool,
-        /// The most rows of the page; at least 1.
+        /// The page's row limit, at least 1.
         rows_max: u32,
         /// The page ends once it has this many bytes.
         bytes_max: u32,

@@ -34,14 +34,14 @@ pub struct Request {
     pub clock: Timestamp,
     /// The requested operation.
     pub operation: Operation,
-    /// Set if the operation [needs a quorum check](Operation::needs_quorum_check) and the sender has an element of the
-    /// set. It is sent after the encoded request, where older binaries ignore it.
+    /// The Raft vote of the sender's element of the set, if there is one and the operation [needs a quorum
+    /// check](Operation::needs_quorum_check). It is sent after the encoded request, where older binaries ignore it.
     #[serde(skip)]
     pub voucher: Option<Voucher>,
 }
 
 impl Request {
-    /// A request without a voucher.
+    /// A request without the sender's Raft vote.
     pub fn new(sender: Sender, clock: Timestamp, operation: Operation) -> Request {
         Request { sender, clock, operation, voucher: None }
     }
@@ -91,8 +91,8 @@ pub enum Operation {
     /// [`Reply::Snapshot`].
     Snapshot {
         /// `None` requests a new snapshot, which includes everything acknowledged before the request. Otherwise the
-        /// leader makes this snapshot safe in its set. Such a snapshot was issued by another set, or has advanced past
-        /// an uncertain version.
+        /// leader makes the given snapshot *safe*: nothing new can commit at or below it. That is needed if another set
+        /// issued it, or if it has advanced past an uncertain version.
         at: Option<Timestamp>,
         /// Confirm leadership. If false, the transaction must validate every set with a quorum check before it ends
         /// (rule 11, validation before results).
@@ -106,7 +106,7 @@ pub enum Operation {
         quorum_check: bool,
         /// How long to wait for intents at or below the snapshot.
         wait_policy: WaitPolicy,
-        /// What to read.
+        /// The point reads and scans.
         reads: Vec<ReadOp>,
     },
     /// Reads at a global snapshot, at any element that has applied `index`. Idempotent. Returns [`Reply::Read`].
@@ -117,7 +117,7 @@ pub enum Operation {
         index: LogIndex,
         /// How long to wait for intents at or below the snapshot.
         wait_policy: WaitPolicy,
-        /// What to read.
+        /// The point reads and scans.
         reads: Vec<ReadOp>,
     },
     /// The first step of a global snapshot (rule 17, global read snapshots). The leader assigns no timestamps to
@@ -128,9 +128,9 @@ pub enum Operation {
         /// lets writers run between two freezes.
         first: bool,
     },
-    /// The second step of a global snapshot, sent when all sets are frozen. It ends the freeze, and later timestamps
-    /// are above `at`. Returns [`Reply::Snapshot`] after a quorum check in the freeze's term, or [`Refusal::NotFrozen`]
-    /// if the freeze did not last.
+    /// Fixes a global snapshot at `at` and unfreezes the set, which then assigns only higher timestamps. Sent when all
+    /// sets are frozen. Returns [`Reply::Snapshot`] after a quorum check in the freeze's term, or
+    /// [`Refusal::NotFrozen`] if the freeze did not last.
     Cut {
         /// The term of the freeze.
         term: Term,
@@ -209,8 +209,7 @@ pub enum Operation {
         /// keeps them for a retry.
         writes: Arc<Vec<Write>>,
     },
-    /// Delivers a transaction's outcome. Idempotent, and resent until it succeeds. Returns [`Reply::Resolved`] once it
-    /// is applied.
+    /// Delivers an outcome. Idempotent, and resent until it succeeds. Returns [`Reply::Resolved`] once applied.
     Resolve {
         /// The transaction.
         txn: TxnId,

@@ -26,7 +26,7 @@ pub struct Response {
 /// The result of a successful operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done.
+    /// Success without a result.
     Done,
     /// The snapshot is safe: the log up to `index` has everything at or below it.
     Snapshot {
@@ -35,7 +35,7 @@ pub enum Reply {
         /// The log index that a replica must have applied to read at the snapshot.
         index: LogIndex,
     },
-    /// Rows read.
+    /// The results of a read.
     Read {
         /// The snapshot of the results. The leader may have advanced a new snapshot past uncertain versions.
         snapshot: Timestamp,
@@ -137,7 +137,7 @@ pub enum Reply {
     },
 }
 
-/// Why there is no [`Reply`].
+/// The reason why an operation has no [`Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// This element is not the leader, or cannot confirm that it is. This copy of the request had no effect.
@@ -145,7 +145,7 @@ pub enum Failure {
         /// The instance that may be the leader. This crate always leaves it `None`.
         hint: Option<u32>,
     },
-    /// Refused.
+    /// The leader has rejected the operation.
     Refused(Refusal),
     /// The proposal may or may not be applied. The sender must inquire about the outcome.
     Unknown,
@@ -200,9 +200,9 @@ pub enum Refusal {
 /// The status of a transaction in one set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnStatus {
-    /// Its outcome is known here.
+    /// The set has recorded its outcome.
     Ended(Outcome),
-    /// Prepared at this timestamp, outcome not known here.
+    /// Prepared at this timestamp. The set has no outcome yet.
     Prepared(Timestamp),
     /// All participants knew its outcome, and this set has forgotten it.
     Forgotten,

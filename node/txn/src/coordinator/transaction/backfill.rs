@@ -1,7 +1,6 @@
 //! Sends sorted index entries, or the rows of a restore, to their sets (rule 29, bulk backfill).
 //!
-//! Each batch is a transaction of its own, in one set. Resending it is harmless, so the outcome of a lost one does not
-//! matter.
+//! Each batch is a single-set transaction. Resending it is harmless, so the outcome of a lost one does not matter.
 
 use std::sync::Arc;
 
@@ -26,8 +25,8 @@ const ATTEMPTS_MAX: usize = 6;
 
 impl Transaction {
     /// Commits the ascending writes of each set, all sets in parallel. Returns the writes that were skipped because
-    /// their keys are or were in use, or because they exceed a batch. `guard` is a key and its expected value, and the
-    /// call fails if the stored value differs. Needs feature level 3.
+    /// another transaction has written or is about to write their keys, or because they are too large for a batch.
+    /// `guard` is a key and its expected value, and the call fails if the stored value differs. Needs feature level 3.
     pub async fn backfill(
         &self,
         guard: (Bytes, Bytes),
@@ -85,7 +84,8 @@ async fn send(
         match shared.request_with_retry(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
             Ok(Reply::Backfilled { skipped }) => {
                 totals::BULK_LOADED.add(writes.len().saturating_sub(skipped.len()));
-                let skipped: Option<_> = skipped.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
+                let skipped: Option<_> =
+                    skipped.into_iter().map(|position| writes.get(position as usize).cloned()).collect();
                 return skipped.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
             }
             // The first response was lost, and with it the list of skipped writes. The next attempt finds that the

@@ -54,42 +54,43 @@ impl Transaction {
             batch.iter().flat_map(|reads| reads.keys.iter().chain(reads.ranges.iter().map(|it| &it.start))),
         )?;
         let parts: Vec<usize> = batch.iter().map(|reads| self.part(reads.set)).collect();
-        let ops: Vec<Vec<ReadOp>> = batch.iter().zip(&parts).map(|(reads, at)| self.read_ops(*at, reads)).collect();
-        if self.staging.is_some() && ops.iter().zip(&parts).any(|(ops, at)| self.parts[*at].has_staged(ops)) {
+        let ops: Vec<Vec<ReadOp>> =
+            batch.iter().zip(&parts).map(|(reads, part_id)| self.read_ops(*part_id, reads)).collect();
+        if self.staging.is_some() && ops.iter().zip(&parts).any(|(ops, part_id)| self.parts[*part_id].has_staged(ops)) {
             Box::pin(self.await_staging()).await?;
         }
         let mut requests = Vec::with_capacity(batch.len());
-        for (ops, at) in ops.iter().zip(&parts).filter(|(ops, _)| !ops.is_empty()) {
+        for (ops, part_id) in ops.iter().zip(&parts).filter(|(ops, _)| !ops.is_empty()) {
             let gets = ops.iter().take_while(|op| matches!(op, ReadOp::Get { .. })).count();
-            let (_, reader_part) = self.reader(view.as_deref_mut(), *at);
+            let (_, reader_part) = self.reader(view.as_deref_mut(), *part_id);
             let mut request = SetRequest::new(reader_part, ops, ops.len().min(gets + 1));
             request.intent_wait_ms = intent_wait_ms;
             requests.push(request);
         }
-        if let Some(at) = parts.first().filter(|_| !requests.is_empty()) {
-            self.reader(view.as_deref_mut(), *at).0.read_sets(&mut requests).await?;
+        if let Some(part_id) = parts.first().filter(|_| !requests.is_empty()) {
+            self.reader(view.as_deref_mut(), *part_id).0.read_sets(&mut requests).await?;
         }
         let (mut requests, mut all) = (requests.into_iter(), Vec::with_capacity(batch.len()));
-        for ((reads, at), ops) in batch.iter().zip(parts).zip(&ops) {
+        for ((reads, part_id), ops) in batch.iter().zip(parts).zip(&ops) {
             let request = if ops.is_empty() { None } else { requests.next() };
             let results = request.map(|request| request.results).unwrap_or_default();
-            all.push(self.record_results(view.as_deref_mut(), at, reads, results)?);
+            all.push(self.record_results(view.as_deref_mut(), part_id, reads, results)?);
         }
         Ok(all)
     }
 
     /// The reads that the write buffer cannot answer: keys first, then ranges.
-    fn read_ops(&self, at: usize, reads: &SetReads) -> Vec<ReadOp> {
+    fn read_ops(&self, part_id: usize, reads: &SetReads) -> Vec<ReadOp> {
         let gets = reads
             .keys
             .iter()
-            .filter(|key| self.own_write(at, key).is_none())
+            .filter(|key| self.own_write(part_id, key).is_none())
             .map(|key| ReadOp::Get { key: key.clone() });
         let ranges = reads.ranges.iter().filter(|range| range.start < range.end);
-        gets.chain(ranges.map(|range| self.scan_op(at, range))).collect()
+        gets.chain(ranges.map(|range| self.scan_op(part_id, range))).collect()
     }
 
-    fn scan_op(&self, at: usize, range: &ScanRange) -> ReadOp {
+    fn scan_op(&self, part_id: usize, range: &ScanRange) -> ReadOp {
         let scan = |rows_max: u32, bytes_max, pushdown| ReadOp::Scan {
             start: range.start.clone(),
             end: range.end.clone(),
@@ -98,7 +99,7 @@ impl Transaction {
             bytes_max,
             pushdown,
         };
-        let (plain, part) = (scan(range.rows_max, range.bytes_max, None), &self.parts[at]);
+        let (plain, part) = (scan(range.rows_max, range.bytes_max, None), &self.parts[part_id]);
         // A pushdown plan runs only over stored rows, so it cannot be used where the transaction has written.
         let is_written =
             || part.has_staged(std::slice::from_ref(&plain)) || part.writes.has_writes_in(&range.start, &range.end);
@@ -112,18 +113,18 @@ impl Transaction {
     fn record_results(
         &mut self,
         mut view: Option<&mut ReadView>,
-        at: usize,
+        part_id: usize,
         reads: &SetReads,
         results: Vec<ReadResult>,
     ) -> Result<SetResults, TxnError> {
         let (mut results, mut found) = (results.into_iter(), SetResults::default());
         for key in &reads.keys {
-            if let Some(own) = self.own_write(at, key) {
+            if let Some(own) = self.own_write(part_id, key) {
                 found.values.push(own.clone());
                 continue;
             }
             let value = value_of(results.next().ok_or_else(|| TxnError::Fatal("a read was answered in part".into()))?)?;
-            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), part_id);
             reader.record_key(reader_part, key.clone(), value.is_some());
             found.values.push(value);
         }
@@ -133,18 +134,18 @@ impl Transaction {
                 continue;
             }
             let Some(result) = results.next() else { break };
-            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), part_id);
             let mut page = reader.record_page(reader_part, range, result)?;
             if page.output.is_none() {
                 let (start, end) = covered(range, page.resume.as_ref());
-                page.rows = self.overlay_own_writes(at, page.rows, (start, end), range.reverse);
+                page.rows = self.overlay_own_writes(part_id, page.rows, (start, end), range.reverse);
             }
             found.pages.push(page);
         }
         Ok(found)
     }
 
-    fn record_page(&mut self, at: usize, range: &ScanRange, result: ReadResult) -> Result<Page, TxnError> {
+    fn record_page(&mut self, part_id: usize, range: &ScanRange, result: ReadResult) -> Result<Page, TxnError> {
         let (examined, page) = match result {
             ReadResult::Page { rows, resume } => (rows.len() as u64, Page { rows, output: None, resume }),
             ReadResult::Output { result, resume, examined } => {
@@ -152,7 +153,7 @@ impl Transaction {
             }
             other => return Err(TxnError::Fatal(format!("a page was expected, {other:?} came"))),
         };
-        let ((start, end), spans) = (covered(range, page.resume.as_ref()), &mut self.parts[at].read_set);
+        let ((start, end), spans) = (covered(range, page.resume.as_ref()), &mut self.parts[part_id].read_set);
         match range.predicate.clone().filter(|_| self.options.detects_deadlocks) {
             Some(predicate) => {
                 spans.add_predicate_read(PredicateRead { start: start.clone(), end: end.clone(), predicate })
@@ -166,7 +167,7 @@ impl Transaction {
     }
 }
 
-/// The part of a range that a page covers.
+/// The bounds of the part of a range that a page covers.
 fn covered<'a>(range: &'a ScanRange, resume: Option<&'a Bytes>) -> (&'a Bytes, &'a Bytes) {
     match resume {
         None => (&range.start, &range.end),

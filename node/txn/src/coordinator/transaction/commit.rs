@@ -23,9 +23,9 @@ use crate::failpoint;
 use crate::protocol::{COMMIT_BYTES_MAX, Operation, Outcome, SetId, Write};
 
 /// If any set has more than `UNSTAGED_MAX` bytes of buffered writes, the commit first stages the writes of every set
-/// that has more than `UNSTAGED_REST` bytes.
+/// that has more than `STAGE_ABOVE_BYTES` bytes.
 const UNSTAGED_MAX: usize = COMMIT_BYTES_MAX / 2;
-const UNSTAGED_REST: usize = 128 << 10;
+const STAGE_ABOVE_BYTES: usize = 128 << 10;
 
 /// Passes a transaction to the background task for resolution, unless it is disarmed before it is dropped.
 struct InDoubtGuard<'a> {
@@ -49,7 +49,7 @@ impl Drop for InDoubtGuard<'_> {
     }
 }
 
-/// The known state of one participant's prepare.
+/// One participant's response to the prepare.
 #[derive(Debug)]
 enum Vote {
     Pending,
@@ -67,27 +67,28 @@ impl Transaction {
     /// Commits, and returns the commit timestamp if the transaction has written anything. [`TxnError::Unknown`] means
     /// that no reachable set knows the outcome. Any other error means that it has not committed and never will.
     pub async fn commit(mut self) -> Result<Option<Timestamp>, TxnError> {
-        let mut ended = self.try_commit().await;
-        if ended.is_err() && self.aborts_sent.is_some() && self.has_written() {
-            ended = Box::pin(self.commit_again(ended)).await;
+        let mut result = self.try_commit().await;
+        if result.is_err() && self.abort_deliveries.is_some() && self.has_written() {
+            result = Box::pin(self.commit_again(result)).await;
         }
-        if matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) && self.has_explicit_locks() {
+        if matches!(result, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) && self.has_explicit_locks()
+        {
             // A leader reports a lost lock session like any other abort.
-            ended = Err(TxnError::retry(RetryCause::LockLost));
+            result = Err(TxnError::retry(RetryCause::LockLost));
         }
         if faults_of(&self.shared).retry_without_reading
-            && matches!(ended, Err(TxnError::Retry { .. }))
+            && matches!(result, Err(TxnError::Retry { .. }))
             && self.snapshot.is_some()
             && self.has_written()
         {
             return self.retry_without_reading().await;
         }
-        if ended.is_err() && self.parts.iter().any(|part| part.staged > 0) {
+        if result.is_err() && self.parts.iter().any(|part| part.staged > 0) {
             // Wait for the rollback. Inserts do not wait for staged writes, so the client's next transaction could
             // conflict with them.
             Box::pin(self.roll_back_and_wait()).await;
         }
-        ended
+        result
     }
 
     pub(super) async fn try_commit(&mut self) -> Result<Option<Timestamp>, TxnError> {
@@ -103,12 +104,12 @@ impl Transaction {
             self.release_all_locks().await;
             return Ok(None);
         }
-        // No savepoint is needed any more, so all writes can be staged. Unstaged writes block others while they are
-        // validated and installed.
+        // No savepoint is needed any more, so all writes can be staged. Unstaged writes would block other commits while
+        // they are validated and installed.
         (self.marks, self.read_mark) = (Vec::new(), None);
         self.make_savepoints_irreversible();
         if self.parts.iter().any(|part| part.staged > 0 || part.writes.stageable_bytes() > UNSTAGED_MAX) {
-            Box::pin(self.stage(UNSTAGED_REST)).await?;
+            Box::pin(self.stage(STAGE_ABOVE_BYTES)).await?;
             Box::pin(self.await_staging()).await?;
         }
         if self.parts.iter().any(|part| !part.read_set.predicate_reads().is_empty()) {
@@ -120,7 +121,7 @@ impl Transaction {
         // From here on, the outcome releases locks and staged writes. They are unlocked explicitly only if the commit
         // has definitely failed.
         self.committing = true;
-        let (ended, total) = match self.parts.iter().filter(|part| part.is_participant()).count() {
+        let (result, counter) = match self.parts.iter().filter(|part| part.is_participant()).count() {
             1 if self.parts.iter().all(|part| part.staged == 0) => {
                 (Box::pin(self.commit_one_phase(&id)).await, &ONE_PHASE_COMMITS)
             }
@@ -129,17 +130,16 @@ impl Transaction {
                 (Box::pin(self.commit_two_phase(&id)).await, &TWO_PHASE_COMMITS)
             }
         };
-        self.committing = matches!(&ended, Ok(_) | Err(TxnError::Unknown { .. } | TxnError::Fatal(_)));
-        if faults_of(&self.shared).unknown_as_failed && matches!(ended, Err(TxnError::Unknown { .. })) {
+        self.committing = matches!(&result, Ok(_) | Err(TxnError::Unknown { .. } | TxnError::Fatal(_)));
+        if faults_of(&self.shared).unknown_as_failed && matches!(result, Err(TxnError::Unknown { .. })) {
             return Err(TxnError::conflict());
         }
-        let at = ended?;
-        total.increment();
-        self.shared.last_acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
-        Ok(Some(at))
+        let commit_ts = result?;
+        counter.increment();
+        self.shared.last_acknowledged.fetch_max(commit_ts.0, std::sync::atomic::Ordering::Relaxed);
+        Ok(Some(commit_ts))
     }
 
-    /// See [`InjectedFaults::retry_without_reading`].
     fn retry_without_reading(self) -> BoxFuture<'static, Result<Option<Timestamp>, TxnError>> {
         Box::pin(async move {
             let mut again = Transaction::new(Arc::clone(&self.shared), self.options.clone());
@@ -171,7 +171,7 @@ impl Transaction {
             })
         };
         let outcome = match shared.deliver_once(&part.link, shared.clock.now(), commit).await? {
-            DeliveryResult::At(at) => Outcome::Committed(at),
+            DeliveryResult::Accepted(commit_ts) => Outcome::Committed(commit_ts),
             DeliveryResult::Refused(refusal) => {
                 in_doubt_guard.disarm();
                 return Err(TxnError::refused(refusal, Some(txn)));
@@ -188,11 +188,11 @@ impl Transaction {
                     None => return Err(TxnError::Unknown { txn }),
                 }
             }
-            DeliveryResult::Done => return Err(TxnError::Fatal("a commit was answered 'done'".into())),
+            DeliveryResult::Staged => return Err(TxnError::Fatal("a commit was answered 'done'".into())),
         };
         in_doubt_guard.disarm();
         match outcome {
-            Outcome::Committed(at) => Ok(at),
+            Outcome::Committed(commit_ts) => Ok(commit_ts),
             Outcome::Aborted => Err(TxnError::retry(RetryCause::LeaderChanged)),
         }
     }
@@ -209,12 +209,12 @@ impl Transaction {
         failpoint::hit("gateway.before_prepare");
         let mut votes: Vec<Vote> = links.iter().map(|_| Vote::Pending).collect();
         let mut failed: Option<TxnError> = None;
-        let mut with_duplicates: Vec<SetId> = Vec::new();
+        let mut sets_with_duplicates: Vec<SetId> = Vec::new();
         {
             // All prepares carry the same clock reading, or two transactions could each wait for the other (rule 13,
             // bounded waiting).
-            let sent = shared.clock.now();
-            let prepare = |at: usize, part: &mut super::TxnPart| {
+            let clock = shared.clock.now();
+            let prepare = |position: usize, part: &mut super::TxnPart| {
                 let (reads, writes): (_, Vec<Write>) = (part.read_set.finalize(), part.writes.to_vec());
                 let (link, staged, required_locks) =
                     (Arc::clone(&part.link), part.staged, part.read_set.required_locks());
@@ -231,25 +231,25 @@ impl Transaction {
                             participants: participants.clone(),
                         })
                     };
-                    (at, shared.deliver_once(&link, sent, prepare).await)
+                    (position, shared.deliver_once(&link, clock, prepare).await)
                 }
             };
             let involved = self.parts.iter_mut().filter(|part| part.is_participant()).enumerate();
-            let mut responses: FuturesUnordered<_> = involved.map(|(at, part)| prepare(at, part)).collect();
-            while let Some((at, response)) = responses.next().await {
+            let mut responses: FuturesUnordered<_> = involved.map(|(position, part)| prepare(position, part)).collect();
+            while let Some((position, response)) = responses.next().await {
                 let (vote, error) = match response? {
-                    DeliveryResult::At(ts) => (Vote::Prepared(ts), None),
+                    DeliveryResult::Accepted(ts) => (Vote::Prepared(ts), None),
                     DeliveryResult::Unknown => (Vote::Unknown, None),
-                    DeliveryResult::NotExecuted => (Vote::No, Some(TxnError::Unavailable { set: links[at].set })),
+                    DeliveryResult::NotExecuted => (Vote::No, Some(TxnError::Unavailable { set: links[position].set })),
                     DeliveryResult::Refused(refusal) => (Vote::No, Some(TxnError::refused(refusal, Some(txn)))),
-                    DeliveryResult::Done => return Err(TxnError::Fatal("a prepare was answered 'done'".into())),
+                    DeliveryResult::Staged => return Err(TxnError::Fatal("a prepare was answered 'done'".into())),
                 };
-                votes[at] = vote;
+                votes[position] = vote;
                 failpoint::hit("gateway.after_first_prepare");
-                // A duplicate key may be reported only if all other reads were valid, so any other error takes
-                // precedence.
+                // Any other error takes precedence, because a duplicate key may be reported only if all reads were
+                // valid.
                 let is_duplicate = |e: &TxnError| matches!(e, TxnError::Duplicate { .. });
-                with_duplicates.extend(error.as_ref().is_some_and(is_duplicate).then_some(links[at].set));
+                sets_with_duplicates.extend(error.as_ref().is_some_and(is_duplicate).then_some(links[position].set));
                 failed = match (failed.take(), error) {
                     (Some(first), Some(next)) if is_duplicate(&first) => Some(next),
                     (first, next) => first.or(next),
@@ -272,10 +272,12 @@ impl Transaction {
         let outcome = match &failed {
             Some(_) => Outcome::Aborted,
             None => {
-                let highest =
-                    votes.iter().filter_map(|v| if let Vote::Prepared(at) = v { Some(*at) } else { None }).max();
+                let highest = votes
+                    .iter()
+                    .filter_map(|v| if let Vote::Prepared(prepare_ts) = v { Some(*prepare_ts) } else { None })
+                    .max();
                 let prepared = votes.iter().map(|v| match v {
-                    Vote::Prepared(at) => Some(*at),
+                    Vote::Prepared(prepare_ts) => Some(*prepare_ts),
                     Vote::No => highest,
                     Vote::Pending | Vote::Unknown => None,
                 });
@@ -290,13 +292,13 @@ impl Transaction {
         failpoint::hit("gateway.before_outcomes");
         let watermark_guard = if faults_of(&shared).early_watermark { id.detached() } else { Arc::clone(id) };
         for (part, vote) in self.parts.iter_mut().filter(|part| part.is_participant()).zip(&votes) {
-            if let (Vote::Prepared(at), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
+            if let (Vote::Prepared(prepare_ts), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
                 // The client observes a duplicate key error like any result. Its next snapshot must therefore be high
                 // enough to see this transaction's intents, and wait until they are gone.
-                shared.last_acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
+                shared.last_acknowledged.fetch_max(prepare_ts.0, std::sync::atomic::Ordering::Relaxed);
             }
             if !matches!(vote, Vote::No) {
-                match self.aborts_sent.as_mut().filter(|_| outcome == Outcome::Aborted) {
+                match self.abort_deliveries.as_mut().filter(|_| outcome == Outcome::Aborted) {
                     Some(sent) => sent.push(part.link.notify_watched(Notification::Outcome(outcome), &watermark_guard)),
                     None => part.link.notify(Notification::Outcome(outcome), &watermark_guard),
                 }
@@ -306,14 +308,13 @@ impl Transaction {
         // Only the last duplicate is reported. The sets that found earlier duplicates have not prepared, so nothing
         // protects their reads. They may have validated them before the reported key existed, so validate them again
         // (rule 11, validation before results).
-        if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &with_duplicates[..]) {
-            // The outcome is known, so if the session goes away during the validation, it must release its remaining
-            // locks.
+        if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &sets_with_duplicates[..]) {
+            // The outcome is known, so a session that goes away during the validation must release its locks.
             self.committing = false;
             Box::pin(self.validate_in(others)).await?;
         }
         match (outcome, failed) {
-            (Outcome::Committed(at), _) => Ok(at),
+            (Outcome::Committed(commit_ts), _) => Ok(commit_ts),
             (Outcome::Aborted, Some(error)) => Err(error),
             (Outcome::Aborted, None) => Err(TxnError::retry(RetryCause::LeaderChanged)),
         }

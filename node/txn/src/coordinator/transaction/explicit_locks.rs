@@ -3,7 +3,7 @@
 //! The client may use such a lock as a mutex for anything, so validating the locked row cannot replace it. A lock
 //! session is an unbroken period in which a transaction holds its locks in one set. The transaction commits only if, in
 //! every set, the session in which it took its first explicit lock is still current. A commit or prepare names that
-//! session. A transaction without writes instead asks each leader which session is current.
+//! session. A transaction without writes instead requests the current session from each leader.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -16,8 +16,8 @@ use crate::protocol::{LockMode, LockSessionId, Reply, SetId};
 impl Transaction {
     /// [`Transaction::lock_range`] as an explicit lock.
     pub async fn lock_range_explicitly(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
-        let at = self.part(set);
-        if self.options.lock_sessions && self.parts[at].read_set.explicit_lock_session().is_none() {
+        let part_id = self.part(set);
+        if self.options.lock_sessions && self.parts[part_id].read_set.explicit_lock_session().is_none() {
             // The response for a range names no lock session, so first start one with the weakest lock on a key.
             let params = LockParams { mode: LockMode::KeyShare, is_explicit: true, ..LockParams::default() };
             self.lock(set, std::slice::from_ref(&start), params).await?;
@@ -28,13 +28,13 @@ impl Transaction {
     /// Makes the commit rely on the explicit locks that a response has granted.
     pub(super) fn rely_on_explicit_locks(
         &mut self,
-        at: usize,
+        part_id: usize,
         lock_session: Option<LockSessionId>,
     ) -> Result<(), TxnError> {
         if !self.shared.config.faults.ignore_explicit_locks {
             // A leader of release 0.4 names no lock session if it has dropped the locks while it served the request.
             let lock_session = lock_session.ok_or_else(|| TxnError::retry(RetryCause::LockLost))?;
-            self.parts[at].read_set.add_explicit_lock(lock_session);
+            self.parts[part_id].read_set.add_explicit_lock(lock_session);
         }
         Ok(())
     }
@@ -59,7 +59,6 @@ impl Transaction {
         }
     }
 
-    /// Whether the commit relies on an explicit lock.
     pub(super) fn has_explicit_locks(&self) -> bool {
         self.parts.iter().any(|part| part.read_set.explicit_lock_session().is_some())
     }

@@ -22,9 +22,7 @@ use crate::traits::LocalReads;
 pub(super) struct FetchState {
     /// The transaction's snapshot, or the one that this fetch obtained.
     snapshot: Option<Timestamp>,
-    /// As [`TxnPart::index`].
     index: Option<LogIndex>,
-    /// As [`Transaction::has_unconfirmed_reads`].
     has_unconfirmed_reads: bool,
     /// Requests sent to the leader, one after the other.
     pub(super) requests: u64,
@@ -40,11 +38,11 @@ pub(super) struct Fetch<'a> {
 impl Transaction {
     pub(super) fn start_fetch<'a>(
         &'a self,
-        at: usize,
+        part_id: usize,
         wait_policy: WaitPolicy,
         state: &'a mut FetchState,
     ) -> Fetch<'a> {
-        let part = &self.parts[at];
+        let part = &self.parts[part_id];
         *state = FetchState {
             snapshot: self.snapshot,
             index: part.index,
@@ -55,26 +53,26 @@ impl Transaction {
     }
 
     /// Whether a reader's fetch would begin by asking the leader for the index that covers the snapshot.
-    pub(super) fn lacks_index(&self, at: usize, reads: &[ReadOp]) -> bool {
-        let part = &self.parts[at];
+    pub(super) fn lacks_index(&self, part_id: usize, reads: &[ReadOp]) -> bool {
+        let part = &self.parts[part_id];
         part.index.is_none()
             && self.snapshot.is_some()
             && !(self.is_historical || self.global_snapshot.is_some() || part.has_staged(reads))
             && self.shared.router.local_element(part.link.set).is_some()
     }
 
-    pub(super) fn finish_fetch(&mut self, at: usize, state: FetchState) {
+    pub(super) fn finish_fetch(&mut self, part_id: usize, state: FetchState) {
         if let (None, Some(snapshot)) = (self.snapshot, state.snapshot) {
-            self.snapshot_origin = Some(self.parts[at].link.set);
+            self.snapshot_origin = Some(self.parts[part_id].link.set);
             self.set_snapshot(snapshot);
         }
-        self.parts[at].index = state.index;
+        self.parts[part_id].index = state.index;
         self.has_unconfirmed_reads |= state.has_unconfirmed_reads;
     }
 }
 
 impl Fetch<'_> {
-    /// Takes an index that was obtained for the snapshot without a leadership check, in one round trip.
+    /// Uses a log index that a batched request has obtained without a quorum check. That counts as one round trip.
     pub(super) fn with_index(self, index: Option<LogIndex>) -> Self {
         if index.is_some() {
             (self.state.index, self.state.has_unconfirmed_reads, self.state.requests) = (index, true, 1);
@@ -102,7 +100,7 @@ impl Fetch<'_> {
         let (Some(snapshot), Some(index)) = (self.state.snapshot, self.index_for(reads)) else {
             return Box::pin(self.read_at_leader(reads, writing)).await;
         };
-        self.state.has_unconfirmed_reads |= !self.is_origin();
+        self.state.has_unconfirmed_reads |= !self.is_snapshot_origin();
         let has_rows = if writing { local.applied() >= index } else { self.wait_applied(&*local, index).await };
         if has_rows && let Some(response) = local.read(snapshot, false, reads) {
             return Ok(response);
@@ -110,8 +108,8 @@ impl Fetch<'_> {
         Box::pin(self.read_at_leader(reads, writing)).await
     }
 
-    /// Whether the snapshot comes from this set, or is about to.
-    fn is_origin(&self) -> bool {
+    /// Whether this set has issued the snapshot, or will issue it in this fetch.
+    fn is_snapshot_origin(&self) -> bool {
         self.reader.snapshot.is_none() || self.reader.snapshot_origin == Some(self.part.link.set)
     }
 
@@ -139,7 +137,7 @@ impl Fetch<'_> {
         reached
     }
 
-    /// Asks the leader for the index that covers the transaction's snapshot.
+    /// Requests the log index that covers the snapshot from the leader, without the batcher.
     async fn covering_index(&mut self, quorum_check: bool) -> Result<LogIndex, TxnError> {
         self.state.requests += 1;
         Ok(self
@@ -158,7 +156,7 @@ impl Fetch<'_> {
     async fn read_at_epoch(&mut self, reads: &[ReadOp]) -> Result<ReadResponse, TxnError> {
         let index = match self.state.index {
             Some(index) => index,
-            // Any leader that has passed the epoch names an index that covers it, so leadership needs no check.
+            // Even a deposed leader's index covers an epoch that it has passed, so no quorum check is needed.
             None => self.covering_index(false).await?,
         };
         self.state.index = Some(index);
@@ -197,7 +195,7 @@ impl Fetch<'_> {
     /// Whether this request needs a quorum check. The check is useful only while the transaction can still end without
     /// validation: it is not writing, and all its reads had a check in the set that issued the snapshot.
     fn needs_quorum_check(&mut self, writing: bool) -> bool {
-        self.state.has_unconfirmed_reads |= writing || !self.is_origin();
+        self.state.has_unconfirmed_reads |= writing || !self.is_snapshot_origin();
         !self.state.has_unconfirmed_reads
     }
 

@@ -3,8 +3,8 @@
 //! `Options::detects_deadlocks`.
 //!
 //! None of these keys joins the read set. Instead, a commit *claims* its key shares by listing them. For guards, and
-//! for key shares that it cannot list, it names its lock session. The sets of one call get their requests in parallel,
-//! so the waits have no order.
+//! for key shares that it cannot list, it names its lock session. A call sends its requests to all sets in parallel, so
+//! it waits for locks in no fixed order.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -31,8 +31,8 @@ pub struct KeyCheck {
 impl Transaction {
     /// Makes the commit take these keys in [`LockMode::KeyShare`], if they fit into its request. Sends nothing.
     pub fn claim_key_shares(&mut self, set: SetId, keys: &[Bytes]) {
-        let at = self.part(set);
-        let read_set = &mut self.parts[at].read_set;
+        let part_id = self.part(set);
+        let read_set = &mut self.parts[part_id].read_set;
         if read_set.can_claim_key_shares(keys) {
             keys.iter().for_each(|key| read_set.add_key_share(key));
         }
@@ -41,8 +41,8 @@ impl Transaction {
     /// Whether the commit can claim key shares on the rows of these checks too.
     pub fn can_claim(&mut self, checks: &[KeyCheck]) -> bool {
         checks.iter().all(|check| {
-            let at = self.part(check.set);
-            self.parts[at].read_set.can_claim_key_shares(&check.rows)
+            let part_id = self.part(check.set);
+            self.parts[part_id].read_set.can_claim_key_shares(&check.rows)
         })
     }
 
@@ -57,10 +57,10 @@ impl Transaction {
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
         for (number, response) in self.request_locks(checks, LockMode::KeyShare).await? {
-            let at = self.part(checks[number].set);
-            checks[number].rows.iter().for_each(|key| self.parts[at].read_set.add_key_share(key));
-            if self.parts[at].read_set.has_unclaimed_key_shares() {
-                self.require_lock_session(at, response.lock_session)?;
+            let part_id = self.part(checks[number].set);
+            checks[number].rows.iter().for_each(|key| self.parts[part_id].read_set.add_key_share(key));
+            if self.parts[part_id].read_set.has_unclaimed_key_shares() {
+                self.require_lock_session(part_id, response.lock_session)?;
             }
             responses.push((number, response));
         }
@@ -92,19 +92,19 @@ impl Transaction {
     pub async fn guard(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<(), TxnError> {
         for (number, response) in self.request_locks(&checks_of(batch), LockMode::Guard).await? {
             let (set, keys) = &batch[number];
-            let at = self.part(*set);
-            self.require_lock_session(at, response.lock_session)?;
-            self.parts[at].read_set.record_response();
-            keys.iter().for_each(|key| self.parts[at].read_set.add_guard(key));
+            let part_id = self.part(*set);
+            self.require_lock_session(part_id, response.lock_session)?;
+            self.parts[part_id].read_set.record_response();
+            keys.iter().for_each(|key| self.parts[part_id].read_set.add_guard(key));
         }
         Ok(())
     }
 
     /// Makes the commit rely on a response's lock session. Fails if earlier locks belong to another session.
-    fn require_lock_session(&mut self, at: usize, lock_session: Option<LockSessionId>) -> Result<(), TxnError> {
-        let claimed = &mut self.parts[at].read_set.lock_session;
+    fn require_lock_session(&mut self, part_id: usize, lock_session: Option<LockSessionId>) -> Result<(), TxnError> {
+        let claimed = &mut self.parts[part_id].read_set.lock_session;
         if claimed.is_some() && *claimed != lock_session {
-            self.doomed = true;
+            self.must_roll_back = true;
             return Err(TxnError::retry(RetryCause::LeaderChanged));
         }
         *claimed = lock_session;
@@ -119,8 +119,8 @@ impl Transaction {
         mode: LockMode,
         response: LockResponse,
     ) -> Result<Values, TxnError> {
-        let (at, params, mut locked) = (self.part(set), LockParams { mode, ..LockParams::default() }, Vec::new());
-        self.record_locked(at, keys, params, response, &mut locked).await?;
+        let (part_id, params, mut locked) = (self.part(set), LockParams { mode, ..LockParams::default() }, Vec::new());
+        self.record_locked(part_id, keys, params, response, &mut locked).await?;
         locked.extend(self.lock(set, &keys[locked.len()..], params).await?);
         locked.into_iter().map(LockResult::into_value).collect()
     }
@@ -136,13 +136,13 @@ impl Transaction {
         self.await_staging().await?;
         let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
         let parts = Vec::from_iter(checks.iter().map(|check| self.part(check.set)));
-        for (at, check) in parts.iter().zip(checks).filter(|_| mode != LockMode::Probe) {
-            self.register_locks(*at);
-            self.parts[*at].read_set.record_request(&check.rows, mode);
+        for (part_id, check) in parts.iter().zip(checks).filter(|_| mode != LockMode::Probe) {
+            self.register_locks(*part_id);
+            self.parts[*part_id].read_set.record_request(&check.rows, mode);
         }
         self.round_trips += u64::from(!checks.is_empty());
         let (this, mut pending) = (&*self, Vec::with_capacity(checks.len()));
-        for (number, (at, check)) in parts.into_iter().zip(checks).enumerate() {
+        for (number, (part_id, check)) in parts.into_iter().zip(checks).enumerate() {
             let request = move |wait_policy| {
                 let request =
                     LockRequest { wait_policy, keys: check.rows.clone(), mode, skip_locked: false, at: this.snapshot };
@@ -150,7 +150,7 @@ impl Transaction {
                 Operation::LockKeys(Box::new((request, options)))
             };
             pending.push(async move {
-                let reply = this.await_lock(at, txn, wait_policy, request).await?;
+                let reply = this.request_lock_with_retry(part_id, txn, wait_policy, request).await?;
                 LockResponse::from_reply(reply, check.rows.len().max(check.reads.len()))
                     .map(|response| (number, response))
             });

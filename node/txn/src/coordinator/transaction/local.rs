@@ -1,9 +1,7 @@
-//! Begins a transaction without any message, with a snapshot of everything that the local element has applied (rule 27,
-//! local snapshots).
+//! Begins a transaction without any message, at the local element's newest snapshot (rule 27, local snapshots).
 //!
 //! That snapshot is safe, since timestamps increase along the log. Only a lease can show that it is also the newest.
-//! Without one, the reads may be stale, like those from a deposed leader, and are validated at the end of the
-//! transaction.
+//! Without one, the reads may be stale, like those from a deposed leader, and are validated at the end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,10 +46,10 @@ impl Transaction {
         if by_lease && !local.is_current() {
             return false;
         }
-        let at = self.part(set);
+        let part_id = self.part(set);
         self.set_snapshot(snapshot);
-        (self.snapshot_origin, self.parts[at].index) = (Some(set), Some(index));
-        (self.is_local, self.has_unconfirmed_reads) = (true, !by_lease);
+        (self.snapshot_origin, self.parts[part_id].index) = (Some(set), Some(index));
+        (self.has_local_snapshot, self.has_unconfirmed_reads) = (true, !by_lease);
         true
     }
 
@@ -60,24 +58,25 @@ impl Transaction {
     /// only if that succeeds.
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let to = self.above_snapshot(self.shared.clock.now());
-        let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].read_set.is_empty());
-        let only_part = read.next().filter(|at| read.next().is_none() && self.parts[*at].read_set.is_small());
-        let Some(at) = only_part.filter(|_| self.staging.is_none() && !self.shared.config.faults.advance_unvalidated)
+        let mut read = (0..self.parts.len()).filter(|part_id| !self.parts[*part_id].read_set.is_empty());
+        let only_part = read.next().filter(|part_id| read.next().is_none() && self.parts[*part_id].read_set.is_small());
+        let Some(part_id) =
+            only_part.filter(|_| self.staging.is_none() && !self.shared.config.faults.advance_unvalidated)
         else {
             self.advance_snapshot(to).await?;
             return self.read_at_snapshot(requests).await;
         };
         let (from, shared) = (self.snapshot_below(to)?, Arc::clone(&self.shared));
-        let (link, spans) = (Arc::clone(&self.parts[at].link), self.parts[at].read_set.plain_spans());
+        let (link, spans) = (Arc::clone(&self.parts[part_id].link), self.parts[part_id].read_set.plain_spans());
         let validation = Validation { shared: &shared, txn: self.txn(), snapshot: from, advance_to: Some(to) };
         // If this future is dropped, the advance is never validated, so the transaction must fail.
-        let was_doomed = std::mem::replace(&mut self.doomed, true);
+        let previous_must_roll_back = std::mem::replace(&mut self.must_roll_back, true);
         self.set_snapshot_unvalidated(to);
         let (index, read) = join(validation.validate_spans(&link, &spans), self.read_at_snapshot(requests)).await;
         let index = index.inspect_err(|_| self.set_snapshot_unvalidated(from))?;
-        self.doomed = was_doomed;
+        self.must_roll_back = previous_must_roll_back;
         if self.snapshot == Some(to) {
-            self.parts[at].index = self.parts[at].index.or(index);
+            self.parts[part_id].index = self.parts[part_id].index.or(index);
         }
         read
     }

@@ -28,7 +28,7 @@ const KEYS_SHARED_MAX: usize = 1024;
 /// How long the end of a transaction waits for the release of its locks.
 const UNLOCK_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How keys are locked.
+/// The options of a lock request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockParams<'a> {
     /// The lock mode.
@@ -44,7 +44,6 @@ pub struct LockParams<'a> {
 }
 
 impl LockParams<'_> {
-    /// The request that locks keys in this way.
     pub(super) fn request(&self, wait_policy: WaitPolicy, keys: &[Bytes], at: Option<Timestamp>) -> Operation {
         let LockParams { mode, skip_locked, existing_only, is_explicit, .. } = *self;
         let request = LockRequest { wait_policy, keys: keys.to_vec(), mode, skip_locked, at };
@@ -72,7 +71,7 @@ pub enum LockResult {
 }
 
 impl LockResult {
-    /// The value, for a caller that has not asked to skip keys.
+    /// The value. Only for requests without `skip_locked`.
     pub(super) fn into_value(self) -> Result<Option<Bytes>, TxnError> {
         match self {
             LockResult::Value(value) => Ok(value),
@@ -81,16 +80,13 @@ impl LockResult {
     }
 }
 
-/// A leader's response to a request for locks.
 pub(super) struct LockResponse {
     /// A safe snapshot, at which the rows are current.
     pub(super) snapshot: Timestamp,
     index: LogIndex,
-    /// See [`super::TxnPart::system_index`].
     system_index: Option<LogIndex>,
     /// The rows of the first keys; `None` for a key that was skipped.
     pub(super) rows: Vec<Option<LockedRow>>,
-    /// See [`LockedKeys::moved`].
     moved: Vec<u32>,
     pub(super) lock_session: Option<LockSessionId>,
 }
@@ -124,7 +120,7 @@ impl LockResponse {
     }
 }
 
-/// How long a lock is waited for.
+/// The limit on a wait for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockWaitLimit {
     /// For [`Config::lock_timeout`](crate::coordinator::Config::lock_timeout). The transaction must then be retried.
@@ -154,25 +150,25 @@ impl Transaction {
         keys: &[Bytes],
         mut params: LockParams<'_>,
     ) -> Result<Vec<LockResult>, TxnError> {
-        let at = self.part(set);
-        if params.mode == LockMode::KeyShare && !self.parts[at].read_set.can_claim_key_shares(keys) {
+        let part_id = self.part(set);
+        if params.mode == LockMode::KeyShare && !self.parts[part_id].read_set.can_claim_key_shares(keys) {
             params.mode = LockMode::Shared;
         }
         if params.mode == LockMode::Shared {
-            self.keys_shared += keys.len();
-            if self.keys_shared > KEYS_SHARED_MAX {
+            self.shared_lock_count += keys.len();
+            if self.shared_lock_count > KEYS_SHARED_MAX {
                 params.mode = LockMode::Exclusive;
             }
         }
         let mut values = Vec::with_capacity(keys.len());
         while values.len() < keys.len() {
-            self.lock_first(set, &keys[values.len()..], params, &mut values).await?;
+            self.lock_leading_keys(set, &keys[values.len()..], params, &mut values).await?;
         }
         Ok(values)
     }
 
     /// Locks the keys, and appends as many values as fit into one response, at least one.
-    async fn lock_first(
+    async fn lock_leading_keys(
         &mut self,
         set: SetId,
         keys: &[Bytes],
@@ -180,17 +176,17 @@ impl Transaction {
         values: &mut Vec<LockResult>,
     ) -> Result<(), TxnError> {
         self.check_writable()?;
-        let at = self.part(set);
-        let staged = self.parts[at].staged_keys.as_ref().filter(|_| self.staging.is_some());
+        let part_id = self.part(set);
+        let staged = self.parts[part_id].staged_keys.as_ref().filter(|_| self.staging.is_some());
         if staged.is_some_and(|staged| keys.iter().any(|key| staged.contains(key))) {
             Box::pin(self.await_staging()).await?;
         }
-        let response = self.request_keys(at, keys, params).await;
+        let response = self.request_keys(part_id, keys, params).await;
         if response.is_err() {
             // A refused staged batch ends the transaction at its leader, and is the real cause of the error.
             Box::pin(self.await_staging()).await?;
         }
-        self.record_locked(at, keys, params, response?, values).await
+        self.record_locked(part_id, keys, params, response?, values).await
     }
 
     /// Whether a lock request since the last call found a row absent because another transaction had changed the row's
@@ -202,23 +198,23 @@ impl Transaction {
     /// Advances the snapshot to the rows of a response, adds their keys to the read set, and appends their values.
     pub(super) async fn record_locked(
         &mut self,
-        at: usize,
+        part_id: usize,
         keys: &[Bytes],
         params: LockParams<'_>,
-        LockResponse { snapshot: safe, index, system_index, mut rows, moved, lock_session }: LockResponse,
+        LockResponse { snapshot: safe_snapshot, index, system_index, mut rows, moved, lock_session }: LockResponse,
         values: &mut Vec<LockResult>,
     ) -> Result<(), TxnError> {
-        let set = self.parts[at].link.set;
+        let set = self.parts[part_id].link.set;
         if let Some(system_index) = system_index {
-            self.parts[at].system_index = Some((safe, system_index));
+            self.parts[part_id].system_index = Some((safe_snapshot, system_index));
         }
-        let moved = moved.iter().filter_map(|at| rows.get(*at as usize)?.clone());
+        let moved = moved.iter().filter_map(|position| rows.get(*position as usize)?.clone());
         self.newest_move = moved.chain(self.newest_move.take()).max_by_key(|row| row.changed_at);
         self.validated = false;
         self.has_unconfirmed_reads = true;
         let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
         self.rows_read += locked().filter(|(key, row)| row.value.is_some() && !is_system_key(key)).count() as u64;
-        self.parts[at].was_read = true;
+        self.parts[part_id].was_read = true;
         if let Some(view) = params.read_view
             && let Some((key, row)) =
                 locked().find(|(key, row)| view.is_older_than(row) && !self.has_buffered_write(set, key))
@@ -234,12 +230,12 @@ impl Transaction {
             .max()
             .unwrap_or(Timestamp::ZERO);
         if self.snapshot.is_none() {
-            self.set_snapshot(safe);
+            self.set_snapshot(safe_snapshot);
             self.snapshot_origin = Some(set);
-            self.parts[at].index = Some(index).filter(|index| *index != NO_INDEX);
+            self.parts[part_id].index = Some(index).filter(|index| *index != NO_INDEX);
         }
         if self.snapshot.is_some_and(|snapshot| changed > snapshot) {
-            Box::pin(self.advance_snapshot(safe.max(changed))).await?;
+            Box::pin(self.advance_snapshot(safe_snapshot.max(changed))).await?;
         }
         let is_read =
             |row: &LockedRow| params.is_relied_on(row) && !matches!(params.mode, LockMode::KeyShare | LockMode::Guard);
@@ -248,18 +244,18 @@ impl Transaction {
         let mut relied_on = Vec::from_iter(rows.iter().flatten().map(|row| params.is_relied_on(row))).into_iter();
         // The commit validates only from the snapshot on. A leader whose safe snapshot is lower (its clock is behind,
         // and it may be deposed) has not returned the rows as of the snapshot, so they are read again.
-        let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
-        if behind || self.parts[at].has_staged(&reads) {
-            self.parts[at].index = None;
-            let results = Box::pin(self.read(at, &reads)).await?;
+        let is_leader_behind = self.snapshot.is_some_and(|snapshot| safe_snapshot < snapshot);
+        if is_leader_behind || self.parts[part_id].has_staged(&reads) {
+            self.parts[part_id].index = None;
+            let results = Box::pin(self.read(part_id, &reads)).await?;
             for (row, read) in rows.iter_mut().flatten().filter(|row| is_read(row)).zip(results) {
                 row.value = value_of(read)?;
             }
         }
         if params.is_explicit && rows.iter().flatten().any(|row| params.is_relied_on(row)) {
-            self.rely_on_explicit_locks(at, lock_session)?;
+            self.rely_on_explicit_locks(part_id, lock_session)?;
         }
-        let part = &mut self.parts[at];
+        let part = &mut self.parts[part_id];
         part.read_set.record_response();
         for (key, row) in keys.iter().zip(rows) {
             let Some(row) = row else {
@@ -290,7 +286,7 @@ impl Transaction {
 
     async fn request_keys(
         &mut self,
-        at: usize,
+        part_id: usize,
         keys: &[Bytes],
         params: LockParams<'_>,
     ) -> Result<LockResponse, TxnError> {
@@ -307,71 +303,74 @@ impl Transaction {
             true => params.request(wait_policy, keys, snapshot),
             false => Operation::Lock { wait_policy, keys: keys.to_vec() },
         };
-        self.parts[at].read_set.record_request(keys, params.mode);
-        LockResponse::from_reply(self.wait_for_lock(at, request).await?, keys.len())
+        self.parts[part_id].read_set.record_request(keys, params.mode);
+        LockResponse::from_reply(self.wait_for_lock(part_id, request).await?, keys.len())
     }
 
     /// Locks all keys of `[start, end)` against writers, and advances the snapshot to the present.
     pub async fn lock_range(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
         self.check_writable()?;
-        let at = self.part(set);
-        self.lock_spans_shared(at, vec![Span::range(start.clone(), end.clone())]).await?;
-        self.parts[at].read_set.add_range(start, end);
+        let part_id = self.part(set);
+        self.lock_spans_shared(part_id, vec![Span::range(start.clone(), end.clone())]).await?;
+        self.parts[part_id].read_set.add_range(start, end);
         self.validated = false;
         Ok(())
     }
 
-    /// Locks the spans of `reads` against writers, and advances the snapshot to the present. Earlier reads are locked
-    /// too, so they are unchanged.
-    pub(super) async fn lock_shared(&mut self, at: usize, reads: &[ReadOp]) -> Result<(), TxnError> {
+    /// Locks the spans of `reads` against writers, and advances the snapshot to the present. The advance cannot
+    /// conflict, because earlier reads are locked too.
+    pub(super) async fn lock_shared(&mut self, part_id: usize, reads: &[ReadOp]) -> Result<(), TxnError> {
         let span = |read: &ReadOp| match read {
             ReadOp::Get { key } => Span::key(key.clone()),
             ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
         };
-        self.lock_spans_shared(at, reads.iter().map(span).collect()).await
+        self.lock_spans_shared(part_id, reads.iter().map(span).collect()).await
     }
 
-    async fn lock_spans_shared(&mut self, at: usize, spans: Vec<Span>) -> Result<(), TxnError> {
-        match self.wait_for_lock(at, |wait_policy| Operation::LockShared { wait_policy, spans: spans.clone() }).await? {
-            Reply::Done => self.advance_to_latest(self.parts[at].link.set).await,
+    async fn lock_spans_shared(&mut self, part_id: usize, spans: Vec<Span>) -> Result<(), TxnError> {
+        match self
+            .wait_for_lock(part_id, |wait_policy| Operation::LockShared { wait_policy, spans: spans.clone() })
+            .await?
+        {
+            Reply::Done => self.advance_to_latest(self.parts[part_id].link.set).await,
             other => Err(unexpected("Done", &other)),
         }
     }
 
-    /// Sends a request for locks, and waits for its response.
+    /// Registers the transaction as a lock holder in the set, and then calls `request_lock_with_retry`.
     pub(super) async fn wait_for_lock(
         &mut self,
-        at: usize,
+        part_id: usize,
         request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
         let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
         // Register before sending, since a request whose response is lost may take locks too.
-        self.register_locks(at);
+        self.register_locks(part_id);
         self.round_trips += 1;
-        self.await_lock(at, txn, wait_policy, request).await
+        self.request_lock_with_retry(part_id, txn, wait_policy, request).await
     }
 
     /// Sends a lock request, and resends it until the wait limit is reached.
-    pub(super) async fn await_lock(
+    pub(super) async fn request_lock_with_retry(
         &self,
-        at: usize,
+        part_id: usize,
         txn: TxnId,
         mut wait_policy: WaitPolicy,
         request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
-        let (usual, began) = (self.shared.config.lock_timeout, Instant::now());
-        // A transaction in doubt may stay so for as long as a set is down. A lock holder aborts instead of waiting for
-        // it, so that its own locks do not block others that long.
+        let (lock_timeout, began) = (self.shared.config.lock_timeout, Instant::now());
+        // A transaction can stay in doubt for as long as a set is down. A lock holder aborts instead of waiting for it,
+        // so that its own locks do not block others that long.
         let aborts_on_doubt = wait_policy.holds_locks && self.lock_wait_limit == LockWaitLimit::Configured;
         wait_policy.holds_locks &= !self.options.detects_deadlocks;
         loop {
             if let LockWaitLimit::Fixed(limit) = self.lock_wait_limit {
-                let left = limit.saturating_sub(began.elapsed()).min(usual);
+                let left = limit.saturating_sub(began.elapsed()).min(lock_timeout);
                 wait_policy.limit_ms = u32::try_from(left.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
             }
             let response = tokio::select! {
                 biased;
-                response = self.shared.request_with_retry(&self.parts[at].link, Some(txn), request(wait_policy)) => response,
+                response = self.shared.request_with_retry(&self.parts[part_id].link, Some(txn), request(wait_policy)) => response,
                 error = async { Box::pin(self.shared.detect_deadlock(txn, aborts_on_doubt)).await }, if self.options.detects_deadlocks => return Err(error),
             };
             match (response, self.lock_wait_limit) {

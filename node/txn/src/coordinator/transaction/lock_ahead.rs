@@ -1,7 +1,7 @@
 //! Locks the rows of several pipelined statements in one round trip, before these statements run.
 //!
 //! Only free keys are taken, and only those before the first key that another transaction holds are kept. The
-//! transaction then has the same locks as if it had asked for one after the other, so no new deadlock can arise. Each
+//! transaction then has the same locks as if it had requested them one by one, so no new deadlock can arise. Each
 //! statement then finds its row in the [cache of locked rows](super::lock_sets).
 
 use std::sync::atomic::Ordering;
@@ -16,10 +16,8 @@ use crate::protocol::{LockMode, SetId, is_system_key};
 /// The largest read set that is searched for each key. A longer search would cost more than the round trips it saves.
 const SPANS_SEARCHED_MAX: usize = 4096;
 
-/// The keys to ask one set for.
 struct SetKeys {
-    /// The set's position in [`Transaction::parts`].
-    at: usize,
+    part_id: usize,
     keys: Vec<Bytes>,
     /// The position of each key in the caller's order, ascending.
     positions: Vec<usize>,
@@ -42,19 +40,19 @@ impl Transaction {
     /// locked. The caller must then request these locks in the same order, and must wait for no other lock meanwhile.
     pub async fn lock_ahead(&mut self, keys: &[(SetId, Bytes)], mode: LockMode) -> Result<usize, TxnError> {
         self.check_writable()?;
-        if self.has_missed_ahead || !(self.options.batches && self.may_try_locks()) {
+        if self.is_lock_ahead_disabled || !(self.options.batches && self.may_try_locks()) {
             return Ok(0);
         }
         let (sets, end) = self.keys_to_try(&keys[..keys.len().min(HELD_ROWS_MAX)]);
         if sets.is_empty() {
             return Ok(end);
         }
-        let requests: Vec<(usize, &[Bytes])> = sets.iter().map(|set| (set.at, &set.keys[..])).collect();
+        let requests: Vec<(usize, &[Bytes])> = sets.iter().map(|set| (set.part_id, &set.keys[..])).collect();
         let params = LockParams { mode, ..LockParams::default() };
         let responses = self.try_locks(&requests, params).await?;
         let misses = sets.iter().zip(&responses).filter_map(|(set, response)| set.first_miss(response.as_ref()));
         let miss = misses.min();
-        self.has_missed_ahead = miss.is_some();
+        self.is_lock_ahead_disabled = miss.is_some();
         let end = miss.unwrap_or(end);
         self.release_from(end, &sets, &responses).await?;
 
@@ -64,13 +62,13 @@ impl Transaction {
             .filter_map(|(set, response)| Some((set, response.filter(|_| set.count_before(end) > 0)?)))
             .collect();
         // Sort by snapshot, so that recording one response never advances the transaction past the next.
-        kept.sort_unstable_by_key(|(set, response)| (response.snapshot, set.at));
+        kept.sort_unstable_by_key(|(set, response)| (response.snapshot, set.part_id));
         let rows_read = self.rows_read;
         for (set, mut response) in kept {
             let count = set.count_before(end);
             response.rows.truncate(count);
-            self.parts[set.at].reserve_held_rows(count);
-            self.record_locked(set.at, &set.keys[..count], params, response, &mut Vec::new()).await?;
+            self.parts[set.part_id].reserve_held_rows(count);
+            self.record_locked(set.part_id, &set.keys[..count], params, response, &mut Vec::new()).await?;
         }
         // The statements count their own rows.
         self.rows_read = rows_read;
@@ -79,12 +77,12 @@ impl Transaction {
 
     /// Groups the keys that are not locked yet by set. Stops before a key that may be locked already, since that lock
     /// must not be released if an earlier key turns out to be held. Also stops before a set that is down, whose error
-    /// belongs to a later statement. Returns the number of keys covered too.
+    /// belongs to a later statement. Also returns the position at which it stopped.
     fn keys_to_try(&mut self, keys: &[(SetId, Bytes)]) -> (Vec<SetKeys>, usize) {
         let mut sets: Vec<SetKeys> = Vec::new();
         for (position, (set, key)) in keys.iter().enumerate() {
-            let at = self.part(*set);
-            let part = &self.parts[at];
+            let part_id = self.part(*set);
+            let part = &self.parts[part_id];
             if part.held_value(key).is_some() {
                 continue;
             }
@@ -92,13 +90,13 @@ impl Transaction {
             if may_be_locked || is_system_key(key) || part.link.down.load(Ordering::Relaxed) {
                 return (sets, position);
             }
-            match sets.iter_mut().find(|set| set.at == at) {
+            match sets.iter_mut().find(|set| set.part_id == part_id) {
                 Some(set) if set.keys.contains(key) => {}
                 Some(set) => {
                     set.keys.push(key.clone());
                     set.positions.push(position);
                 }
-                None => sets.push(SetKeys { at, keys: vec![key.clone()], positions: vec![position] }),
+                None => sets.push(SetKeys { part_id, keys: vec![key.clone()], positions: vec![position] }),
             }
         }
         (sets, keys.len())
@@ -117,7 +115,7 @@ impl Transaction {
             let surplus = (set.count_before(end)..set.keys.len()).filter(|number| !was_skipped(number));
             let keys: Vec<Bytes> = surplus.map(|number| set.keys[number].clone()).collect();
             if !keys.is_empty() {
-                releases.push((set.at, keys));
+                releases.push((set.part_id, keys));
             }
         }
         self.unlock_surplus(releases).await

@@ -28,9 +28,9 @@ impl Transaction {
         if !self.options.detects_deadlocks || !self.options.batches {
             return Ok(false);
         }
-        let (at, txn, age) = (self.part(set), self.id(), self.age());
+        let (part_id, txn, age) = (self.part(set), self.id(), self.age());
         // Register before sending, since a request whose response is lost may take locks too.
-        self.register_locks(at);
+        self.register_locks(part_id);
         self.round_trips += 1;
         let since = if self.shared.config.faults.ignore_view_snapshot { snapshot } else { snapshot.min(read_at) };
         let request = Box::new(LockScanned { txn, age, keys: keys.to_vec(), since, snapshot });
@@ -38,7 +38,7 @@ impl Transaction {
             true => Operation::LockScannedForRemoval(request),
             false => Operation::LockScanned(request),
         };
-        match self.shared.request_with_retry(&self.parts[at].link, Some(txn), request).await {
+        match self.shared.request_with_retry(&self.parts[part_id].link, Some(txn), request).await {
             Ok(Reply::Unchanged(true)) => {}
             Ok(Reply::Unchanged(false)) => return Ok(false),
             Ok(other) => return Err(unexpected("Unchanged", &other)),
@@ -48,10 +48,10 @@ impl Transaction {
                 return Err(error);
             }
         }
-        (self.validated, self.has_unconfirmed_reads, self.parts[at].was_read) = (false, true, true);
+        (self.validated, self.has_unconfirmed_reads, self.parts[part_id].was_read) = (false, true, true);
         if !self.shared.config.faults.skip_locked_validation {
             self.has_locked_rows |= !keys.is_empty();
-            keys.iter().for_each(|key| self.parts[at].read_set.add_locked_key(key.clone()));
+            keys.iter().for_each(|key| self.parts[part_id].read_set.add_locked_key(key.clone()));
         }
         Ok(true)
     }

@@ -19,7 +19,6 @@ use crate::protocol::{LockMode, LockRelease, LockSessionId, Operation, SetId, Te
 
 /// The number of locked rows that a transaction remembers in each set.
 pub const HELD_ROWS_MAX: usize = 64;
-/// Longer rows are not remembered.
 const HELD_VALUE_BYTES_MAX: usize = 4096;
 
 /// The values of the keys of one set; `None` for a key without a row.
@@ -39,14 +38,14 @@ pub enum IfHeld {
 pub struct LockedSets {
     /// The newest values for each set of the batch, own writes included.
     pub values: Vec<Values>,
-    /// The last set that was asked. `None` if all keys were locked already.
+    /// The last set that needed a request. `None` if all keys were locked already.
     pub last_requested: Option<SetId>,
 }
 
 /// The stored values of the keys that a transaction has most recently locked exclusively in one set.
 #[derive(Default)]
 pub(super) struct HeldRows {
-    /// The locks are lost in any later term.
+    /// The term in which the rows were locked. The locks count as lost in any later term.
     term: Option<Term>,
     rows: Vec<HeldRow>,
 }
@@ -55,7 +54,6 @@ struct HeldRow {
     key: Bytes,
     value: Option<Bytes>,
     mode: LockMode,
-    /// `None` if the leader's response had no lock session.
     lock_session: Option<LockSessionId>,
 }
 
@@ -91,8 +89,8 @@ impl TxnPart {
         self.value_held_in(key, LockParams::default())
     }
 
-    /// The stored value of a key that is known to be locked at least as `wanted`. `None` once writes are staged, since
-    /// staging hides the value and releases the lock.
+    /// The stored value of a key whose known lock is at least as strong as `wanted`. `None` once writes are staged,
+    /// since staging hides the value and releases the lock.
     fn value_held_in(&self, key: &Bytes, wanted: LockParams<'_>) -> Option<&Option<Bytes>> {
         let is_current = self.staged == 0 && self.held_rows.term == self.link.term();
         let suffices = |mode: LockMode| match wanted.mode {
@@ -125,7 +123,7 @@ impl Transaction {
         self.lock_sets_with(batch, LockParams { mode, ..LockParams::default() }, if_held).await
     }
 
-    /// [`Transaction::lock_sets`] with options. Keys are not skipped, and rows not checked against a view.
+    /// [`Transaction::lock_sets`] with options. Ignores `skip_locked` and `read_view`.
     pub async fn lock_sets_with(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
@@ -135,13 +133,14 @@ impl Transaction {
         self.check_writable()?;
         let params = LockParams { mode, existing_only, is_explicit, ..LockParams::default() };
         let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, params)).collect();
-        let open: Vec<usize> = (0..batch.len()).filter(|at| values[*at].len() < batch[*at].1.len()).collect();
+        let pending: Vec<usize> =
+            (0..batch.len()).filter(|position| values[*position].len() < batch[*position].1.len()).collect();
         let is_parallel = match if_held {
-            IfHeld::Abort => !open.is_empty(),
-            IfHeld::Wait => open.len() > 1 && self.may_lock_in_parallel(batch, mode),
+            IfHeld::Abort => !pending.is_empty(),
+            IfHeld::Wait => pending.len() > 1 && self.may_lock_in_parallel(batch, mode),
         };
         if is_parallel {
-            Box::pin(self.lock_free_keys(batch, &open, params, if_held, &mut values)).await?;
+            Box::pin(self.lock_free_keys(batch, &pending, params, if_held, &mut values)).await?;
         }
         for ((set, keys), values) in batch.iter().zip(&mut values) {
             if values.len() < keys.len() {
@@ -149,7 +148,7 @@ impl Transaction {
                 values.extend(locked.into_iter().map(LockResult::into_value).collect::<Result<Values, _>>()?);
             }
         }
-        Ok(LockedSets { values, last_requested: open.last().map(|at| batch[*at].0) })
+        Ok(LockedSets { values, last_requested: pending.last().map(|position| batch[*position].0) })
     }
 
     /// Locks the same keys exclusively in each of the sets, and reads their newest values. Without contention, that
@@ -170,8 +169,8 @@ impl Transaction {
             // Sort by snapshot, so that recording one response never advances the transaction past the next.
             responses.sort_unstable_by_key(|(response, position)| (response.snapshot, *position));
             for (response, position) in responses {
-                let (at, mut locked) = (self.part(sets[position]), Vec::new());
-                self.record_locked(at, keys, LockParams::default(), response, &mut locked).await?;
+                let (part_id, mut locked) = (self.part(sets[position]), Vec::new());
+                self.record_locked(part_id, keys, LockParams::default(), response, &mut locked).await?;
                 values[position] = locked.into_iter().map(LockResult::into_value).collect::<Result<_, _>>()?;
             }
         }
@@ -183,8 +182,8 @@ impl Transaction {
 
     /// The values of the keys if all of them are known to be locked. Otherwise an empty list.
     fn read_held(&mut self, set: SetId, keys: &[Bytes], params: LockParams<'_>) -> Values {
-        let at = self.part(set);
-        let part = &mut self.parts[at];
+        let part_id = self.part(set);
+        let part = &mut self.parts[part_id];
         let value = |key| part.value_held_in(key, params).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
         let Some(values) = keys.iter().map(value).collect::<Option<Values>>() else { return Vec::new() };
         if !values.is_empty() {
@@ -217,8 +216,8 @@ impl Transaction {
             && self.parts.iter().all(|part| part.staged == 0)
     }
 
-    /// Requests the free keys from the leaders of these parts in parallel. A set's response is `None` if a write intent
-    /// lasted too long. Any of its keys may then be locked.
+    /// Requests the free keys from the leaders of these parts in parallel. A set's response is `None` if the wait for a
+    /// write intent timed out. Any of its keys may then be locked.
     pub(super) async fn try_locks(
         &mut self,
         requests: &[(usize, &[Bytes])],
@@ -228,16 +227,16 @@ impl Transaction {
         let (txn, params) = (self.id(), LockParams { skip_locked: params.mode != LockMode::Unlocked, ..params });
         // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
         let wait_policy = WaitPolicy { holds_locks: true, ..self.wait_policy(self.shared.config.lock_timeout) };
-        for (at, keys) in requests {
-            self.register_locks(*at);
-            self.parts[*at].read_set.record_request(keys, params.mode);
+        for (part_id, keys) in requests {
+            self.register_locks(*part_id);
+            self.parts[*part_id].read_set.record_request(keys, params.mode);
         }
         self.round_trips += 1;
         let (this, mut responses) = (&*self, Vec::with_capacity(requests.len()));
-        for &(at, keys) in requests {
+        for &(part_id, keys) in requests {
             let request = params.request(wait_policy, keys, this.snapshot);
             responses.push(async move {
-                match this.shared.request_with_retry(&this.parts[at].link, Some(txn), request).await {
+                match this.shared.request_with_retry(&this.parts[part_id].link, Some(txn), request).await {
                     Err(TxnError::Retry { cause: RetryCause::Lock, .. }) => Ok(None),
                     reply => LockResponse::from_reply(reply?, keys.len()).map(Some),
                 }
@@ -248,9 +247,9 @@ impl Transaction {
 
     /// Releases keys of these parts that [`Self::try_locks`] has locked out of order.
     pub(super) async fn unlock_surplus(&mut self, surplus: Vec<(usize, Vec<Bytes>)>) -> Result<(), TxnError> {
-        self.releases += 1;
+        self.last_release += 1;
         self.round_trips += u64::from(!surplus.is_empty());
-        let (txn, number) = (self.id(), self.releases);
+        let (txn, number) = (self.id(), self.last_release);
         // Number the release if possible. Otherwise a late duplicate of it could release a lock that was taken again,
         // while the lock session stays intact.
         let release = |keys| match self.options.lock_sessions {
@@ -259,28 +258,32 @@ impl Transaction {
         };
         // A part may be listed several times, and its leader ignores a second release with the same number.
         let mut by_part: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
-        surplus.into_iter().for_each(|(at, keys)| by_part.entry(at).or_default().extend(keys));
-        let calls = Vec::from_iter(by_part.into_iter().map(|(at, keys)| (&*self.parts[at].link, release(keys))));
+        surplus.into_iter().for_each(|(part_id, keys)| by_part.entry(part_id).or_default().extend(keys));
+        let calls =
+            Vec::from_iter(by_part.into_iter().map(|(part_id, keys)| (&*self.parts[part_id].link, release(keys))));
         self.shared.request_all(Some(txn), &calls, false).await.map(drop)
     }
 
-    /// Asks the sets at the `open` positions in parallel, and fills in the values of those whose locks it keeps.
+    /// Tries to lock the `pending` entries of `batch` in parallel. Keeps the locks and fills in the values up to the
+    /// first entry that is not fully locked.
     async fn lock_free_keys(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
-        open: &[usize],
+        pending: &[usize],
         params: LockParams<'_>,
         if_held: IfHeld,
         values: &mut [Values],
     ) -> Result<(), TxnError> {
-        let skip = params.mode != LockMode::Unlocked;
-        let (mut parts, mut new_keys) = (Vec::with_capacity(open.len()), Vec::with_capacity(open.len()));
-        for (set, keys) in open.iter().map(|position| &batch[*position]) {
-            let at = self.part(*set);
-            parts.push(at);
-            new_keys.push(Vec::from_iter(keys.iter().filter(|key| self.parts[at].held_value(key).is_none()).cloned()));
+        let takes_locks = params.mode != LockMode::Unlocked;
+        let (mut parts, mut new_keys) = (Vec::with_capacity(pending.len()), Vec::with_capacity(pending.len()));
+        for (set, keys) in pending.iter().map(|position| &batch[*position]) {
+            let part_id = self.part(*set);
+            parts.push(part_id);
+            new_keys
+                .push(Vec::from_iter(keys.iter().filter(|key| self.parts[part_id].held_value(key).is_none()).cloned()));
         }
-        let requests: Vec<_> = parts.iter().zip(open).map(|(at, position)| (*at, &batch[*position].1[..])).collect();
+        let requests: Vec<_> =
+            parts.iter().zip(pending).map(|(part_id, position)| (*part_id, &batch[*position].1[..])).collect();
         let responses = self.try_locks(&requests, params).await?;
 
         let is_complete = |(response, position): &(&Option<LockResponse>, &usize)| {
@@ -288,18 +291,18 @@ impl Transaction {
                 .as_ref()
                 .is_some_and(|response| response.rows.iter().flatten().count() == batch[**position].1.len())
         };
-        let kept = responses.iter().zip(open).take_while(is_complete).count();
-        if kept < open.len() && if_held == IfHeld::Abort {
-            self.doomed = true;
+        let kept = responses.iter().zip(pending).take_while(is_complete).count();
+        if kept < pending.len() && if_held == IfHeld::Abort {
+            self.must_roll_back = true;
             return Err(TxnError::retry(RetryCause::Lock));
         }
-        if skip && !self.shared.config.faults.ignore_lock_order {
+        if takes_locks && !self.shared.config.faults.ignore_lock_order {
             let took_nothing = |response: &LockResponse, requested: usize| {
                 response.rows.iter().filter(|row| row.is_none()).count() == requested
             };
             let mut releases = Vec::new();
             for (number, keys) in new_keys.into_iter().enumerate().skip(kept) {
-                if !responses[number].as_ref().is_some_and(|it| took_nothing(it, batch[open[number]].1.len())) {
+                if !responses[number].as_ref().is_some_and(|it| took_nothing(it, batch[pending[number]].1.len())) {
                     releases.push((parts[number], keys));
                 }
             }
@@ -310,7 +313,7 @@ impl Transaction {
         let mut responses: Vec<(LockResponse, usize)> = responses.into_iter().take(kept).flatten().zip(0..).collect();
         responses.sort_unstable_by_key(|(response, number)| (response.snapshot, *number));
         for (response, number) in responses {
-            let (position, mut locked) = (open[number], Vec::new());
+            let (position, mut locked) = (pending[number], Vec::new());
             self.record_locked(parts[number], &batch[position].1, params, response, &mut locked).await?;
             values[position] = locked.into_iter().map(LockResult::into_value).collect::<Result<_, _>>()?;
         }

@@ -1,9 +1,9 @@
-//! Marks: reading the transaction's own writes as they were at an earlier point.
+//! A *mark* is a point in a transaction, such as the start of a statement, as of which it can read its own writes.
 //!
-//! A mark watches the keys with some prefixes. At the first write of such a key it keeps the key's buffered state as an
-//! image. Reads as of the mark take the image in place of the buffer. If the key was not buffered at the mark, these
-//! reads go to the replica set, so keys with an image must not be staged. If memory runs out nevertheless, the mark is
-//! *lost*: reads of its keys then fail, and all other operations still work.
+//! A mark watches the keys with some prefixes. The first write of such a key saves the key's previous buffered state,
+//! its *image*. Reads as of the mark use the image instead of the write buffer. If the key was not buffered at the
+//! mark, these reads go to the replica set, so keys with an image must not be staged. If memory runs out nevertheless,
+//! the mark is *lost*: reads of its keys then fail, and all other operations still work.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::coordinator::error::TxnError;
 use crate::coordinator::writes::overlay;
 use crate::protocol::SetId;
 
-/// Bytes accounted for an image, beside its key and value.
+/// Bytes accounted for an image, besides its key and value.
 const OVERHEAD: usize = 96;
 
 pub(super) struct Mark {
@@ -44,8 +44,8 @@ impl Mark {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    pub(super) fn has_image(&self, at: usize, key: &[u8]) -> bool {
-        self.images.get(&at).is_some_and(|images| images.contains_key(key))
+    pub(super) fn has_image(&self, part_id: usize, key: &[u8]) -> bool {
+        self.images.get(&part_id).is_some_and(|images| images.contains_key(key))
     }
 
     fn lose(&mut self) {
@@ -96,29 +96,29 @@ impl Transaction {
         self.read_mark.map_or(Ok(()), |number| keys.try_for_each(|key| self.usable_mark(number, key).map(drop)))
     }
 
-    fn read_images(&self, at: usize) -> Option<&BTreeMap<Bytes, Image>> {
+    fn read_images(&self, part_id: usize) -> Option<&BTreeMap<Bytes, Image>> {
         let number = self.read_mark?;
-        self.marks.iter().find(|mark| mark.number == number)?.images.get(&at)
+        self.marks.iter().find(|mark| mark.number == number)?.images.get(&part_id)
     }
 
-    /// The buffered write of a key that reads see.
-    pub(super) fn own_write(&self, at: usize, key: &[u8]) -> Option<&Option<Bytes>> {
-        match self.read_images(at).and_then(|images| images.get(key)) {
+    /// A key's buffered write, as of `read_mark` if that is set.
+    pub(super) fn own_write(&self, part_id: usize, key: &[u8]) -> Option<&Option<Bytes>> {
+        match self.read_images(part_id).and_then(|images| images.get(key)) {
             Some(image) => image.buffered.as_ref(),
-            None => self.parts[at].writes.get(key),
+            None => self.parts[part_id].writes.get(key),
         }
     }
 
-    /// Overlays the buffered writes that reads see on the stored rows of `[start, end)`.
+    /// Overlays the buffered writes, as of `read_mark` if that is set, on the stored rows of `[start, end)`.
     pub(super) fn overlay_own_writes(
         &self,
-        at: usize,
+        part_id: usize,
         rows: Vec<(Bytes, Bytes)>,
         (start, end): (&Bytes, &Bytes),
         reverse: bool,
     ) -> Vec<(Bytes, Bytes)> {
-        let writes = &self.parts[at].writes;
-        let Some(images) = self.read_images(at).filter(|_| start < end) else {
+        let writes = &self.parts[part_id].writes;
+        let Some(images) = self.read_images(part_id).filter(|_| start < end) else {
             return writes.merge(rows, start, end, reverse);
         };
         let mut own: BTreeMap<_, _> = writes.range(start, end).filter(|(key, _)| !images.contains_key(*key)).collect();
@@ -129,12 +129,12 @@ impl Transaction {
 
     /// Before a write: keeps the key's state for each mark that has no image of it yet.
     pub(super) fn save_images(&mut self, set: SetId, key: &Bytes) {
-        let (at, savepoint) = (self.part(set), self.savepoints.last().copied());
+        let (part_id, savepoint) = (self.part(set), self.savepoints.last().copied());
         for mark in &mut self.marks {
-            if !mark.is_lost && mark.watches(key) && !mark.has_image(at, key) {
-                let image = Image { buffered: self.parts[at].writes.get(key).cloned(), savepoint };
+            if !mark.is_lost && mark.watches(key) && !mark.has_image(part_id, key) {
+                let image = Image { buffered: self.parts[part_id].writes.get(key).cloned(), savepoint };
                 mark.bytes += accounted_bytes(key, &image);
-                mark.images.entry(at).or_default().insert(key.clone(), image);
+                mark.images.entry(part_id).or_default().insert(key.clone(), image);
             }
         }
     }
@@ -145,8 +145,8 @@ impl Transaction {
             if mark.savepoint >= Some(savepoint) {
                 mark.lose();
             }
-            for (at, images) in &mut mark.images {
-                for key in self.parts[*at].writes.written_after(savepoint) {
+            for (part_id, images) in &mut mark.images {
+                for key in self.parts[*part_id].writes.written_after(savepoint) {
                     if let Some(image) = images.get(key).filter(|image| image.savepoint >= Some(savepoint)) {
                         mark.bytes -= accounted_bytes(key, image);
                         images.remove(key);
@@ -160,7 +160,7 @@ impl Transaction {
         self.marks.iter().map(|mark| mark.bytes).sum()
     }
 
-    /// Makes the marks that have images *lost*, so that their keys can be staged.
+    /// Drops all images, so that their keys can be staged. The marks that had any are then *lost*.
     pub(super) fn lose_marks(&mut self) {
         self.marks.iter_mut().filter(|mark| mark.bytes > 0).for_each(Mark::lose);
     }

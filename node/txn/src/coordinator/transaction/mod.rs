@@ -1,9 +1,7 @@
-//! One transaction, as its session uses it. It keeps its reads, buffered writes and locks per replica set
-//! ([`TxnPart`]).
+//! A session's transaction, which keeps its reads, buffered writes and locks per replica set ([`TxnPart`]).
 //!
 //! `read`, `batch` and `fetch` read rows, and `validate` checks them. `read_view` has the reads that the commit does
-//! not validate, and `local` starts a transaction without messages. `lock`, `write`, `savepoint` and `commit` have the
-//! other main operations.
+//! not validate, and `local` starts a transaction without messages.
 //!
 //! The transaction can roll back to a savepoint after [`TxnError::Limit`], [`TxnError::Busy`], a
 //! [`TxnError::Duplicate`] of its own write, any error of a read view, or a cancelled operation. After any other error
@@ -80,12 +78,12 @@ pub struct Options {
     pub id: Option<Arc<AtomicU64>>,
 }
 
-/// Counts the reads of a transaction or a view.
+/// Read statistics of a transaction or a read view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadCounters {
     /// Rows found in storage, including those that a pushdown plan dropped. System rows do not count.
     pub rows: u64,
-    /// Waits for a leader, also for one on this instance. Requests that are sent together count once.
+    /// Round trips to leaders, including those on this instance. Parallel requests count once.
     pub round_trips: u64,
     /// The sets that were read.
     pub sets: Vec<SetId>,
@@ -95,7 +93,7 @@ pub struct ReadCounters {
 /// [`Transaction::validate_markers`].
 pub type MarkerOf = fn(&[u8]) -> Option<Bytes>;
 
-/// The keys that are validated in place of others.
+/// Maps a key to its marker. See `MarkerOf`.
 struct Markers {
     default_marker: MarkerOf,
     /// Keys, each with the marker that replaces its usual one.
@@ -104,8 +102,8 @@ struct Markers {
 
 impl Markers {
     fn of(&self, key: &[u8]) -> Option<Bytes> {
-        let special = self.overrides.iter().find(|(marked, _)| marked == key);
-        special.map(|(_, marker)| marker.clone()).or_else(|| (self.default_marker)(key))
+        let overridden = self.overrides.iter().find(|(marked, _)| marked == key);
+        overridden.map(|(_, marker)| marker.clone()).or_else(|| (self.default_marker)(key))
     }
 }
 
@@ -120,12 +118,12 @@ pub struct Transaction {
     snapshot: Option<Timestamp>,
     /// All commits that the gateway had acknowledged when the transaction began are at or below this.
     last_acknowledged: Timestamp,
-    /// The set that has issued the snapshot.
+    /// The set that issued the snapshot.
     snapshot_origin: Option<SetId>,
     /// Set if the snapshot is a global one, whose reads need no validation.
     global_snapshot: Option<Arc<GlobalSnapshot>>,
     /// The snapshot comes from this instance's own element, and may be old.
-    is_local: bool,
+    has_local_snapshot: bool,
     /// The snapshot is an epoch. It is global too, but its log indexes are requested on demand.
     is_historical: bool,
     /// The reads need validation: one had no quorum check or was in a set other than `snapshot_origin`, or the snapshot
@@ -136,16 +134,16 @@ pub struct Transaction {
     /// The task that delivers the batches being staged.
     staging: Option<JoinSet<Result<(), TxnError>>>,
     /// The transaction can only be rolled back, for example because a staged batch may be lost.
-    doomed: bool,
-    /// Savepoints by their numbers, the oldest first.
+    must_roll_back: bool,
+    /// Savepoint numbers, oldest first.
     savepoints: Vec<u64>,
     /// Writes after this savepoint were staged, so neither it nor an earlier one can be rolled back to.
     irreversible_savepoint: Option<u64>,
     /// See [`Transaction::scope_reads_to_savepoints`].
     logs_reads: bool,
     markers: Markers,
-    /// The number of the last [`crate::protocol::LockRelease`].
-    releases: u64,
+    /// The sequence number of the last [`crate::protocol::LockRelease`].
+    last_release: u64,
     /// See [`Transaction::take_move_after`].
     newest_move: Option<LockedRow>,
     marks: Vec<marks::Mark>,
@@ -155,17 +153,15 @@ pub struct Transaction {
     committing: bool,
     /// Set by [`Transaction::allow_new_id`]. Each channel closes when its participant has learned that the commit has
     /// aborted.
-    aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
+    abort_deliveries: Option<Vec<oneshot::Receiver<()>>>,
     /// Whether an existing row was locked in a mode other than key share. The client may use that row as a mutex.
     has_locked_rows: bool,
     lock_wait_limit: LockWaitLimit,
-    /// The number of keys that were requested in shared mode.
-    keys_shared: usize,
-    /// [`Transaction::lock_ahead`] has found a row that another transaction holds, and is not tried again.
-    has_missed_ahead: bool,
-    /// See [`ReadCounters::rows`].
+    /// The number of keys requested in shared mode.
+    shared_lock_count: usize,
+    /// [`Transaction::lock_ahead`] has found a row that another transaction holds, so later calls lock nothing.
+    is_lock_ahead_disabled: bool,
     rows_read: u64,
-    /// See [`ReadCounters::round_trips`].
     round_trips: u64,
     parts: Vec<TxnPart>,
 }
@@ -185,10 +181,9 @@ struct TxnPart {
     /// Set if the transaction may hold locks or staged writes in the set.
     lock_registration: Option<LockRegistration>,
     held_rows: lock_sets::HeldRows,
-    /// The number of staged batches.
+    /// The number of batches staged in the set.
     staged: u32,
     staged_keys: Option<staged_ranges::StagedRanges>,
-    /// See [`ReadCounters::sets`].
     was_read: bool,
     /// A page that was read ahead, for the next read to use.
     prefetched: Option<Box<read_ahead::PrefetchedPage>>,
@@ -218,40 +213,40 @@ impl Transaction {
             snapshot: None,
             snapshot_origin: None,
             global_snapshot: None,
-            is_local: false,
+            has_local_snapshot: false,
             is_historical: false,
             has_unconfirmed_reads: false,
             validated: true,
             staging: None,
-            doomed: false,
+            must_roll_back: false,
             savepoints: Vec::new(),
             irreversible_savepoint: None,
             logs_reads: false,
             markers: Markers { default_marker: |_| None, overrides: Vec::new() },
-            releases: 0,
+            last_release: 0,
             newest_move: None,
             marks: Vec::new(),
             read_mark: None,
             committing: false,
-            aborts_sent: None,
+            abort_deliveries: None,
             has_locked_rows: false,
             lock_wait_limit: LockWaitLimit::Configured,
-            keys_shared: 0,
-            has_missed_ahead: false,
+            shared_lock_count: 0,
+            is_lock_ahead_disabled: false,
             rows_read: 0,
             round_trips: 0,
             parts: Vec::new(),
         }
     }
 
-    pub(super) fn at_epoch(shared: Arc<CoordinatorState>, at: Timestamp) -> Self {
+    pub(super) fn at_epoch(shared: Arc<CoordinatorState>, snapshot: Timestamp) -> Self {
         let mut transaction = Transaction::new(shared, Options::default());
-        transaction.set_snapshot(at);
+        transaction.set_snapshot(snapshot);
         transaction.is_historical = true;
         transaction
     }
 
-    /// From now on, a key that is read without a lock and has a marker is not validated; its marker is. Every writer
+    /// From now on, an unlocked read of a key that has a marker validates the marker instead of the key. Every writer
     /// whose change must conflict with such a read has to write the marker too (rule 14, catalog validation).
     pub fn validate_markers(&mut self, marker_of: MarkerOf) {
         self.markers.default_marker = marker_of;
@@ -284,7 +279,6 @@ impl Transaction {
         self.parts.iter().filter(|part| part.is_participant()).nth(1).is_some()
     }
 
-    /// The timestamp of the transaction's global snapshot, if it has one.
     pub(super) fn global_snapshot_at(&self) -> Option<Timestamp> {
         self.global_snapshot.as_ref().map(|global_snapshot| global_snapshot.at)
     }
@@ -319,11 +313,11 @@ impl Transaction {
     }
 
     fn id_guard(&mut self) -> &Arc<TxnIdGuard> {
-        let (ids, watched) = (&self.shared.ids, &self.options.id);
+        let (ids, monitor) = (&self.shared.ids, &self.options.id);
         self.id.get_or_insert_with(|| {
             let id = ids.begin();
-            if let Some(watched) = watched {
-                watched.store(id.txn().0, Ordering::Relaxed);
+            if let Some(monitor) = monitor {
+                monitor.store(id.txn().0, Ordering::Relaxed);
             }
             id
         })
@@ -333,10 +327,10 @@ impl Transaction {
         self.id.as_ref().map(|id| id.txn())
     }
 
-    /// The position of a set's part in `parts`. Creates the part if necessary.
+    /// A set's *part id*: the position of its part in `parts`. Creates the part if necessary.
     fn part(&mut self, set: SetId) -> usize {
-        if let Some(at) = self.parts.iter().position(|part| part.link.set == set) {
-            return at;
+        if let Some(part_id) = self.parts.iter().position(|part| part.link.set == set) {
+            return part_id;
         }
         self.parts.push(TxnPart {
             link: self.shared.link(set),
@@ -361,7 +355,7 @@ impl Transaction {
             part.read_set.check();
             part.writes.check();
         }
-        if self.doomed {
+        if self.must_roll_back {
             return Err(TxnError::retry(super::RetryCause::Doomed));
         }
         Ok(())
@@ -389,17 +383,17 @@ impl Transaction {
         }
     }
 
-    fn set_snapshot(&mut self, at: Timestamp) {
-        (self.global_snapshot, self.is_local) = (None, false);
-        self.shared.open_snapshots.open(at);
-        if let Some(before) = self.snapshot.replace(at) {
+    fn set_snapshot(&mut self, snapshot: Timestamp) {
+        (self.global_snapshot, self.has_local_snapshot) = (None, false);
+        self.shared.open_snapshots.open(snapshot);
+        if let Some(before) = self.snapshot.replace(snapshot) {
             self.shared.open_snapshots.close(before);
         }
     }
 
-    /// Records that the transaction may hold locks in the set from now on.
-    fn register_locks(&mut self, at: usize) {
-        let part = &mut self.parts[at];
+    /// Records that the transaction may hold locks in the set.
+    fn register_locks(&mut self, part_id: usize) {
+        let part = &mut self.parts[part_id];
         if part.lock_registration.is_none() {
             part.lock_registration = Some(LockRegistration::new(&part.link));
         }

@@ -16,7 +16,7 @@ use crate::protocol::{TxnId, is_system_key, next_key};
 /// all respond.
 const INTENT_WAIT_MS: u32 = 1000;
 
-/// The transactions that a reader no longer waits for, and those of their keys that it has met.
+/// The in-doubt transactions whose rows a reader omits, and their keys found so far.
 #[derive(Debug, Default)]
 pub struct Omissions {
     transactions: BTreeSet<TxnId>,
@@ -43,7 +43,7 @@ impl Omissions {
         self.transactions.is_empty()
     }
 
-    /// Ends a range before its first omitted key. Also returns where the scan resumes behind that key.
+    /// Ends a range before its first omitted key. Also returns where the scan resumes after that key.
     fn clip(&self, range: &ScanRange) -> (ScanRange, Option<Bytes>) {
         if range.start >= range.end {
             return (range.clone(), None);
@@ -64,7 +64,7 @@ impl Omissions {
         }
     }
 
-    /// Makes the results of [`Self::remove_from`] fit the original reads.
+    /// Undoes [`Self::remove_from`] in the results: adds `None` for omitted keys, and a resume key for clipped ranges.
     fn fill_omitted(&self, reads: &SetReads, results: &mut SetResults) {
         let mut values = std::mem::take(&mut results.values).into_iter();
         let value = |key| if self.keys.contains(key) { None } else { values.next().flatten() };

@@ -3,8 +3,7 @@
 //! All results of one call are read at the same snapshot, even if they come from several replica sets. Whenever the
 //! snapshot advances, the call starts over in every set. `fetch` decides where each set is read.
 //!
-//! A future is as large as its largest branch and is copied at every level, so branches that a plain read does not take
-//! are boxed.
+//! Rare branches are boxed, because a future is as large as its largest branch and is copied at every call level.
 
 use std::sync::Arc;
 
@@ -18,10 +17,10 @@ use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::global_snapshot::GlobalSnapshot;
 use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId, WaitPolicy, is_system_key};
 
-/// How often one read advances the snapshot past uncertain versions before it gives up (40001).
+/// The most times that one read advances the snapshot past uncertain versions before it gives up (40001).
 const ADVANCES_MAX: usize = 100;
 
-/// What to scan: the rows of `[start, end)`.
+/// A scan of the rows of `[start, end)`.
 #[derive(Clone, Debug)]
 pub struct ScanRange {
     /// First key.
@@ -65,8 +64,7 @@ pub struct Page {
 
 /// The reads of one call in one replica set, and their results so far.
 pub(super) struct SetRequest<'a> {
-    /// The set's position in [`Transaction::parts`].
-    at: usize,
+    part_id: usize,
     reads: &'a [ReadOp],
     /// This many of the reads must be executed. The others are left out if the response is full.
     required: usize,
@@ -80,8 +78,8 @@ pub(super) struct SetRequest<'a> {
 }
 
 impl<'a> SetRequest<'a> {
-    pub(super) fn new(at: usize, reads: &'a [ReadOp], required: usize) -> Self {
-        SetRequest { at, reads, required, results: Vec::new(), state: None, uncertain: None, intent_wait_ms: None }
+    pub(super) fn new(part_id: usize, reads: &'a [ReadOp], required: usize) -> Self {
+        SetRequest { part_id, reads, required, results: Vec::new(), state: None, uncertain: None, intent_wait_ms: None }
     }
 
     fn is_pending(&self) -> bool {
@@ -102,7 +100,7 @@ impl<'a> SetRequest<'a> {
             ..wait_policy
         });
         let left = &self.reads[self.results.len()..];
-        let fetch = reader.start_fetch(self.at, wait_policy, self.state.get_or_insert_default()).with_index(index);
+        let fetch = reader.start_fetch(self.part_id, wait_policy, self.state.get_or_insert_default()).with_index(index);
         match fetch.read(left).await? {
             ReadResponse::Rows(rows) if !(1..=left.len()).contains(&rows.len()) => {
                 return Err(TxnError::Fatal(format!("{} reads were answered by {} results", left.len(), rows.len())));
@@ -145,14 +143,14 @@ impl Transaction {
 
     /// Whether the write buffer holds a write to the key.
     pub fn has_buffered_write(&self, set: SetId, key: &[u8]) -> bool {
-        let at = self.parts.iter().position(|part| part.link.set == set);
-        at.is_some_and(|at| self.own_write(at, key).is_some())
+        let part_id = self.parts.iter().position(|part| part.link.set == set);
+        part_id.is_some_and(|part_id| self.own_write(part_id, key).is_some())
     }
 
     /// Whether the write buffer holds a deletion of the key.
     pub fn has_buffered_delete(&self, set: SetId, key: &[u8]) -> bool {
-        let at = self.parts.iter().position(|part| part.link.set == set);
-        at.is_some_and(|at| self.own_write(at, key) == Some(&None))
+        let part_id = self.parts.iter().position(|part| part.link.set == set);
+        part_id.is_some_and(|part_id| self.own_write(part_id, key) == Some(&None))
     }
 
     /// Like [`Transaction::get`], but allowed after staging has failed, so that the caller can check whether the
@@ -175,17 +173,17 @@ impl Transaction {
         if !even_if_doomed {
             self.check_usable()?;
         }
-        let at = self.part(set);
+        let part_id = self.part(set);
         self.check_mark(keys.iter())?;
         let reads: Vec<ReadOp> = keys
             .iter()
-            .filter(|key| self.own_write(at, key).is_none())
+            .filter(|key| self.own_write(part_id, key).is_none())
             .map(|key| ReadOp::Get { key: key.clone() })
             .collect();
-        if self.staging.is_some() && self.parts[at].has_staged(&reads) {
+        if self.staging.is_some() && self.parts[part_id].has_staged(&reads) {
             Box::pin(self.await_staging()).await?;
         }
-        let (reader, reader_part) = self.reader(view, at);
+        let (reader, reader_part) = self.reader(view, part_id);
         let results = reader.read(reader_part, &reads).await?;
         for (read, result) in reads.into_iter().zip(&results) {
             if let ReadOp::Get { key } = read {
@@ -195,7 +193,7 @@ impl Transaction {
         let mut results = results.into_iter();
         let mut values = Vec::with_capacity(keys.len());
         for key in keys {
-            if let Some(own) = self.own_write(at, key) {
+            if let Some(own) = self.own_write(part_id, key) {
                 values.push(own.clone());
                 continue;
             }
@@ -206,9 +204,9 @@ impl Transaction {
     }
 
     /// Records the read of a key for validation and for the counters.
-    pub(super) fn record_key(&mut self, at: usize, key: Bytes, exists: bool) {
+    pub(super) fn record_key(&mut self, part_id: usize, key: Bytes, exists: bool) {
         self.rows_read += u64::from(exists && !is_system_key(&key));
-        self.parts[at].read_set.add_key(self.markers.of(&key).unwrap_or(key));
+        self.parts[part_id].read_set.add_key(self.markers.of(&key).unwrap_or(key));
     }
 
     /// Reads one page of a range in one set at the snapshot, including own writes. The span that it covers joins the
@@ -267,11 +265,11 @@ impl Transaction {
         self.global_snapshot = Some(global_snapshot);
     }
 
-    pub(super) async fn read(&mut self, at: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {
+    pub(super) async fn read(&mut self, part_id: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {
         if reads.is_empty() {
             return Ok(Vec::new());
         }
-        let mut request = SetRequest::new(at, reads, reads.len());
+        let mut request = SetRequest::new(part_id, reads, reads.len());
         self.read_sets(std::slice::from_mut(&mut request)).await?;
         Ok(request.results)
     }
@@ -279,9 +277,10 @@ impl Transaction {
     /// Executes the requests, which name different sets, in parallel and at one snapshot. Records no spans.
     pub(super) async fn read_sets(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         if self.options.shared_locks {
-            Box::pin(self.lock_requests(requests)).await?;
+            Box::pin(self.lock_reads_shared(requests)).await?;
         }
-        if self.is_local && requests.iter().any(|request| self.snapshot_origin != Some(self.parts[request.at].link.set))
+        if self.has_local_snapshot
+            && requests.iter().any(|request| self.snapshot_origin != Some(self.parts[request.part_id].link.set))
         {
             return Box::pin(self.read_beyond_local_snapshot(requests)).await;
         }
@@ -293,20 +292,20 @@ impl Transaction {
             && self.snapshot.is_none()
         {
             // Reads in several sets are validated anyway, so the snapshot needs no leadership check.
-            Box::pin(self.advance_to_latest(self.parts[first.at].link.set)).await?;
+            Box::pin(self.advance_to_latest(self.parts[first.part_id].link.set)).await?;
         }
-        if requests.iter().any(|request| self.would_miss_acknowledged(request.at, request.reads)) {
+        if requests.iter().any(|request| self.would_miss_acknowledged(request.part_id, request.reads)) {
             Box::pin(self.advance_past_uncertain(self.last_acknowledged)).await?;
         }
         self.validated = false;
-        let mut longest = 0;
+        let mut max_round_trips = 0;
         for request in requests.iter_mut() {
-            if let Some((result, round_trips)) = self.take_prefetched(request.at, request.reads) {
+            if let Some((result, round_trips)) = self.take_prefetched(request.part_id, request.reads) {
                 request.results.push(result);
-                longest = longest.max(round_trips);
+                max_round_trips = max_round_trips.max(round_trips);
             }
         }
-        self.round_trips += longest;
+        self.round_trips += max_round_trips;
         let mut advances = 0;
         while requests.iter().any(SetRequest::is_pending) {
             let attempt = self.attempt_all(requests).await;
@@ -317,7 +316,8 @@ impl Transaction {
                 (Err(TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }), _)
                     if advances == 0 && self.global_snapshot.is_none() =>
                 {
-                    let sets: Vec<SetId> = requests.iter().map(|request| self.parts[request.at].link.set).collect();
+                    let sets: Vec<SetId> =
+                        requests.iter().map(|request| self.parts[request.part_id].link.set).collect();
                     Box::pin(self.advance_to_latest_in(&sets)).await?;
                 }
                 (Err(error), _) => return Err(error),
@@ -334,17 +334,17 @@ impl Transaction {
         Ok(())
     }
 
-    async fn lock_requests(&mut self, requests: &[SetRequest<'_>]) -> Result<(), TxnError> {
+    async fn lock_reads_shared(&mut self, requests: &[SetRequest<'_>]) -> Result<(), TxnError> {
         let mut in_order: Vec<&SetRequest<'_>> = requests.iter().collect();
         // All transactions lock the sets in the same order, which avoids deadlocks.
-        in_order.sort_unstable_by_key(|request| self.parts[request.at].link.set);
+        in_order.sort_unstable_by_key(|request| self.parts[request.part_id].link.set);
         for request in in_order {
-            self.lock_shared(request.at, request.reads).await?;
+            self.lock_shared(request.part_id, request.reads).await?;
         }
         Ok(())
     }
 
-    /// Makes one attempt at each open request. With more than one, the transaction must have its snapshot.
+    /// Makes one attempt at each pending request. With more than one, the transaction must have its snapshot.
     async fn attempt_all(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let wait_policy = self.wait_policy(self.shared.config.lock_timeout);
         let attempt = if let [request] = requests {
@@ -352,20 +352,20 @@ impl Transaction {
         } else {
             Box::pin(self.attempt_in_parallel(requests, wait_policy)).await
         };
-        let mut longest = 0;
+        let mut max_round_trips = 0;
         for request in requests {
             if let Some(state) = request.state.take() {
-                longest = longest.max(state.requests);
-                self.parts[request.at].was_read = true;
-                self.finish_fetch(request.at, state);
+                max_round_trips = max_round_trips.max(state.requests);
+                self.parts[request.part_id].was_read = true;
+                self.finish_fetch(request.part_id, state);
             }
         }
-        self.round_trips += longest;
+        self.round_trips += max_round_trips;
         attempt
     }
 
-    /// If many sets must return a log index before their local elements can be read, sends one message per instance for
-    /// all of them.
+    /// Attempts the pending requests in parallel. If many sets first need a log index for a local read, those indexes
+    /// are requested with one message per instance.
     async fn attempt_in_parallel(
         &self,
         requests: &mut [SetRequest<'_>],
@@ -375,13 +375,13 @@ impl Transaction {
         let batches = self.options.batches && requests.len() >= sets_min && !self.has_writes_or_locks();
         let (mut batched, mut others) = (Vec::new(), Vec::new());
         for request in requests.iter_mut().filter(|request| request.is_pending()) {
-            let is_batched = batches && self.lacks_index(request.at, request.reads);
+            let is_batched = batches && self.lacks_index(request.part_id, request.reads);
             if is_batched { batched.push(request) } else { others.push(request) }
         }
         if batched.len() < sets_min {
             others.append(&mut batched);
         }
-        let links = batched.iter().map(|request| &*self.parts[request.at].link).collect();
+        let links = batched.iter().map(|request| &*self.parts[request.part_id].link).collect();
         let after_batch = async {
             let mut attempts = Vec::with_capacity(batched.len());
             let indexes = self.shared.snapshots(links, self.snapshot, true).await?;
@@ -400,9 +400,9 @@ impl Transaction {
     /// Whether the snapshot may miss a commit that this gateway has acknowledged. A snapshot stays below the proposals
     /// in flight in its own set, while another set may have committed above it. Validation would detect that, but a
     /// client must not conflict with its own previous transaction. System rows change too rarely to be worth a message.
-    fn would_miss_acknowledged(&self, at: usize, reads: &[ReadOp]) -> bool {
+    fn would_miss_acknowledged(&self, part_id: usize, reads: &[ReadOp]) -> bool {
         self.snapshot.is_some_and(|snapshot| snapshot < self.last_acknowledged)
-            && self.snapshot_origin.is_some_and(|origin| origin != self.parts[at].link.set)
+            && self.snapshot_origin.is_some_and(|origin| origin != self.parts[part_id].link.set)
             && self.global_snapshot.is_none()
             && !reads.iter().all(is_system_read)
     }
@@ -412,7 +412,7 @@ impl Transaction {
         self.snapshot.filter(below).ok_or_else(|| TxnError::Fatal(format!("{:?} was to move to {to}", self.snapshot)))
     }
 
-    /// Advances the snapshot past an uncertain version (rule 3, uncertainty interval).
+    /// See rule 3 (uncertainty interval).
     async fn advance_past_uncertain(&mut self, to: Timestamp) -> Result<(), TxnError> {
         self.snapshot_below(to)?;
         if self.staging.is_none() && self.parts.iter().all(|part| part.read_set.is_empty()) {
@@ -432,24 +432,25 @@ impl Transaction {
         self.advance_to_latest_in(&[set]).await
     }
 
-    /// [`Transaction::advance_to_latest`] with several sets, which are asked in parallel. The snapshot moves at most
-    /// once.
+    /// [`Transaction::advance_to_latest`] for several sets in parallel. The snapshot moves at most once.
     pub async fn advance_to_latest_in(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
         let parts: Vec<usize> = sets.iter().map(|set| self.part(*set)).collect();
         self.has_unconfirmed_reads |= !sets.is_empty();
-        let links = parts.iter().map(|at| &*self.parts[*at].link).collect();
+        let links = parts.iter().map(|part_id| &*self.parts[*part_id].link).collect();
         let granted = self.shared.snapshots(links, None, self.options.batches).await?;
-        let Some((at, now)) = parts.into_iter().zip(granted).max_by_key(|(_, now)| now.snapshot) else { return Ok(()) };
+        let Some((part_id, latest)) = parts.into_iter().zip(granted).max_by_key(|(_, latest)| latest.snapshot) else {
+            return Ok(());
+        };
         self.round_trips += 1;
         match self.snapshot {
-            Some(snapshot) if now.snapshot <= snapshot => return Ok(()),
-            Some(_) => self.advance_snapshot(now.snapshot).await?,
+            Some(snapshot) if latest.snapshot <= snapshot => return Ok(()),
+            Some(_) => self.advance_snapshot(latest.snapshot).await?,
             None => {
-                self.snapshot_origin = Some(self.parts[at].link.set);
-                self.set_snapshot(now.snapshot);
+                self.snapshot_origin = Some(self.parts[part_id].link.set);
+                self.set_snapshot(latest.snapshot);
             }
         }
-        self.parts[at].index = Some(now.index);
+        self.parts[part_id].index = Some(latest.index);
         Ok(())
     }
 }

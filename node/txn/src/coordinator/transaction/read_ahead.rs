@@ -24,21 +24,21 @@ use super::{Options, ReadView, SetReads, Transaction};
 use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId};
 
-/// Prefetched pages may use 1/`PROCESS_SHARE` of the memory limit in total, and 1/`SCAN_SHARE` for one scan.
-const PROCESS_SHARE: usize = 16;
-const SCAN_SHARE: usize = 64;
+/// The fractions of the memory limit that prefetched pages may use: in total, and for one scan.
+const PROCESS_MEMORY_DIVISOR: usize = 16;
+const SCAN_MEMORY_DIVISOR: usize = 64;
 const SCAN_BYTES_MAX: usize = 64 << 20;
 /// The memory that is reserved for a page until its size is known.
 const PAGE_ESTIMATE: usize = 1 << 20;
-/// Memory accounted for a page and for a row, beside keys and values.
+/// Memory accounted for a page and for a row, in addition to keys and values.
 const PAGE_OVERHEAD: usize = 512;
 const ROW_OVERHEAD: usize = 96;
 /// A task may be this many pages ahead at first, and as many more for each page that the scan has used. The work that
 /// is wasted on an abandoned scan is therefore proportional to the useful work.
 const PAGES_AHEAD: usize = 2;
-/// Read-ahead pauses after this many more misses than hits, for example if the snapshot advances with every page.
+/// Read-ahead pauses once misses exceed hits by this many, for example if the snapshot advances with every page.
 const MISSES_MAX: usize = 4;
-/// After this long the scan reads this page and all further ones itself, with its own timeouts and errors.
+/// If a prefetched page takes this long, the scan reads it and all further pages itself.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -48,7 +48,7 @@ static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
 pub enum ReadAheadExtent {
     /// The first page.
     Page,
-    /// Page after page, up to its end.
+    /// All pages of the range.
     Range,
 }
 
@@ -67,12 +67,12 @@ pub struct ReadAhead {
 impl ReadAhead {
     /// Whether the process and the session have memory for speculative pages.
     pub fn has_memory() -> bool {
-        PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_SHARE
+        PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_MEMORY_DIVISOR
             && quorate_budget::admit(PAGE_ESTIMATE).is_ok()
     }
 }
 
-/// The snapshot of a page. Together with the request, it determines the page and whether that needs validation.
+/// The snapshot of a page. It and the request determine the page's rows, and whether they need validation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SnapshotKey {
     at: Timestamp,
@@ -81,7 +81,7 @@ struct SnapshotKey {
     is_historical: bool,
 }
 
-/// The pages of one range of a replica set.
+/// Prefetches the pages of one range of a replica set.
 struct Stream {
     set: SetId,
     snapshot: SnapshotKey,
@@ -192,12 +192,12 @@ impl Transaction {
         batch: &[SetReads],
         extent: ReadAheadExtent,
     ) {
-        let bytes_max = (quorate_budget::limit() / SCAN_SHARE).min(SCAN_BYTES_MAX) / batch.len().max(1);
+        let bytes_max = (quorate_budget::limit() / SCAN_MEMORY_DIVISOR).min(SCAN_BYTES_MAX) / batch.len().max(1);
         let (streams, mut has_missed) = (&mut ahead.streams, false);
         for reads in batch {
-            let at = self.part(reads.set);
-            let read = self.prefetchable_read(at, reads);
-            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            let part_id = self.part(reads.set);
+            let read = self.prefetchable_read(part_id, reads);
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), part_id);
             let wanted = reader.snapshot_key().zip(read);
             if let Some(position) = streams.iter().position(|stream| stream.serves(reads)) {
                 let stream = &streams[position];
@@ -260,8 +260,8 @@ impl Transaction {
                 stream.next = next;
                 ahead.streams.push(stream);
             }
-            let at = self.part(reads.set);
-            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            let part_id = self.part(reads.set);
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), part_id);
             reader.parts[reader_part].prefetched = Some(page);
             has_hit = true;
         }
@@ -274,10 +274,10 @@ impl Transaction {
     }
 
     /// The prefetched response to these reads, if it still applies, and the round trips that it took.
-    pub(super) fn take_prefetched(&mut self, at: usize, reads: &[ReadOp]) -> Option<(ReadResult, u64)> {
-        let page = self.parts[at].prefetched.take()?;
+    pub(super) fn take_prefetched(&mut self, part_id: usize, reads: &[ReadOp]) -> Option<(ReadResult, u64)> {
+        let page = self.parts[part_id].prefetched.take()?;
         let is_same = self.snapshot_key() == Some(page.snapshot) && reads == std::slice::from_ref(&page.read);
-        let part = &mut self.parts[at];
+        let part = &mut self.parts[part_id];
         if !is_same || part.has_staged(reads) {
             return None;
         }
@@ -288,7 +288,7 @@ impl Transaction {
 
     /// `None` without a snapshot, or with one that the next read may move.
     fn snapshot_key(&self) -> Option<SnapshotKey> {
-        let at = self.snapshot.filter(|_| !self.options.shared_locks && !self.is_local)?;
+        let at = self.snapshot.filter(|_| !self.options.shared_locks && !self.has_local_snapshot)?;
         Some(SnapshotKey {
             at,
             origin: self.snapshot_origin,
@@ -298,8 +298,8 @@ impl Transaction {
     }
 
     /// The request for the first range, if its response does not depend on this transaction.
-    fn prefetchable_read(&self, at: usize, reads: &SetReads) -> Option<ReadOp> {
-        let (range, part) = (reads.ranges.first().filter(|range| range.start < range.end)?, &self.parts[at]);
+    fn prefetchable_read(&self, part_id: usize, reads: &SetReads) -> Option<ReadOp> {
+        let (range, part) = (reads.ranges.first().filter(|range| range.start < range.end)?, &self.parts[part_id]);
         let (rows_max, bytes_max, pushdown) = match &range.pushdown {
             Some(pushdown) if !part.writes.has_writes_in(&range.start, &range.end) => {
                 (pushdown.rows_max, pushdown.bytes_max, Some(pushdown.plan.clone()))
@@ -313,14 +313,14 @@ impl Transaction {
 
     fn start_stream(
         &mut self,
-        at: usize,
+        part_id: usize,
         snapshot: SnapshotKey,
         read: ReadOp,
         extent: ReadAheadExtent,
         buffer: Arc<Buffer>,
         replica: Option<Arc<RemoteReplica>>,
     ) -> Stream {
-        let set = self.parts[at].link.set;
+        let set = self.parts[part_id].link.set;
         let options = Options { inherited_age: Some(self.age()), ..Options::default() };
         let mut reader = Transaction::new(Arc::clone(&self.shared), options);
         reader.set_snapshot(snapshot.at);
@@ -328,7 +328,7 @@ impl Transaction {
             (self.snapshot_origin, self.global_snapshot.clone(), self.is_historical);
         reader.has_unconfirmed_reads = self.has_unconfirmed_reads;
         let reader_part = reader.part(set);
-        reader.parts[reader_part].index = self.parts[at].index;
+        reader.parts[reader_part].index = self.parts[part_id].index;
 
         let (sender, pages) = mpsc::unbounded_channel();
         let (mut next, task_buffer) = (Some(read.clone()), Arc::clone(&buffer));
@@ -351,30 +351,30 @@ impl Transaction {
         Stream { set, snapshot, next: read, extent, pages, buffer, task }
     }
 
-    /// Makes one attempt at a page.
+    /// Makes one attempt to read a page, at the remote replica first if there is one.
     async fn prefetch(
         &mut self,
-        at: usize,
+        part_id: usize,
         snapshot: SnapshotKey,
         read: ReadOp,
         replica: Option<&RemoteReplica>,
     ) -> Option<Box<PrefetchedPage>> {
         let (result, round_trips) = if let Some(replica) = replica
-            && let Some(result) = self.read_remotely(at, replica, &read).await
+            && let Some(result) = self.read_remotely(part_id, replica, &read).await
         {
             (result, 1)
         } else {
-            self.fetch_page(at, &read).await?
+            self.fetch_page(part_id, &read).await?
         };
-        let (index, has_unconfirmed_reads) = (self.parts[at].index, self.has_unconfirmed_reads);
+        let (index, has_unconfirmed_reads) = (self.parts[part_id].index, self.has_unconfirmed_reads);
         Some(Box::new(PrefetchedPage { snapshot, read, result, index, has_unconfirmed_reads, round_trips }))
     }
 
-    /// Fetches a page, and returns it with the number of round trips that it took. `None` after any error.
-    async fn fetch_page(&mut self, at: usize, read: &ReadOp) -> Option<(ReadResult, u64)> {
+    /// Returns a page and the round trips that it took, or `None` after any error.
+    async fn fetch_page(&mut self, part_id: usize, read: &ReadOp) -> Option<(ReadResult, u64)> {
         let (wait_policy, mut state) = (self.wait_policy(PAGE_TIMEOUT), FetchState::default());
-        let response = self.start_fetch(at, wait_policy, &mut state).read(std::slice::from_ref(read)).await;
-        self.finish_fetch(at, state);
+        let response = self.start_fetch(part_id, wait_policy, &mut state).read(std::slice::from_ref(read)).await;
+        self.finish_fetch(part_id, state);
         let Ok(ReadResponse::Rows(mut results)) = response else { return None };
         let result = results.pop().filter(|result| !matches!(result, ReadResult::Output { result: Err(_), .. }))?;
         Some((result, state.requests))

@@ -42,7 +42,6 @@ impl ReadView {
         self.0.snapshot.is_some()
     }
 
-    /// The snapshot that the view reads at, once it has one.
     pub(super) fn snapshot(&self) -> Option<Timestamp> {
         self.0.snapshot
     }
@@ -61,10 +60,11 @@ impl ReadView {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.read_set.is_empty());
         // Without an index, commits below the snapshot may have been in flight there (rule 5, foreign snapshots).
-        let knows =
+        let is_covered =
             reader.global_snapshot.as_ref().is_some_and(|global_snapshot| global_snapshot.indexes.contains_key(&set))
                 || read().any(|part| part.link.set == set && part.index.is_some());
-        let Some(snapshot) = reader.snapshot.filter(|_| !knows && !reader.shared.config.faults.skip_view_validation)
+        let Some(snapshot) =
+            reader.snapshot.filter(|_| !is_covered && !reader.shared.config.faults.skip_view_validation)
         else {
             return Ok(());
         };
@@ -113,7 +113,7 @@ impl Transaction {
         global_snapshot.and_then(|global_snapshot| global_snapshot.indexes.keys().next().copied()).unwrap_or(set)
     }
 
-    /// The log index of the last change to a set's system rows, as of the last lock response from there.
+    /// The log index of the last change to a set's system rows, as of the set's last lock response.
     pub fn system_index(&self, set: SetId) -> Option<LogIndex> {
         Some(self.parts.iter().find(|part| part.link.set == set)?.system_index?.1)
     }
@@ -127,22 +127,23 @@ impl Transaction {
     /// Makes the commit validate system rows without reading them. The caller must know their values as of
     /// [`Transaction::system_index_at_snapshot`] or later. A change since the snapshot is a conflict as usual.
     pub fn rely_on_system_rows(&mut self, set: SetId, keys: Vec<Bytes>) {
-        let at = self.part(set);
-        keys.into_iter().for_each(|key| self.record_key(at, key, false));
+        let part_id = self.part(set);
+        keys.into_iter().for_each(|key| self.record_key(part_id, key, false));
         self.validated = false;
     }
 
-    /// A view for system rows only, which checks no leadership until it is validated. With `locked_in`, it reads that
-    /// set as of the last lock response from there, which takes no message if this instance has an element of the set.
+    /// A view for system rows only, which checks no leadership until it is validated. If `locked_in` names a set, the
+    /// view reads at the snapshot of that set's last lock response. That takes no message if this instance has an
+    /// element of the set.
     pub fn system_read_view(&mut self, locked_in: Option<SetId>) -> ReadView {
         let ReadView(mut reader) = self.read_view();
         reader.has_unconfirmed_reads = true;
         if let Some(part) = self.parts.iter().find(|part| Some(part.link.set) == locked_in)
             && let Some((snapshot, index)) = part.system_index
         {
-            let at = reader.part(part.link.set);
+            let part_id = reader.part(part.link.set);
             reader.set_snapshot(snapshot);
-            (reader.snapshot_origin, reader.parts[at].index) = (locked_in, Some(index));
+            (reader.snapshot_origin, reader.parts[part_id].index) = (locked_in, Some(index));
         }
         ReadView(reader)
     }
@@ -162,10 +163,14 @@ impl Transaction {
         self.scan_with_view(Some(view), set, range).await
     }
 
-    /// The reader to use (the view's, or else the transaction itself), and its part for the set of `parts[at]`.
-    pub(super) fn reader<'a>(&'a mut self, view: Option<&'a mut ReadView>, at: usize) -> (&'a mut Transaction, usize) {
-        let Some(ReadView(reader)) = view else { return (self, at) };
-        let part = &self.parts[at];
+    /// The reader to use (the view's, or else the transaction itself), and its part for the set of `parts[part_id]`.
+    pub(super) fn reader<'a>(
+        &'a mut self,
+        view: Option<&'a mut ReadView>,
+        part_id: usize,
+    ) -> (&'a mut Transaction, usize) {
+        let Some(ReadView(reader)) = view else { return (self, part_id) };
+        let part = &self.parts[part_id];
         let reader_part = reader.part(part.link.set);
         if part.staged_keys.is_some() {
             reader.id.clone_from(&self.id);

@@ -15,36 +15,35 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::Notification;
 
-/// The most commit attempts after the first.
 const RECOMMITS_MAX: usize = 2;
-/// How long the sets may take to drop the locks and intents of the old id, which would refuse the new one.
+/// How long to wait for the sets to drop the old id's locks and intents, which would conflict with the new id.
 const CLEANUP_MAX: Duration = Duration::from_secs(2);
 
 impl Transaction {
     /// Lets the commit retry under a new transaction id. The caller must not use the current id to look up the outcome.
     pub fn allow_new_id(&mut self) {
-        self.aborts_sent = Some(Vec::new());
+        self.abort_deliveries = Some(Vec::new());
     }
 
-    /// Retries the commit as long as that is safe. `ended` is the result of the first attempt.
+    /// Retries the commit as long as that is safe. `result` is that of the first attempt.
     pub(super) async fn commit_again(
         &mut self,
-        mut ended: Result<Option<Timestamp>, TxnError>,
+        mut result: Result<Option<Timestamp>, TxnError>,
     ) -> Result<Option<Timestamp>, TxnError> {
         for _ in 0..RECOMMITS_MAX {
             let is_self_contained =
                 !self.has_locked_rows && self.parts.iter().all(|part| part.staged == 0 && !part.read_set.needs_locks());
-            if !is_self_contained || !matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) {
+            if !is_self_contained || !matches!(result, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) {
                 break;
             }
-            self.end_id().await;
-            ended = self.try_commit().await;
+            self.abandon_id().await;
+            result = self.try_commit().await;
         }
-        ended
+        result
     }
 
-    async fn end_id(&mut self) {
-        let (Some(id), Some(sent)) = (self.id.take(), &mut self.aborts_sent) else { return };
+    async fn abandon_id(&mut self) {
+        let (Some(id), Some(sent)) = (self.id.take(), &mut self.abort_deliveries) else { return };
         let held = self.parts.iter_mut().filter_map(|part| part.lock_registration.take().map(|_| &part.link));
         sent.extend(held.map(|link| link.notify_watched(Notification::Unlock, &id)));
         drop(tokio::time::timeout(CLEANUP_MAX, join_all(sent.drain(..))).await);

@@ -1,12 +1,11 @@
 //! Reads the pages of a large scan at another instance's replica, although this instance has one too.
 //!
 //! Every gateway sends the large scans of a replica set to the same instance (`SetRouter::scan_instance`), so the
-//! block caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the
+//! instances cache different data and share the CPU work. Only read-ahead at a global read snapshot does so: the
 //! snapshot's log index tells any replica whether it has all the rows.
 //!
-//! A scan never depends on the remote replica. A page that it does not deliver is read as usual. So are all further
-//! pages once the scan has lost too much time to the replica, or has moved too many bytes for the rows that it
-//! examined.
+//! A scan never depends on the remote replica. A page that it does not deliver is read as usual. The scan stops using
+//! the replica once it has added too much delay, or has transferred too many bytes per row examined.
 //!
 //! [`SetRouter::scan_instance`]: crate::traits::SetRouter::scan_instance
 
@@ -19,44 +18,47 @@ use super::Transaction;
 use crate::protocol::{ReadOp, ReadResult};
 use crate::traits::{RemotePage, RemotePageRequest};
 
-/// A page's network and queueing delay may be 1/`OVERHEAD_SHARE` of the time that the replica took to read it.
-const OVERHEAD_SHARE: u32 = 2;
-/// The total delay that a scan may accumulate beyond the overhead that [`OVERHEAD_SHARE`] permits.
-const ALLOWANCE: Duration = Duration::from_millis(150);
-/// A refused page counts as at least this much lost time, so that a replica that always refuses is soon left alone.
+/// A page's network and queueing delay may be 1/`OVERHEAD_DIVISOR` of the time that the replica took to read it.
+const OVERHEAD_DIVISOR: u32 = 2;
+/// The total delay that a scan may accumulate beyond the overhead that [`OVERHEAD_DIVISOR`] permits.
+const DELAY_ALLOWANCE: Duration = Duration::from_millis(150);
+/// The least delay charged for a refused page, so that the scan soon stops using a replica that always refuses.
 const REFUSAL_COST: Duration = Duration::from_millis(50);
 /// After a scan has used up its allowance, new scans of the set do not try the replica for this long.
 const PAUSE: Duration = Duration::from_secs(3);
 /// The bytes that requests and responses may take for each row examined. They share a connection with commits, and a
 /// scan that returns most of its rows is limited by its gateway anyway.
 const BYTES_PER_ROW: usize = 8;
-/// The bytes that a scan may move beyond that.
+/// The bytes that a scan may transfer beyond `BYTES_PER_ROW`.
 const BYTES_ALLOWANCE: usize = 512 << 10;
 
 /// The remote replica of one scan in one replica set.
 pub(super) struct RemoteReplica {
     instance: u32,
-    /// The unused parts of [`ALLOWANCE`] and [`BYTES_ALLOWANCE`]. Once either is zero, the scan stops using the
-    /// replica.
+    /// The remaining [`DELAY_ALLOWANCE`] and [`BYTES_ALLOWANCE`]. The scan stops using the replica once either is zero.
     allowances: Mutex<(Duration, usize)>,
 }
 
 impl Transaction {
-    /// The remote replica that should serve this page of a scan and the following ones. `None` if the scan should be
-    /// routed as usual.
-    pub(super) fn remote_replica(&self, at: usize, read: &ReadOp) -> Option<RemoteReplica> {
+    /// The remote replica for this page of a scan and the following ones. `None` routes the scan as usual.
+    pub(super) fn remote_replica(&self, part_id: usize, read: &ReadOp) -> Option<RemoteReplica> {
         let ReadOp::Scan { start, end, pushdown: Some(_), .. } = read else { return None };
-        let link = &self.parts[at].link;
+        let link = &self.parts[part_id].link;
         if link.remote_scans_paused_until.lock().is_some_and(|until| Instant::now() < until) {
             return None;
         }
         let instance = self.shared.router.scan_instance(link.set, start, end)?;
-        Some(RemoteReplica { instance, allowances: Mutex::new((ALLOWANCE, BYTES_ALLOWANCE)) })
+        Some(RemoteReplica { instance, allowances: Mutex::new((DELAY_ALLOWANCE, BYTES_ALLOWANCE)) })
     }
 
     /// Makes one attempt at a page. The read must not depend on this transaction's writes.
-    pub(super) async fn read_remotely(&self, at: usize, replica: &RemoteReplica, read: &ReadOp) -> Option<ReadResult> {
-        let (link, (allowance, bytes)) = (&self.parts[at].link, *replica.allowances.lock());
+    pub(super) async fn read_remotely(
+        &self,
+        part_id: usize,
+        replica: &RemoteReplica,
+        read: &ReadOp,
+    ) -> Option<ReadResult> {
+        let (link, (allowance, bytes)) = (&self.parts[part_id].link, *replica.allowances.lock());
         if allowance.is_zero() || bytes == 0 || self.is_historical {
             return None;
         }
@@ -67,7 +69,7 @@ impl Transaction {
         let page = tokio::time::timeout(allowance.max(REFUSAL_COST), response).await.ok().flatten();
         let left = match &page {
             Some(page) => {
-                (allowance + page.read_time + page.read_time / OVERHEAD_SHARE).saturating_sub(began.elapsed())
+                (allowance + page.read_time + page.read_time / OVERHEAD_DIVISOR).saturating_sub(began.elapsed())
             }
             None => allowance.saturating_sub(began.elapsed().max(REFUSAL_COST)),
         };
@@ -75,12 +77,11 @@ impl Transaction {
             *link.remote_scans_paused_until.lock() = Some(Instant::now() + PAUSE);
         }
         let bytes = page.as_ref().map_or(bytes, |page| bytes_left(bytes, read, page));
-        *replica.allowances.lock() = (left.min(ALLOWANCE), bytes.min(BYTES_ALLOWANCE));
+        *replica.allowances.lock() = (left.min(DELAY_ALLOWANCE), bytes.min(BYTES_ALLOWANCE));
         page.map(|page| page.result)
     }
 }
 
-/// The allowance of bytes after a page.
 fn bytes_left(allowance: usize, read: &ReadOp, page: &RemotePage) -> usize {
     let (ReadOp::Scan { pushdown: Some(plan), .. }, ReadResult::Output { examined, .. }) = (read, &page.result) else {
         return 0;

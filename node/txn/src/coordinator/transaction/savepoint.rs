@@ -16,7 +16,7 @@ use crate::protocol::{LockRelease, Operation, SetId, Span};
 
 impl Transaction {
     /// From now on, a rollback to a savepoint also forgets the unlocked reads since then, except those of system keys.
-    /// For transactions whose client reads through read views.
+    /// Only for transactions whose client reads through read views.
     pub fn scope_reads_to_savepoints(&mut self) {
         self.logs_reads = true;
         self.sync_read_set_savepoints();
@@ -74,14 +74,14 @@ impl Transaction {
         self.send_releases(|part| part.read_set.forget_locks()).await
     }
 
-    /// Removes these system keys from the read set, where a rollback to a savepoint leaves them. No remaining write may
+    /// Removes these system keys from the read set, which a rollback to a savepoint does not do. No remaining write may
     /// depend on their values.
     pub fn forget_system_keys(&mut self, keys: &BTreeSet<Bytes>) {
         self.parts.iter_mut().for_each(|part| part.read_set.forget_system_keys(keys));
     }
 
-    /// Releases the locks on system keys in all sets, and those of [`Transaction::lock_range`]. Keys that were read
-    /// under them are still validated. Needs feature level 4.
+    /// Releases the locks on these system keys in all sets, and on these ranges of [`Transaction::lock_range`]. Keys
+    /// that were read under them are still validated. Needs feature level 4.
     pub async fn unlock_system_keys(&mut self, keys: &[Bytes], ranges: &[(SetId, Span)]) -> Result<(), TxnError> {
         self.send_releases(|part| {
             let ranges = ranges.iter().filter(|(set, _)| *set == part.link.set).map(|(_, range)| range.clone());
@@ -92,21 +92,21 @@ impl Transaction {
 
     async fn send_releases(&mut self, mut of_part: impl FnMut(&mut TxnPart) -> LockRelease) -> Result<(), TxnError> {
         let Some(txn) = self.txn() else { return Ok(()) };
-        self.releases += 1;
+        self.last_release += 1;
         let mut releases = Vec::new();
-        for (at, part) in self.parts.iter_mut().enumerate() {
+        for (part_id, part) in self.parts.iter_mut().enumerate() {
             let release = of_part(part);
             if release != LockRelease::default() && part.lock_registration.is_some() {
                 part.held_rows = Default::default();
-                releases.push((at, Box::new(LockRelease { number: self.releases, ..release })));
+                releases.push((part_id, Box::new(LockRelease { number: self.last_release, ..release })));
             }
         }
-        let call = |(at, release): (usize, _)| (&*self.parts[at].link, Operation::ReleaseLocks(txn, release));
+        let call = |(part_id, release): (usize, _)| (&*self.parts[part_id].link, Operation::ReleaseLocks(txn, release));
         let calls = Vec::from_iter(releases.into_iter().map(call));
         let round_trips = u64::from(!calls.is_empty());
         let released = self.shared.request_all(Some(txn), &calls, false).await;
         // If a release may or may not have been executed, no later lock can be relied on.
-        self.doomed |= released.is_err();
+        self.must_roll_back |= released.is_err();
         self.round_trips += round_trips;
         self.parts.iter_mut().for_each(|part| part.read_set.record_response());
         released.map(drop)

@@ -1,7 +1,7 @@
 //! The key ranges in which a transaction has staged writes in one set. Reads outside them need not wait for staging.
 //!
-//! Each table and index has a range of its own. One range over all of them would cover the rows that a large change has
-//! yet to read, since the entries of its indexes sort after those rows.
+//! Each table and index has a range of its own. With a single range, a large UPDATE would wait at every read: its
+//! staged index entries sort after the table rows that it has yet to read.
 
 use bytes::Bytes;
 

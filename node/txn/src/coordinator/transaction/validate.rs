@@ -12,7 +12,6 @@ use crate::protocol::{
     LogIndex, NO_INDEX, Operation, PredicateRead, Reply, SetId, Span, TxnId, ValidatePredicate, WaitPolicy,
 };
 
-/// The most spans in one request.
 const SPANS_PER_REQUEST: usize = 4096;
 
 /// The most passes over the predicate reads before fences are set, which briefly refuse other commits that write into
@@ -39,7 +38,7 @@ pub(super) struct Validation<'a> {
 }
 
 impl Validation<'_> {
-    /// Returns the log index from the set's response, if it has one.
+    /// Returns the response's log index, if it has one.
     pub(super) async fn validate_spans(self, link: &SetLink, spans: &[Span]) -> Result<Option<LogIndex>, TxnError> {
         let (Validation { shared, txn, snapshot, advance_to }, mut covering) = (self, None);
         for spans in spans.chunks(SPANS_PER_REQUEST).map(<[Span]>::to_vec) {
@@ -216,15 +215,15 @@ impl Transaction {
         if !wants_fences {
             return Ok(());
         }
-        let with_predicates = |at: &usize| !self.parts[*at].read_set.predicate_reads().is_empty();
+        let with_predicates = |part_id: &usize| !self.parts[*part_id].read_set.predicate_reads().is_empty();
         let with_predicates: Vec<usize> = (0..self.parts.len()).filter(with_predicates).collect();
         let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
-        with_predicates.iter().for_each(|at| self.register_locks(*at));
-        let fences = with_predicates.iter().map(|at| async {
-            let TxnPart { link, read_set: spans, .. } = &self.parts[*at];
+        with_predicates.iter().for_each(|part_id| self.register_locks(*part_id));
+        let fences = with_predicates.iter().map(|part_id| async {
+            let TxnPart { link, read_set, .. } = &self.parts[*part_id];
             let fence = Operation::Fence {
                 wait_policy,
-                spans: spans.predicate_reads().iter().map(PredicateRead::span).collect(),
+                spans: read_set.predicate_reads().iter().map(PredicateRead::span).collect(),
             };
             match self.shared.request_with_retry(link, Some(txn), fence).await? {
                 Reply::Snapshot { snapshot, .. } => Ok(snapshot),
@@ -235,8 +234,8 @@ impl Transaction {
         self.advance_snapshot(self.above_snapshot(fenced_at)).await
     }
 
-    /// The later of `at` and the first timestamp above the snapshot.
-    pub(super) fn above_snapshot(&self, at: Timestamp) -> Timestamp {
-        self.snapshot.map_or(at, |snapshot| at.max(snapshot.next()))
+    /// The later of `timestamp` and the first timestamp above the snapshot.
+    pub(super) fn above_snapshot(&self, timestamp: Timestamp) -> Timestamp {
+        self.snapshot.map_or(timestamp, |snapshot| timestamp.max(snapshot.next()))
     }
 }

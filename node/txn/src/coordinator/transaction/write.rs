@@ -33,11 +33,11 @@ impl Transaction {
         if size > WRITE_BYTES_MAX {
             return Err(TxnError::Limit(format!("row is too big: size {size}, maximum size {WRITE_BYTES_MAX}")));
         }
-        let (at, savepoint) = (self.part(set), self.active_savepoint());
-        if !(self.marks.is_empty() || insert && matches!(self.parts[at].writes.get(&key), Some(Some(_)))) {
+        let (part_id, savepoint) = (self.part(set), self.active_savepoint());
+        if !(self.marks.is_empty() || insert && matches!(self.parts[part_id].writes.get(&key), Some(Some(_)))) {
             self.save_images(set, &key);
         }
-        if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {
+        if self.parts[part_id].writes.put(key.clone(), value, insert, savepoint).is_err() {
             return Err(Box::pin(self.validate_before_error(TxnError::Duplicate { key })).await);
         }
         self.stage_if_needed().await
@@ -69,8 +69,7 @@ impl Transaction {
             }
             self.lose_marks();
         }
-        // Writes beyond this limit would be staged at the commit anyway, so start staging now, in parallel with the
-        // session's work.
+        // The commit would stage writes beyond this limit anyway, so start now, in parallel with the session's work.
         let stageable_limit = limit.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
         let stageable: usize = self.parts.iter().map(|part| part.writes.stageable_bytes()).sum();
         if stageable > stageable_limit || (stageable > 0 && self.buffered_bytes() > limit) {
@@ -87,16 +86,16 @@ impl Transaction {
         self.parts.iter().map(|part| part.writes.bytes()).sum()
     }
 
-    /// Starts to stage the stageable writes of every set that has more than `above` bytes of them. Waits for earlier
-    /// batches first.
-    pub(super) async fn stage(&mut self, above: usize) -> Result<(), TxnError> {
+    /// Waits for earlier batches, then starts staging in every set with more than `threshold_bytes` of stageable
+    /// writes.
+    pub(super) async fn stage(&mut self, threshold_bytes: usize) -> Result<(), TxnError> {
         self.await_staging().await?;
         let (txn, shared, snapshot) = (self.id_guard().txn(), Arc::clone(&self.shared), self.snapshot);
-        let due = self.parts.iter_mut().enumerate().filter(|(_, part)| part.writes.stageable_bytes() > above);
-        let is_marked = |at, key: &[u8]| self.marks.iter().any(|mark| mark.has_image(at, key));
+        let due = self.parts.iter_mut().enumerate().filter(|(_, part)| part.writes.stageable_bytes() > threshold_bytes);
+        let is_marked = |part_id, key: &[u8]| self.marks.iter().any(|mark| mark.has_image(part_id, key));
         let tasks: Vec<StagingTask> = due
-            .map(|(at, part)| {
-                part.take_for_staging(shared.config.staged_batch, |key| is_unstamped(key) || is_marked(at, key))
+            .map(|(part_id, part)| {
+                part.take_for_staging(shared.config.staged_batch, |key| is_unstamped(key) || is_marked(part_id, key))
             })
             .collect();
         let delivery = async move {
@@ -104,13 +103,12 @@ impl Transaction {
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to: None });
             try_join_all(tasks.into_iter().map(|task| task.deliver(shared, txn, validation))).await.map(drop)
         };
-        // Run under the session's memory charge, because freed memory is credited to the charge of the task that frees
-        // it.
+        // Run under the session's memory charge, because memory is credited to the task that frees it.
         self.staging.insert(JoinSet::new()).spawn(Charge::current().drive(delivery));
         Ok(())
     }
 
-    /// Waits until the sets have all batches being staged. After an error, the transaction can only be rolled back.
+    /// Waits until all batches in flight are staged. After an error, the transaction can only be rolled back.
     pub async fn await_staging(&mut self) -> Result<(), TxnError> {
         let Some(staging) = &mut self.staging else { return Ok(()) };
         let staged = staging.join_next().await;
@@ -120,12 +118,11 @@ impl Transaction {
             Some(Ok(Err(error))) => error,
             Some(Err(ended)) => TxnError::Fatal(format!("staging has ended: {ended}")),
         };
-        self.doomed = true;
+        self.must_roll_back = true;
         Err(Box::pin(self.validate_before_error(error)).await)
     }
 }
 
-/// The batches to stage in one set.
 struct StagingTask {
     link: Arc<SetLink>,
     /// The number of the first batch.
@@ -138,11 +135,11 @@ struct StagingTask {
 
 impl TxnPart {
     /// Takes the stageable writes out of the buffer. From now on, reads and the commit treat them as staged.
-    fn take_for_staging(&mut self, batch_bytes: usize, stays: impl Fn(&[u8]) -> bool) -> StagingTask {
+    fn take_for_staging(&mut self, batch_bytes: usize, keep_buffered: impl Fn(&[u8]) -> bool) -> StagingTask {
         if self.lock_registration.is_none() {
             self.lock_registration = Some(LockRegistration::new(&self.link));
         }
-        let (first, batches) = (self.staged, self.writes.take(batch_bytes, stays));
+        let (first, batches) = (self.staged, self.writes.take(batch_bytes, keep_buffered));
         let keys = || batches.iter().flatten().map(|write| &write.key);
         self.staged += batches.len() as u32;
         batches.iter().for_each(|batch| self.staged_keys.get_or_insert_default().add(batch));
@@ -164,12 +161,12 @@ impl StagingTask {
             let writes = Arc::new(writes);
             let stage = |term| Operation::Stage { term, txn, batch, writes: Arc::clone(&writes) };
             match shared.deliver_once(&self.link, shared.clock.now(), stage).await? {
-                DeliveryResult::Done => failpoint::hit("gateway.after_stage"),
+                DeliveryResult::Staged => failpoint::hit("gateway.after_stage"),
                 DeliveryResult::Refused(refusal) => return Err(TxnError::refused(refusal, Some(txn))),
                 DeliveryResult::NotExecuted => return Err(TxnError::Unavailable { set: self.link.set }),
                 // Nothing is committed before its prepare, so this is a plain failure.
                 DeliveryResult::Unknown => return Err(TxnError::retry(RetryCause::LeaderChanged)),
-                DeliveryResult::At(at) => return Err(TxnError::Fatal(format!("a batch was committed at {at}"))),
+                DeliveryResult::Accepted(at) => return Err(TxnError::Fatal(format!("a batch was committed at {at}"))),
             }
         }
         match validation.filter(|_| !shared.config.faults.skip_staged_validation) {
