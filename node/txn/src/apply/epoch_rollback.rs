@@ -50,12 +50,12 @@ impl Applier<'_> {
         })
     }
 
-    /// Scans a family, and calls `change` for each entry whose value is `wanted`. `wanted` returns `None` for a damaged
-    /// value.
+    /// Calls `change` for each entry of a column family that `needs_change` selects. That predicate returns `None` for
+    /// a damaged value.
     fn rewrite(
         &mut self,
         family: Family,
-        wanted: impl Fn(&[u8]) -> Option<bool>,
+        needs_change: impl Fn(&[u8]) -> Option<bool>,
         publish: Publish<'_>,
         change: impl Fn(&mut Self, &Bytes) -> Result<(), FatalError>,
     ) -> Result<(), FatalError> {
@@ -64,7 +64,7 @@ impl Applier<'_> {
             self.write_batch(publish)?;
             let (range, mut keys) = (KeyRange { start: Some(&start), end: None, reverse: false }, Vec::new());
             self.store.kv().scan(family, range, &mut |key, value| {
-                if wanted(value).ok_or_else(|| self.store.malformed(family))? {
+                if needs_change(value).ok_or_else(|| self.store.malformed(family))? {
                     keys.push(Bytes::copy_from_slice(key));
                 }
                 Ok(if keys.len() < CHUNK_WRITES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })

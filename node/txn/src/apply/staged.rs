@@ -28,7 +28,6 @@ const BACKLOG_MAX: usize = 32;
 /// The fewest writes that are installed with an iterator. For fewer, point lookups are cheaper.
 const SORTED_WRITES_MIN: usize = 64;
 
-/// A version that is about to be installed.
 struct Version<'a> {
     key: Bytes,
     value: Option<&'a [u8]>,
@@ -82,7 +81,7 @@ impl Applier<'_> {
         head: VersionHead,
         publish: Publish<'_>,
     ) -> Result<(Vec<Bytes>, Option<Span>), FatalError> {
-        let Some(mut backlog_entry) = self.take_staged(head.txn, publish)? else {
+        let Some(mut backlog_entry) = self.begin_backlog_entry(head.txn, publish)? else {
             return Ok((self.install_all(writes, head)?, None));
         };
         backlog_entry.committed = Some([head.prepare, head.commit, head.outcome]);
@@ -98,20 +97,19 @@ impl Applier<'_> {
         Ok((keys, Some(span)))
     }
 
-    /// Drops all staged writes of a transaction.
     pub(super) fn drop_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<(), FatalError> {
-        let Some(backlog_entry) = self.take_staged(txn, publish)? else { return Ok(()) };
+        let Some(backlog_entry) = self.begin_backlog_entry(txn, publish)? else { return Ok(()) };
         if self.overlaps_other_staged(txn, &backlog_entry.start, &backlog_entry.end) {
             return self.move_to_backlog(txn, backlog_entry);
         }
         self.batch.delete_range(Family::Staged, backlog_entry.start, backlog_entry.end);
-        self.forget_staged(txn);
+        self.remove_staged_record(txn);
         Ok(())
     }
 
     /// Returns the backlog entry for an ending transaction's staged writes, if it has any. Afterwards they are all in
     /// the store, and the backlog has space for the entry.
-    fn take_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<BacklogEntry>, FatalError> {
+    fn begin_backlog_entry(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<BacklogEntry>, FatalError> {
         let Some(StagedRecord { first, last, .. }) = self.replicated.staged.get(&txn).cloned() else {
             return Ok(None);
         };
@@ -134,11 +132,11 @@ impl Applier<'_> {
                 self.process_chunk(txn, &mut backlog_entry, CHUNK_WRITES)?;
             }
         }
-        self.forget_staged(txn);
+        self.remove_staged_record(txn);
         Ok(())
     }
 
-    fn forget_staged(&mut self, txn: TxnId) {
+    fn remove_staged_record(&mut self, txn: TxnId) {
         self.replicated.staged.remove(&txn);
         self.batch.delete_staged_record(txn);
         self.effects.push(Effect::Staged);
@@ -192,10 +190,11 @@ impl Applier<'_> {
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
         let uninstalled = self.store.backlog_versions(&self.replicated.backlog, &keys)?;
         // The store does not show the unwritten batch, which may have installed some keys already.
-        let due = uninstalled.iter().filter(|(at, _)| !self.rows.contains_key(keys[*at])).map(|(at, version)| {
-            let (head, value) = VersionHead::split(version).expect("it was encoded just now");
-            Version { key: writes[*at].key.clone(), value: (!head.deleted).then_some(value), head }
-        });
+        let due =
+            uninstalled.iter().filter(|(index, _)| !self.rows.contains_key(keys[*index])).map(|(index, version)| {
+                let (head, value) = VersionHead::split(version).expect("it was encoded just now");
+                Version { key: writes[*index].key.clone(), value: (!head.deleted).then_some(value), head }
+            });
         self.install_many(&due.collect::<Vec<_>>())
     }
 
@@ -226,14 +225,14 @@ impl Applier<'_> {
     fn install_many(&mut self, versions: &[Version<'_>]) -> Result<(), FatalError> {
         let keys: Vec<&[u8]> = versions.iter().map(|version| &version.key[..]).collect();
         let (store, mut are_new, mut failed) = (self.store, vec![true; keys.len()], None);
-        store.kv().get_many(
-            Family::Rows,
-            &keys,
-            &mut |at, old| match self.supersede(keys[at], old, versions[at].head) {
-                Ok(is_new) => are_new[at] = is_new,
-                Err(fatal) => failed = Some(fatal),
-            },
-        )?;
+        store.kv().get_many(Family::Rows, &keys, &mut |index, old| match self.supersede(
+            keys[index],
+            old,
+            versions[index].head,
+        ) {
+            Ok(is_new) => are_new[index] = is_new,
+            Err(fatal) => failed = Some(fatal),
+        })?;
         self.rows.reserve(keys.len());
         for (version, _) in versions.iter().zip(are_new).filter(|(_, is_new)| *is_new) {
             self.put_version(&version.key, version.value, version.head);

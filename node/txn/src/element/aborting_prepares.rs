@@ -1,5 +1,5 @@
-//! Lets two kinds of transactions wait for a conflicting prepare instead of failing validation: the holder of a
-//! [system key](crate::protocol::is_system_key), and a large transaction at its prepare. The latter would otherwise
+//! Lets two kinds of transactions wait for a conflicting prepare instead of failing validation: the holder of a [system
+//! key](crate::protocol::is_system_key), and a large transaction at its prepare. A large transaction would otherwise
 //! lose all its work to any short transaction that has just read one of its rows.
 //!
 //! A transaction of either kind makes competing transactions fail, but perhaps in only one set. The competitors still
@@ -18,22 +18,22 @@ use crate::protocol::{Failure, Refusal, Term, TxnId};
 
 impl ReplicaSet {
     /// [`ReplicaSet::validate_then`], which first waits for conflicting prepares if the transaction outranks them.
-    pub(super) async fn validate_past_aborting_prepares<T>(
+    pub(super) async fn validate_awaiting_prepares<T>(
         &self,
         term: Option<Term>,
         validation: &ValidationRequest<'_>,
         mut then: impl FnMut(&mut State) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let (mut since, mut ended) = (None, None);
+        let (mut since, mut last_awaited) = (None, None);
         loop {
-            let refusal = match self.validate_past_backfills(term, validation, &mut then).await {
+            let refusal = match self.validate_awaiting_backfills(term, validation, &mut then).await {
                 Err(Failure::Refused(refusal)) => refusal,
                 result => return result,
             };
             let (Refusal::Conflict { with: Some(other), .. }, Some(txn)) = (refusal.clone(), validation.txn) else {
                 return Err(Failure::Refused(refusal));
             };
-            if ended == Some(other) || !self.outranks(txn, other)? {
+            if last_awaited == Some(other) || !self.outranks(txn, other)? {
                 return Err(Failure::Refused(refusal));
             }
             let until = *since.get_or_insert_with(|| self.now()) + OUTCOME_TIMEOUT;
@@ -41,7 +41,7 @@ impl ReplicaSet {
             if self.now() >= until || Box::pin(self.await_outcome(txn, other, until)).await? == WaitResult::TimedOut {
                 return Err(Failure::Refused(refusal));
             }
-            ended = Some(other);
+            last_awaited = Some(other);
         }
     }
 
@@ -63,6 +63,6 @@ impl ReplicaSet {
         {
             return Ok(WaitResult::TimedOut);
         }
-        self.wait_as(Some(txn), Wait::Ended(other), until).await
+        self.wait_as_txn(Some(txn), Wait::Ended(other), until).await
     }
 }

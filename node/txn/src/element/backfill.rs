@@ -22,7 +22,6 @@ use crate::traits::Proposal;
 /// The most attempts for one backfill. The store is read again if the leader's list of recent commits no longer covers
 /// the time since the previous read.
 const ROUNDS_MAX: usize = 8;
-/// The state of the key of one write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyState {
     /// The key has no version, and no transaction has an intent or a lock on it.
@@ -69,7 +68,7 @@ impl ReplicaSet {
             if self.store.newest(guard).map_err(|error| self.fatal(error))?.value.as_ref() != Some(expected) {
                 return Err(Failure::Refused(Refusal::Conflict { key: Some(guard.clone()), with: None }));
             }
-            let mut keys = self.stored_states(&request.writes)?;
+            let mut key_states = self.stored_states(&request.writes)?;
             let validation = ValidationRequest {
                 txn: Some(txn),
                 snapshot: max_timestamp,
@@ -78,7 +77,7 @@ impl ReplicaSet {
                 purpose: ValidationPurpose::Committing,
             };
             let propose =
-                |state: &mut State| self.propose_unused(state, request, &validation, staged_changes, &mut keys);
+                |state: &mut State| self.propose_unused(state, request, &validation, staged_changes, &mut key_states);
             match self.validate_then(Some(term), &validation, propose)? {
                 RoundResult::Proposed(at, proposal) => match self.await_txn_proposal(term, txn, at, proposal).await? {
                     ApplyResult::Ended(Outcome::Committed(_)) => {}
@@ -91,29 +90,30 @@ impl ReplicaSet {
                 }
                 RoundResult::Stale => continue,
             }
-            let used = (0..).zip(keys).filter(|(_, key)| *key == KeyState::Used);
-            return Ok(Reply::Backfilled { skipped: used.map(|(at, _)| at).collect() });
+            let used = (0..).zip(key_states).filter(|(_, key)| *key == KeyState::Used);
+            return Ok(Reply::Backfilled { skipped: used.map(|(index, _)| index).collect() });
         }
         Err(Failure::Refused(Refusal::Conflict { key: None, with: None }))
     }
 
-    /// Looks in `staged` first and then in `rows`, the order in which versions move (rule 24, staged write visibility).
+    /// Reads `staged` before `rows`, since versions move in that order (rule 24, staged write visibility).
     fn stored_states(&self, writes: &[Write]) -> Result<Vec<KeyState>, Failure> {
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
         let (kv, mut states) = (self.store.kv(), vec![KeyState::Unused; keys.len()]);
-        kv.get_many(Family::Staged, &keys, &mut |at, _| states[at] = KeyState::Used)
+        kv.get_many(Family::Staged, &keys, &mut |index, _| states[index] = KeyState::Used)
             .map_err(|error| self.fatal(error))?;
-        kv.get_many(Family::Rows, &keys, &mut |at, version| {
+        kv.get_many(Family::Rows, &keys, &mut |index, version| {
             let value = VersionHead::split(version).filter(|(head, _)| !head.deleted).map(|(_, value)| value);
-            let is_equal = states[at] == KeyState::Unused && value.is_some() && value == writes[at].value.as_deref();
-            states[at] = if is_equal { KeyState::Equal } else { KeyState::Used };
+            let is_equal =
+                states[index] == KeyState::Unused && value.is_some() && value == writes[index].value.as_deref();
+            states[index] = if is_equal { KeyState::Equal } else { KeyState::Used };
         })
         .map_err(|error| self.fatal(error))?;
         Ok(states)
     }
 
-    /// Marks the keys as used that have changed, or got an intent or a lock, since the store was read. Proposes the
-    /// rest.
+    /// Proposes the writes to unused keys. First marks a key as used if it has changed since the store was read, or has
+    /// an intent or a lock.
     fn propose_unused(
         &self,
         state: &mut State,
@@ -182,7 +182,7 @@ impl ReplicaSet {
 
     /// [`ReplicaSet::validate_then`], which first waits for conflicting backfills. Backfills never wait, so there is no
     /// deadlock.
-    pub(super) async fn validate_past_backfills<T>(
+    pub(super) async fn validate_awaiting_backfills<T>(
         &self,
         term: Option<Term>,
         validation: &ValidationRequest<'_>,

@@ -57,7 +57,7 @@ impl ReplicaSet {
             return Ok(0);
         }
         let locks = &mut leader(&mut state).locks;
-        if locks.lock_run(txn, age, keys, mode) {
+        if locks.lock_in_bulk(txn, age, keys, mode) {
             return Ok(keys.len());
         }
         let wait_policy = WaitPolicy { txn: Some(txn), age, holds_locks: false, limit_ms: 0 };
@@ -83,24 +83,24 @@ impl ReplicaSet {
             LockedRow { value: None, changed_at: Timestamp::ZERO, committed_at: Timestamp::ZERO, writer: None };
         let (kv, mut rows, mut bytes, mut is_malformed) = (self.store.kv(), vec![Some(absent); keys.len()], 0, false);
         for (first, keys) in (0usize..).step_by(KEYS_PER_PASS).zip(keys.chunks(KEYS_PER_PASS)) {
-            let mut found = |at: usize, version: &[u8]| match VersionHead::split(version) {
+            let mut visit = |index: usize, version: &[u8]| match VersionHead::split(version) {
                 None => is_malformed = true,
                 Some(_) if bytes >= RESPONSE_BYTES_MAX => {}
                 Some((head, value)) => {
                     let value = (!head.deleted).then(|| Bytes::copy_from_slice(value));
                     bytes += value.as_ref().map_or(0, Bytes::len);
-                    rows[first + at] = Some(LockedRow {
+                    rows[first + index] = Some(LockedRow {
                         value,
                         changed_at: head.changed_at(),
                         committed_at: head.commit,
                         writer: Some(head.txn),
                     });
                     if bytes >= RESPONSE_BYTES_MAX {
-                        rows.truncate(first + at + 1);
+                        rows.truncate(first + index + 1);
                     }
                 }
             };
-            kv.get_many(Family::Rows, keys, &mut found).map_err(|error| self.fatal(error))?;
+            kv.get_many(Family::Rows, keys, &mut visit).map_err(|error| self.fatal(error))?;
             if bytes >= RESPONSE_BYTES_MAX {
                 break;
             }
@@ -108,11 +108,11 @@ impl ReplicaSet {
         if is_malformed { Err(self.fatal(self.store.malformed(Family::Rows))) } else { Ok(Some(rows)) }
     }
 
-    /// Whether one of the ascending keys may have a write of `txn`, or a committed one, in `staged`. To be called
+    /// Whether one of the ascending keys may have a write of `txn`, or a committed one, in `staged`. Must be called
     /// before `rows` is read (rule 24, staged write visibility).
     fn may_be_staged(&self, txn: Option<TxnId>, keys: &[&[u8]]) -> Result<bool, Failure> {
         let (first, end) = (keys[0], next_key(keys[keys.len() - 1]));
-        if self.store.backlog().is_some_and(|backlog| backlog.values().any(|left| left.overlaps(first, &end))) {
+        if self.store.backlog().is_some_and(|backlog| backlog.values().any(|entry| entry.overlaps(first, &end))) {
             return Ok(true);
         }
         let Some(own) = txn.and_then(|txn| self.state.lock().staged.get(&txn).cloned()) else { return Ok(false) };
@@ -129,10 +129,9 @@ impl ReplicaSet {
 
 /// Whether another transaction may have staged a write in the range.
 fn has_staged_writers(state: &State, txn: TxnId, range: &Span) -> bool {
-    state
-        .staged
-        .iter()
-        .any(|(by, staged)| *by != txn && range.overlaps(&Span::range(staged.first.clone(), next_key(&staged.last))))
+    state.staged.iter().any(|(writer, staged)| {
+        *writer != txn && range.overlaps(&Span::range(staged.first.clone(), next_key(&staged.last)))
+    })
 }
 
 /// Whether another transaction may be about to write in the range (staged, prepared, or in flight), or is prepared and
@@ -145,7 +144,7 @@ fn has_writers(state: &mut State, txn: TxnId, range: &Span) -> bool {
         return true;
     }
     let leader = leader(state);
-    let mut batches = leader.in_flight_batches.iter().filter(|(by, _)| **by != txn);
+    let mut batches = leader.in_flight_batches.iter().filter(|(writer, _)| **writer != txn);
     leader.in_flight_intents.writer_in(range, Some(txn)).is_some()
         || batches.any(|(_, batch)| batch.iter().any(|write| range.contains(&write.key)))
 }

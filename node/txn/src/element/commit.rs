@@ -39,7 +39,6 @@ struct PrepareParams {
     participants: Vec<SetId>,
 }
 
-/// Whether a request is a duplicate.
 enum Dedup {
     /// The request is new, and now marked as in progress.
     New,
@@ -101,17 +100,17 @@ impl ReplicaSet {
         if leader.term < term && !self.options.faults.skip_term_fencing {
             return Ok(Dedup::Finished { fallback: Failure::NotLeader { hint: None } });
         }
-        if let Some(others) = leader.executing.get_mut(&txn) {
+        if let Some(duplicates) = leader.executing.get_mut(&txn) {
             let (sender, receiver) = oneshot::channel();
-            others.push(sender);
+            duplicates.push(sender);
             return Ok(Dedup::InProgress(receiver));
         }
         if let Some(refusal) = stale {
             return Ok(Dedup::Finished { fallback: Failure::Refused(refusal) });
         }
         let lost_or_refused = || leader.refused.get(&txn).map_or(Failure::Unknown, |r| Failure::Refused(r.clone()));
-        let again = self.options.faults.execute_duplicates || self.options.faults.replace_first_prepare;
-        if (is_prepared || leader.seen.contains(txn)) && !again {
+        let reexecutes = self.options.faults.execute_duplicates || self.options.faults.replace_first_prepare;
+        if (is_prepared || leader.seen.contains(txn)) && !reexecutes {
             return Ok(Dedup::Finished { fallback: lost_or_refused() });
         }
         if leader.term != term && !self.options.faults.skip_term_fencing {
@@ -123,7 +122,7 @@ impl ReplicaSet {
         Ok(Dedup::New)
     }
 
-    /// The transaction's replicated state, if it is forgotten, ended or prepared.
+    /// The transaction's replicated state, if it is prepared, has ended, or is below its gateway's watermark.
     pub(super) fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, Failure> {
         {
             let state = self.state.lock();
@@ -174,12 +173,12 @@ impl ReplicaSet {
             }
             let staged = prepare.as_ref().map_or(0, |prepare| prepare.staged);
             self.check_staged(state, txn, staged)?;
-            let over = if reads.is_empty() { Timestamp::ZERO } else { snapshot };
+            let lower_bound = if reads.is_empty() { Timestamp::ZERO } else { snapshot };
             let log = self.log()?;
             let leader = leader(state);
             self.check_required_locks(leader, txn, &locks)?;
             leader.last_used = self.now();
-            let at = leader.assign_timestamp(&self.clock, over);
+            let at = leader.assign_timestamp(&self.clock, lower_bound);
             let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             let logged: Vec<LoggedWrite> = logged.collect();
             let keys: Vec<Bytes> = writes.iter().map(|write| Bytes::copy_from_slice(&write.key)).collect();
@@ -209,7 +208,7 @@ impl ReplicaSet {
         };
         // A frozen set assigns no timestamps. After the freeze, the request is validated again.
         let proposal = loop {
-            match self.validate_past_aborting_prepares(Some(term), &validation, propose).await {
+            match self.validate_awaiting_prepares(Some(term), &validation, propose).await {
                 Ok(None) => self.wait_until_unfrozen().await?,
                 Ok(Some(proposal)) => break Ok(proposal),
                 Err(failure) => break Err(failure),
@@ -264,14 +263,14 @@ impl ReplicaSet {
         }
         let Some(staged) = staged else { return Ok(()) };
         let leader = state.leader.as_ref().expect("only a leader validates");
-        let mut others = state.intents.reads_within(&staged.first, &staged.last, txn);
-        others.extend(leader.in_flight_intents.reads_within(&staged.first, &staged.last, txn));
-        let all = Span::range(staged.first.clone(), crate::protocol::next_key(&staged.last));
-        others.extend(leader.locks.shared_within(&all, txn));
-        for (span, by) in others {
+        let mut readers = state.intents.reads_within(&staged.first, &staged.last, txn);
+        readers.extend(leader.in_flight_intents.reads_within(&staged.first, &staged.last, txn));
+        let staged_span = Span::range(staged.first.clone(), crate::protocol::next_key(&staged.last));
+        readers.extend(leader.locks.overlapping_span_locks(&staged_span, txn));
+        for (span, reader) in readers {
             let found = self.store.staged_in(&span, &|owner| owner == txn).map_err(|error| self.fatal(error))?;
             if let Some((key, _)) = found {
-                return Err(Failure::Refused(conflict(key, by)));
+                return Err(Failure::Refused(conflict(key, reader)));
             }
         }
         Ok(())
@@ -321,7 +320,7 @@ impl ReplicaSet {
     }
 }
 
-/// Marks a request as in progress. The mark is also removed if the request's future is dropped.
+/// Marks a request as in progress. Also cleans up if the request's future is dropped.
 struct ExecutionGuard<'a> {
     set: &'a ReplicaSet,
     term: Term,

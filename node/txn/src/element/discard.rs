@@ -20,10 +20,10 @@ use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, ReclaimRequest};
 use crate::store::record;
 
-/// This many bytes of installed or dropped staged writes may stay on disk.
+/// Installed or dropped staged writes are compacted away only above this size on disk.
 const DEAD_STAGED_BYTES_MAX: u64 = 1 << 20;
 
-/// What a requested compaction removes.
+/// The garbage that a requested compaction removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReclaimScope {
     /// The rows that were discarded since the last such compaction, and the remains of staged writes.
@@ -54,7 +54,7 @@ impl ReplicaSet {
         self.store.newest(key).map(|row| Some(row.committed_at).zip(row.value))
     }
 
-    /// The first key from `start` on of which this element has any version.
+    /// The first key at or after `start` that has a version here, even a deletion.
     pub fn first_key(&self, start: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let mut first = None;
         let range = KeyRange { start: Some(start), ..KeyRange::default() };
@@ -87,19 +87,19 @@ impl ReplicaSet {
     /// Whether [`ReclaimScope::Discarded`] has work to do. A restart forgets the discarded ranges, and leaves them to
     /// regular compactions.
     pub fn has_discarded(&self) -> bool {
-        self.has_dead_staged() || !self.state.lock().discarded.is_empty()
+        self.is_staged_worth_compacting() || !self.state.lock().discarded.is_empty()
     }
 
-    /// Whether all staged writes are installed or dropped, and their files worth a compaction.
-    fn has_dead_staged(&self) -> bool {
+    /// Whether all staged writes are installed or dropped, and their files are large enough to compact.
+    fn is_staged_worth_compacting(&self) -> bool {
         let has_drained = |state: &mut State| {
-            state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.has_staged)
+            state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.is_staged_check_due)
         };
         let is_due = has_drained(&mut self.state.lock());
         // Read the size outside the state's mutex, because RocksDB may block.
         let is_worth_compacting = is_due && self.store.kv().bytes_on_disk(Family::Staged) > DEAD_STAGED_BYTES_MAX;
         if is_worth_compacting {
-            self.state.lock().has_staged = true;
+            self.state.lock().is_staged_check_due = true;
         }
         is_worth_compacting
     }
@@ -109,35 +109,35 @@ impl ReplicaSet {
     ///
     /// Blocks for long, but stops after the current step if the element is closed. Store errors go to
     /// [`Options::on_fatal`](super::Options::on_fatal).
-    pub fn reclaim(&self, what: ReclaimScope, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
+    pub fn reclaim(&self, scope: ReclaimScope, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
         let _reclaiming = self.reclaiming.lock();
         let discarded = std::mem::take(&mut self.state.lock().discarded);
         let is_complete = Cell::new(true);
         let may_write = &self.compaction_gate(has_disk_space, &is_complete);
         let compact = |family, dead| self.store.kv().reclaim(ReclaimRequest { family, dead, may_write });
-        let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
+        let history_bound = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
         let replicated = self.replicated.lock().clone();
         // Flush first, because compaction uses only the thresholds that are on disk.
-        let mut done = self.store.flush(&replicated);
+        let mut result = self.store.flush(&replicated);
         for range in &discarded {
             for family in [Family::Rows, Family::Staged] {
-                done = done.and_then(|()| compact(family, Some((&range.start, &range.end))));
+                result = result.and_then(|()| compact(family, Some((&range.start, &range.end))));
             }
             // All older versions in the range were replaced before `since`, so they are garbage.
-            let (start, end) = (older(&range.start), older(&range.end));
+            let (start, end) = (history_bound(&range.start), history_bound(&range.end));
             let dead = Some((&*start, &*end));
-            done = done
+            result = result
                 .and_then(|()| self.store.kv().reclaim(ReclaimRequest { family: Family::History, dead, may_write }));
         }
         if !is_complete.get() {
             self.state.lock().discarded.extend_from_slice(&discarded);
         }
-        if what == ReclaimScope::Everything {
-            done = done.and_then(|()| Family::ALL.into_iter().try_for_each(|family| compact(family, None)));
-        } else if self.has_dead_staged() {
-            done = done.and_then(|()| compact(Family::Staged, None));
+        if scope == ReclaimScope::Everything {
+            result = result.and_then(|()| Family::ALL.into_iter().try_for_each(|family| compact(family, None)));
+        } else if self.is_staged_worth_compacting() {
+            result = result.and_then(|()| compact(Family::Staged, None));
         }
-        if let Err(error) = done {
+        if let Err(error) = result {
             self.fatal(error);
         }
         is_complete.get()
@@ -156,17 +156,17 @@ impl ReplicaSet {
         self.store.kv().dead_bytes()
     }
 
-    /// Allows a compaction unless the element is closed or disk space is short. A refusal clears `is_complete`.
+    /// Allows a compaction unless the element is closed or disk space is short. Otherwise sets `is_complete` to false.
     fn compaction_gate(&self, has_disk_space: &dyn Fn(u64) -> bool, is_complete: &Cell<bool>) -> impl Fn(u64) -> bool {
         move |bytes| {
-            let may = !self.closed.load(Ordering::Acquire) && has_disk_space(bytes);
-            is_complete.set(is_complete.get() && may);
-            may
+            let is_allowed = !self.closed.load(Ordering::Acquire) && has_disk_space(bytes);
+            is_complete.set(is_complete.get() && is_allowed);
+            is_allowed
         }
     }
 
-    /// While this is set, a leader keeps only the history that it must: the last epochs, held epochs, and open
-    /// snapshots. It also installs only backlog entries that need no history.
+    /// While disk space is low, a leader keeps history only for the last epochs, held epochs, and open snapshots. It
+    /// also installs only backlog entries that need no history.
     pub fn set_low_on_disk(&self, is_low_on_disk: bool) {
         self.is_low_on_disk.store(is_low_on_disk, Ordering::Relaxed);
     }

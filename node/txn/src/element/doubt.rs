@@ -35,11 +35,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 impl ReplicaSet {
     /// See [`Operation::Resolve`].
     pub(super) async fn resolve(&self, txn: TxnId, outcome: Outcome) -> Result<Reply, Failure> {
-        let over = match outcome {
+        let lower_bound = match outcome {
             Outcome::Committed(at) => at,
             Outcome::Aborted => Timestamp::ZERO,
         };
-        check_timestamp(over)?;
+        check_timestamp(lower_bound)?;
         if let Some(ApplyResult::Ended(known)) = self.recorded_result(txn)? {
             if known != outcome {
                 if let Ok(Some((_, OutcomeKind::Orphan))) = self.store.outcome_with_kind(txn) {
@@ -62,8 +62,8 @@ impl ReplicaSet {
             let leader = leader(&mut state);
             // The outcome's timestamp is above the commit's (rule 3, uncertainty interval), and so are all later ones
             // (rule 2, commit ordering).
-            let over = if self.options.faults.skip_outcome_clock { Timestamp::ZERO } else { over };
-            let at = leader.assign_timestamp(&self.clock, over);
+            let lower_bound = if self.options.faults.skip_outcome_clock { Timestamp::ZERO } else { lower_bound };
+            let at = leader.assign_timestamp(&self.clock, lower_bound);
             let proposal = leader.propose(self.log()?, at, Command::Resolve { txn, outcome }, None);
             if let Outcome::Committed(commit) = outcome {
                 self.release_locks_early(&mut state, txn, OutcomeTimestamps { commit, outcome: at });
@@ -94,8 +94,8 @@ impl ReplicaSet {
             if self.options.faults.unlogged_refusal {
                 return Ok(Reply::Status(TxnStatus::Ended(Outcome::Aborted)));
             }
-            // A deposed leader would propose in vain, again and again. Failing the check redirects the sender to the
-            // new leader.
+            // A deposed leader could never commit the refusal. A failed quorum check redirects the sender to the new
+            // leader.
             let term = self.lock_leader()?.term;
             self.check_quorum(term).await?;
             let proposal = {
@@ -120,15 +120,15 @@ impl ReplicaSet {
         if self.state.lock().is_orphan(txn) {
             self.resolve_orphan(txn, at, &participants).await;
         } else {
-            self.resolve_with_all(txn, at, participants).await;
+            self.resolve_with_participants(txn, at, participants).await;
         }
-        let again = self.now() + self.options.in_doubt_timeout;
+        let retry_at = self.now() + self.options.in_doubt_timeout;
         let mut state = self.state.lock();
         let unresolved = state.prepared.contains_key(&txn);
         if let Some(leader) = &mut state.leader {
             leader.resolving.remove(&txn);
             if unresolved {
-                leader.resolving.insert(txn, again);
+                leader.resolving.insert(txn, retry_at);
             }
         }
     }
@@ -141,7 +141,7 @@ impl ReplicaSet {
         state.is_gateway_dead(txn.gateway()) || state.prepared.get(&txn).is_none_or(is_overdue)
     }
 
-    async fn resolve_with_all(&self, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
+    async fn resolve_with_participants(&self, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
         let others: Vec<SetId> = participants.into_iter().filter(|set| *set != self.set).collect();
         let refuse = self.may_abort(txn);
         let responses =
@@ -187,9 +187,9 @@ impl ReplicaSet {
     }
 
     async fn send_outcome(&self, set: SetId, txn: TxnId, outcome: Outcome) {
-        if let Some(sets) = self.router.get() {
+        if let Some(router) = self.router.get() {
             // If this fails, that participant resolves the transaction itself.
-            let delivery = sets.call(set, self.request(Operation::Resolve { txn, outcome }));
+            let delivery = router.call(set, self.request(Operation::Resolve { txn, outcome }));
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, delivery).await;
         }
     }

@@ -27,7 +27,7 @@ impl State {
         leader.released_early.get(&txn).copied().filter(|timestamps| leader.in_flight.contains_key(&timestamps.outcome))
     }
 
-    /// The latest outcome in flight among the early-released commits whose intents conflict with the validation.
+    /// The outcome timestamp that a validation must wait for: the latest among conflicting early-released commits.
     fn blocking_outcome(&self, validation: &ValidationRequest<'_>) -> Option<Timestamp> {
         let txn =
             validation.txn.filter(|_| self.leader.as_ref().is_some_and(|leader| !leader.released_early.is_empty()))?;
@@ -62,8 +62,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Serves a request that has locked a single key from the intent of an early-released commit, if nothing else
-    /// blocks it.
+    /// Reads a row from the intent of an early-released commit, for a request that has locked that one key. `None` if
+    /// anything else blocks the request.
     ///
     /// The request must have begun to wait (at `since`) before that commit was prepared. A later request may be the
     /// next transaction of the client that committed. If it read the intent, it would fail when a leader change loses
@@ -120,7 +120,7 @@ impl ReplicaSet {
             let Some(outcome) = self.state.lock().blocking_outcome(validation) else { return Ok(()) };
             let until = *since.get_or_insert_with(|| self.now()) + LOG_TIMEOUT;
             if self.now() >= until
-                || self.wait_as(validation.txn, Wait::ProposalsDone(outcome), until).await? == WaitResult::TimedOut
+                || self.wait_as_txn(validation.txn, Wait::ProposalsDone(outcome), until).await? == WaitResult::TimedOut
             {
                 return Ok(());
             }
@@ -130,21 +130,21 @@ impl ReplicaSet {
     /// Called before a transaction in doubt is refused. If its prepare is waiting only for earlier proposals, this
     /// waits for the prepare to finish, as if it were already proposed.
     pub(super) async fn wait_for_queued_prepare(&self, txn: TxnId) {
-        let (sender, answered) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         {
             let mut state = self.state.lock();
-            let waits = state
+            let is_queued = state
                 .waiters
                 .iter()
                 .any(|waiter| waiter.by == Some(txn) && matches!(waiter.wait, Wait::ProposalsDone(_)));
-            let Some(others) =
-                state.leader.as_mut().filter(|_| waits).and_then(|leader| leader.executing.get_mut(&txn))
+            let Some(duplicates) =
+                state.leader.as_mut().filter(|_| is_queued).and_then(|leader| leader.executing.get_mut(&txn))
             else {
                 return;
             };
-            others.push(sender);
+            duplicates.push(sender);
         }
         // The caller reads the result from the log.
-        drop(answered.await);
+        drop(receiver.await);
     }
 }

@@ -16,10 +16,10 @@ use crate::command::{ApplyResult, Command};
 use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Failure, Refusal};
 use crate::store::changes::EpochDiff;
 
-/// How long a mark waits for the outcome of a transaction that may belong to the epoch, before it fails as blocked.
+/// How long marking an epoch waits for the outcomes of transactions that may belong to it, before it fails as blocked.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The most epochs that the GC threshold passes at once, because they are scanned under the mutex.
+/// The most epochs that expire in one step of the GC threshold. They are scanned under the mutex.
 const EXPIRED_EPOCHS_MAX: usize = 1024;
 
 /// How much history is kept. Both limits apply, but the last two epochs are always kept.
@@ -144,7 +144,8 @@ impl ReplicaSet {
     async fn await_outcomes(&self, at: Timestamp) -> Result<(), Failure> {
         let until = self.now() + OUTCOME_TIMEOUT;
         loop {
-            let undecided = self.lock_leader_state()?.prepared.iter().find(|(_, is)| is.at <= at).map(|(txn, _)| *txn);
+            let undecided =
+                self.lock_leader_state()?.prepared.iter().find(|(_, prepared)| prepared.at <= at).map(|(txn, _)| *txn);
             let Some(txn) = undecided.filter(|_| !self.options.faults.mark_before_outcomes) else { return Ok(()) };
             if self.wait(Wait::Ended(txn), until).await? == WaitResult::TimedOut {
                 return Err(self.state.lock().blocked_by(txn, self.set));
@@ -152,20 +153,20 @@ impl ReplicaSet {
         }
     }
 
-    /// How far the GC threshold may rise: to just below the oldest epoch within the retention. A threshold there pins
-    /// the preceding epoch.
-    pub(super) fn retained_from(&self, state: &State) -> Timestamp {
+    /// The highest allowed GC threshold: just below the oldest epoch within the retention. The preceding epoch is then
+    /// pinned.
+    pub(super) fn retention_limit(&self, state: &State) -> Timestamp {
         let Retention { time, bytes } = self.options.retention;
         let time = if self.is_low_on_disk.load(Ordering::Relaxed) { Duration::ZERO } else { time };
-        let (now_ms, mut passed) = (self.clock.time().physical_ms(), 0);
+        let (now_ms, mut scanned) = (self.clock.time().physical_ms(), 0);
         let mut bound = Timestamp(u64::MAX);
         let listed = self.store.scan_epoch_records(bound, false, |listed| {
-            passed += 1;
+            scanned += 1;
             // Use the absolute difference. Otherwise an epoch created by a clock that was far ahead would be retained
             // until that future time.
             let is_recent = Duration::from_millis(now_ms.abs_diff(listed.epoch.time_ms)) < time;
             if (is_recent && state.superseded_bytes.saturating_sub(listed.superseded_bytes) <= bytes)
-                || passed > EXPIRED_EPOCHS_MAX
+                || scanned > EXPIRED_EPOCHS_MAX
             {
                 bound = listed.epoch.at.prev();
                 return ControlFlow::Break(());

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::protocol::{Span, TxnId};
 
-/// The fences of a leader, by owner.
 #[derive(Debug, Default)]
 pub(crate) struct Fences(BTreeMap<TxnId, Fence>);
 

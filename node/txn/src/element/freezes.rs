@@ -8,7 +8,6 @@ use std::time::Duration;
 /// The longest time that is reserved for writers after a freeze.
 const COOLDOWN_MAX: Duration = Duration::from_millis(20);
 
-/// The freezes of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Freezes {
     last_id: u64,
@@ -20,7 +19,6 @@ pub(crate) struct Freezes {
     cooldown_until: Duration,
 }
 
-/// The result of an attempt to freeze the set.
 pub(super) enum FreezeAttempt {
     Frozen(u64),
     /// Another global snapshot is in progress.

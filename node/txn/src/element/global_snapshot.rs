@@ -4,7 +4,7 @@
 //! A gateway freezes all sets. When all have confirmed, it sends them the highest timestamp that they returned, which
 //! is the snapshot. A frozen set assigns no timestamps to commits and prepares. There is thus an instant at which all
 //! sets are frozen. At that instant, a transaction either has all its timestamps, which are at or below the snapshot,
-//! or lacks one, which will be above it. That instant is the reader's place in the serial order.
+//! or lacks one, which will be above it. The reader serializes at that instant.
 //!
 //! The set with the lowest id is frozen before the others. That set admits one global snapshot at a time. After each
 //! one, it admits no other for as long as the last one took, so that writers can run. If the snapshots cover the same
@@ -25,7 +25,7 @@ use super::state::{Wait, WaitResult};
 use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Term};
 
-/// How long a global snapshot waits for its turn.
+/// How long a global snapshot waits for earlier freezes and their cooldown.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 impl ReplicaSet {
@@ -33,7 +33,7 @@ impl ReplicaSet {
     /// [`Operation::FreezePartial`](crate::protocol::Operation::FreezePartial).
     pub(super) async fn freeze(&self, first: bool, is_partial: bool) -> Result<Reply, Failure> {
         let refused = Err(Failure::Refused(Refusal::NotFrozen));
-        let turn_ends = self.now() + TURN_WAIT_MAX;
+        let turn_deadline = self.now() + TURN_WAIT_MAX;
         let (term, freeze_id, at) = loop {
             let begin = {
                 let mut state = self.lock_leader_state()?;
@@ -51,22 +51,22 @@ impl ReplicaSet {
                 }
             };
             let now = self.now();
-            if now >= turn_ends {
+            if now >= turn_deadline {
                 return refused;
             }
             match begin {
                 FreezeAttempt::Cooldown(until) => tokio::time::sleep(until.saturating_sub(now)).await,
                 FreezeAttempt::Busy | FreezeAttempt::Frozen(_) => {
-                    if self.wait(Wait::Unfrozen, turn_ends).await? == WaitResult::TimedOut {
+                    if self.wait(Wait::Unfrozen, turn_deadline).await? == WaitResult::TimedOut {
                         return refused;
                     }
                 }
             }
         };
-        let give_up = self.now() + self.options.freeze_max;
+        let drain_deadline = self.now() + self.options.freeze_max;
         // Later readers must see every command that got its timestamp before the freeze.
         if !self.options.faults.skip_freeze_drain
-            && self.wait(Wait::ProposalsDone(at), give_up).await? == WaitResult::TimedOut
+            && self.wait(Wait::ProposalsDone(at), drain_deadline).await? == WaitResult::TimedOut
         {
             self.unfreeze(term, freeze_id)?;
             return refused;

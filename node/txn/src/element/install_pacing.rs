@@ -26,25 +26,24 @@ pub(crate) struct InstallPacing {
 impl InstallPacing {
     /// Called at every tick, with the number of transactions that have ended so far.
     pub(super) fn observe(&mut self, now: Duration, ended: f64) {
-        let (began, before) = *self.window.get_or_insert((now, ended));
+        let (began, ended_before) = *self.window.get_or_insert((now, ended));
         if now >= began + WINDOW {
-            self.is_busy = ended - before >= BUSY_RATE * (now - began).as_secs_f64();
+            self.is_busy = ended - ended_before >= BUSY_RATE * (now - began).as_secs_f64();
             self.window = Some((now, ended));
         }
     }
 
-    /// The size of the next chunk as a multiple of the usual size, or 0 for none. `used` is when the set was last used.
-    /// `waiting` is the number of transactions in the backlog. With more than one, even a busy set installs a chunk at
-    /// every tick.
-    pub(super) fn next_chunk(&mut self, now: Duration, used: Duration, waiting: usize) -> usize {
-        if now >= used + IDLE_AFTER {
+    /// The size of the next chunk as a multiple of the usual size, or 0 for none. With more than one transaction in the
+    /// backlog, even a busy set installs a chunk at every tick.
+    pub(super) fn next_chunk(&mut self, now: Duration, last_used: Duration, backlog_len: usize) -> usize {
+        if now >= last_used + IDLE_AFTER {
             return IDLE_FACTOR;
         }
-        if self.is_busy && waiting == 1 && now < self.last_chunk + BUSY_INTERVAL {
+        if self.is_busy && backlog_len == 1 && now < self.last_chunk + BUSY_INTERVAL {
             return 0;
         }
         self.last_chunk = now;
-        waiting.min(IDLE_FACTOR)
+        backlog_len.min(IDLE_FACTOR)
     }
 }
 
@@ -53,12 +52,12 @@ mod tests {
     use super::*;
 
     /// The total size of the chunks in three seconds of ticks, after a warm-up of two seconds at the same load.
-    fn chunks(per_second: u32, waiting: usize) -> usize {
+    fn chunks(per_second: u32, backlog_len: usize) -> usize {
         let mut pacing = InstallPacing::default();
         let tick = |number: u32| {
             let now = Duration::from_millis(50) * number;
             pacing.observe(now, f64::from(per_second) * now.as_secs_f64());
-            pacing.next_chunk(now, if per_second > 0 { now } else { Duration::ZERO }, waiting)
+            pacing.next_chunk(now, if per_second > 0 { now } else { Duration::ZERO }, backlog_len)
         };
         Vec::from_iter((0..100).map(tick))[40..].iter().sum()
     }
@@ -66,6 +65,6 @@ mod tests {
     #[test]
     fn the_pace_falls_with_the_load_unless_the_backlog_grows() {
         assert_eq!([0, 20, 1000].map(|rate| chunks(rate, 1)), [240, 60, 20]);
-        assert_eq!([2, 9].map(|waiting| chunks(1000, waiting)), [120, 240]);
+        assert_eq!([2, 9].map(|backlog_len| chunks(1000, backlog_len)), [120, 240]);
     }
 }

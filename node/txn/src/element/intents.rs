@@ -63,7 +63,6 @@ impl IntentTable {
         self.owners.insert(txn, Intent { at, writes, point_reads: points });
     }
 
-    /// Removes the transaction's intents, if it has any.
     pub(crate) fn remove(&mut self, txn: TxnId) {
         let Some(intent) = self.owners.remove(&txn) else { return };
         if self.is_bulk(&intent.writes) {
@@ -86,7 +85,6 @@ impl IntentTable {
         keys.len() >= BULK_KEYS.max(self.writes.len() / 2)
     }
 
-    /// Whether the transaction is in the table.
     pub(crate) fn contains(&self, txn: TxnId) -> bool {
         self.owners.contains_key(&txn)
     }
@@ -128,7 +126,7 @@ impl IntentTable {
         range.into_iter().flatten().map(|(key, txn)| self.key_intent(key, *txn))
     }
 
-    /// Another transaction that holds the key as read.
+    /// Another transaction with a read intent on the key.
     pub(crate) fn reader_of(&self, key: &Bytes, except: Option<TxnId>) -> Option<KeyIntent> {
         let points = self.point_reads.range((key.clone(), TxnId(0))..=(key.clone(), TxnId(u64::MAX)));
         let point = points.map(|(_, txn)| *txn).find(|txn| Some(*txn) != except);
@@ -138,14 +136,14 @@ impl IntentTable {
         reader.map(|txn| self.key_intent(key, txn))
     }
 
-    /// The transactions that hold a key of the span as read. One may appear several times.
+    /// The transactions with a read intent in the span. One may appear several times.
     pub(crate) fn readers_in<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = TxnId> + 'a {
         let points = self.point_reads.range((span.start.clone(), TxnId(0))..).take_while(|(key, _)| span.contains(key));
         let ranges = self.range_reads.iter().filter(|(range, _)| range.overlaps(span));
         points.map(|(_, txn)| *txn).chain(ranges.map(|(_, txn)| *txn))
     }
 
-    /// Spans within `[first, last]` that other transactions hold as read.
+    /// The read intents of other transactions that overlap `[first, last]`.
     pub(crate) fn reads_within(&self, first: &Bytes, last: &Bytes, except: TxnId) -> Vec<(Span, TxnId)> {
         let mut found = Vec::new();
         if first > last {

@@ -25,7 +25,7 @@ use crate::traits::{Proposal, ReplicaLog};
 const REFUSALS_MAX: usize = 10_000;
 
 /// The number of samples per GC age in `timestamp_history`.
-const HISTORY_STEPS: u32 = 8;
+const HISTORY_SAMPLES: u32 = 8;
 
 /// A proposal that is in flight for longer than this may be lost.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -33,13 +33,12 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The most backfills that a leader remembers. This is far more than are ever in flight.
 const RECENT_BACKFILLS_MAX: usize = 256;
 
-/// The state of a leader. It is dropped when the term ends.
 pub(crate) struct Leader {
     pub(crate) term: Term,
     /// The highest timestamp assigned or promised.
     pub(crate) last_timestamp: Timestamp,
-    /// Proposals that are not applied yet, by timestamp, each with the transaction whose in-flight intents are removed
-    /// when the proposal is applied or lost.
+    /// Proposals that are not applied yet, by timestamp. The value names the transaction whose in-flight intents end
+    /// with the proposal.
     pub(crate) in_flight: BTreeMap<Timestamp, Option<TxnId>>,
     pub(crate) in_flight_intents: IntentTable,
     /// Staged batches in flight, each in the order of its keys.
@@ -70,7 +69,7 @@ pub(crate) struct Leader {
     /// When this leader last checked for silent gateways.
     pub(crate) silence_checked_at: Duration,
     /// When that check last ran after a long gap, during which this leader may itself have been stalled.
-    pub(crate) resumed_at: Option<Duration>,
+    pub(crate) stall_ended_at: Option<Duration>,
     /// The highest horizon proposed.
     pub(crate) horizon_proposed: Timestamp,
     /// The timestamp of the command that proposed `horizon_proposed`.
@@ -87,9 +86,7 @@ pub(crate) struct Leader {
     pub(crate) install_proposal: Timestamp,
     pub(crate) install_pacing: InstallPacing,
     pub(crate) backfills: Backfills,
-    /// When another feature level was last proposed.
     pub(crate) level_proposed_at: Option<Duration>,
-    /// When set replacements were last proposed.
     pub(crate) replacements_proposed_at: Option<Duration>,
     /// Transactions that are being resolved, or whose abandoned writes are being dropped, each with the earliest time
     /// for another attempt.
@@ -98,7 +95,7 @@ pub(crate) struct Leader {
     pub(crate) unreachable: BTreeMap<TxnId, Vec<SetId>>,
 }
 
-/// What a leader knows about a gateway.
+/// A gateway's status, from its latest request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GatewayInfo {
     pub(crate) last_seen: Duration,
@@ -184,7 +181,7 @@ impl Leader {
             gateways: BTreeMap::new(),
             since: now,
             silence_checked_at: now,
-            resumed_at: None,
+            stall_ended_at: None,
             horizon_proposed: horizon,
             horizon_proposal: Timestamp::ZERO,
             last_used: now,
@@ -204,7 +201,7 @@ impl Leader {
 
     /// Samples the current timestamp. Keeps enough samples to tell which timestamp was current `age` ago.
     pub(crate) fn record_timestamp(&mut self, now: Duration, clock: Timestamp, age: Duration) {
-        if self.timestamp_history.back().is_none_or(|(at, _)| now >= *at + age / HISTORY_STEPS) {
+        if self.timestamp_history.back().is_none_or(|(at, _)| now >= *at + age / HISTORY_SAMPLES) {
             self.timestamp_history.push_back((now, self.last_timestamp.max(clock)));
         }
         while self.timestamp_history.get(1).is_some_and(|(at, _)| now >= *at + age) {
@@ -212,8 +209,8 @@ impl Leader {
         }
     }
 
-    /// Whether the oldest proposal may be lost. Raft drops proposals while it hears from no majority, and the term can
-    /// outlast that. The loss shows only when a later command is applied. Returns true once per [`PROPOSAL_TIMEOUT`].
+    /// Whether the oldest proposal may be lost. Raft drops proposals while it cannot reach a majority, even if the term
+    /// continues. The loss shows only when a later command is applied. Returns true once per [`PROPOSAL_TIMEOUT`].
     pub(crate) fn may_have_lost_proposal(&mut self, now: Duration) -> bool {
         let oldest = self.in_flight.first_key_value().map(|(at, _)| *at);
         if self.oldest_in_flight.map(|(at, _)| at) != oldest {
@@ -226,15 +223,15 @@ impl Leader {
         self.in_flight.first_key_value().is_none_or(|(first, _)| *first > at)
     }
 
-    /// The timestamp of the next proposal: above all assigned or promised, and above `over`.
-    pub(crate) fn assign_timestamp(&mut self, clock: &Clock, over: Timestamp) -> Timestamp {
-        let at = clock.now().max(self.last_timestamp.next()).max(over.next());
+    /// The timestamp of the next proposal: above all assigned or promised, and above `lower_bound`.
+    pub(crate) fn assign_timestamp(&mut self, clock: &Clock, lower_bound: Timestamp) -> Timestamp {
+        let at = clock.now().max(self.last_timestamp.next()).max(lower_bound.next());
         clock.merge(at);
         self.last_timestamp = at;
         at
     }
 
-    /// Promises that nothing will be assigned at or below a timestamp.
+    /// Promises that all later proposals get timestamps above `at`.
     pub(crate) fn promise_timestamp(&mut self, at: Timestamp, horizon: Timestamp, clock: &Clock) {
         assert!(at <= horizon, "no snapshot is above the horizon");
         self.last_timestamp = self.last_timestamp.max(at);

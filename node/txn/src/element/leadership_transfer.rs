@@ -12,8 +12,8 @@ use super::leader::LockAdmission;
 use super::read::leader;
 
 impl ReplicaSet {
-    /// Denies locks to new transactions for `time`. Returns whether no transaction has locks or staged writes, in which
-    /// case none gets any within that time. False unless this element leads.
+    /// Denies locks to new transactions for `time`. Returns true if no transaction has locks or staged writes, which
+    /// then stays so for that time. False unless this element leads.
     ///
     /// The caller polls this until it is true, or passes zero to give up.
     pub fn drain_locks(&self, time: Duration) -> bool {

@@ -37,7 +37,7 @@ impl State {
             .is_some_and(|pause| self.max_timestamp <= pause.last_timestamp)
     }
 
-    /// The lock table with which this element begins to lead in `term`.
+    /// The initial lock table for `term`: the previous leader's export if it is still valid, or else empty.
     pub(crate) fn inherited_locks(&mut self, term: Term, faults: &InjectedFaults) -> LockTable {
         let mut table = LockTable::default();
         let is_final = |export: &LockExport| export.term + 1 == term && self.max_timestamp <= export.last_timestamp;

@@ -56,30 +56,30 @@ impl ReplicaSet {
         let session_before = self.lock_session(txn)?;
         let (safe, rows) = match options.reads.is_empty() {
             true => self.lock_and_read(request, false, &absent).await?,
-            false => Box::pin(self.lock_and_read_others(txn, request, &options.reads)).await?,
+            false => Box::pin(self.lock_and_read_other_keys(txn, request, &options.reads)).await?,
         };
         let is_absent = |row: &Option<LockedRow>| row.as_ref().is_some_and(|row| row.value.is_none());
-        let gone = || {
+        let absent_rows = || {
             request.keys.iter().zip(&rows).enumerate().filter(|(_, (_, row))| options.existing_only && is_absent(row))
         };
-        let (mut moved, mut surplus) = (Vec::new(), Vec::new());
+        let (mut moved, mut to_release) = (Vec::new(), Vec::new());
         let system_index = {
             let mut state = self.lock_leader_state()?;
             let locks = &mut leader(&mut state).locks;
-            for (at, (key, row)) in gone() {
+            for (index, (key, row)) in absent_rows() {
                 let by = row.as_ref().and_then(|row| row.writer);
-                moved.extend(by.is_some_and(|by| locks.has_moved(key, by)).then_some(at as u32));
-                surplus.extend((!held[at]).then(|| key.clone()));
+                moved.extend(by.is_some_and(|by| locks.has_moved(key, by)).then_some(index as u32));
+                to_release.extend((!held[index]).then(|| key.clone()));
             }
-            if !surplus.is_empty() {
+            if !to_release.is_empty() {
                 let (keys, key_shares) =
-                    if mode == LockMode::KeyShare { (Vec::new(), surplus) } else { (surplus, Vec::new()) };
-                locks.release_some(self.now(), txn, &LockRelease { keys, key_shares, ..LockRelease::default() });
+                    if mode == LockMode::KeyShare { (Vec::new(), to_release) } else { (to_release, Vec::new()) };
+                locks.release_listed(self.now(), txn, &LockRelease { keys, key_shares, ..LockRelease::default() });
             }
             self.system_index(&state)
         };
         let is_unvalidated = options.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe);
-        if is_unvalidated || gone().next().is_some() {
+        if is_unvalidated || absent_rows().next().is_some() {
             self.check_quorum_if_required(quorum_check, safe.term).await?;
         }
         // If locks were dropped during this request, the response must not name the lock session that began afterwards.
@@ -87,9 +87,9 @@ impl ReplicaSet {
             let mut leader = self.lock_leader()?;
             let term = leader.term;
             let lock_session = leader.locks.lock_session(txn, term);
-            let is_locked = |(at, _): &(usize, &Bytes)| {
+            let is_locked = |(index, _): &(usize, &Bytes)| {
                 !options.reads.is_empty()
-                    || rows.get(*at).is_some_and(|row| row.is_some() && !(options.existing_only && is_absent(row)))
+                    || rows.get(*index).is_some_and(|row| row.is_some() && !(options.existing_only && is_absent(row)))
             };
             let is_held = |key| match mode {
                 LockMode::Unlocked | LockMode::Probe => true,
@@ -128,14 +128,14 @@ impl ReplicaSet {
             let waits = !request.skip_locked && request.keys.iter().any(is_contended);
             // Never report a pending insert as absent, since it may have been acknowledged. Its intent stays until its
             // row is stored.
-            let may_come = |key: &Bytes| {
+            let has_pending_write = |key: &Bytes| {
                 state.intents.writer_of(key, txn).or_else(|| leader.in_flight_intents.writer_of(key, txn)).is_some()
                     || state.prepared.values().any(|it| it.staged.as_ref().is_some_and(|span| span.contains(key)))
             };
             let candidates = request
                 .keys
                 .iter()
-                .filter(|key| (waits || (request.skip_locked && is_contended(key))) && !may_come(key));
+                .filter(|key| (waits || (request.skip_locked && is_contended(key))) && !has_pending_write(key));
             (request.keys.iter().map(|key| leader.locks.holds(txn, key, request.mode)).collect(), candidates.collect())
         };
         let (staged_writer, mut absent) =
@@ -149,7 +149,7 @@ impl ReplicaSet {
 
     /// Takes the locks of a request, and reads the keys `reads` instead of the locked ones. Waits only for the writers
     /// of `reads`.
-    async fn lock_and_read_others(
+    async fn lock_and_read_other_keys(
         &self,
         txn: TxnId,
         request: &LockRequest,
@@ -157,18 +157,19 @@ impl ReplicaSet {
     ) -> Result<(SafeSnapshot, Vec<Option<LockedRow>>), Failure> {
         let (wait_policy, since) = (&request.wait_policy, self.now());
         self.wait_for_staged_writers(txn, &Vec::from_iter(reads.iter().cloned().map(Span::key)), wait_policy).await?;
-        let left = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
+        let remaining = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
         for key in &request.keys {
             let acquired = {
                 let mut state = self.lock_leader_state()?;
                 check_may_lock(&mut state, txn, self.now())?;
-                leader(&mut state).locks.lock_key(self.now(), txn, &left(), key, request.mode)
+                leader(&mut state).locks.lock_key(self.now(), txn, &remaining(), key, request.mode)
             };
-            self.await_grant(acquired, key, &left()).await?;
+            self.await_grant(acquired, key, &remaining()).await?;
         }
-        self.wait_for_lost_locks(txn, &Vec::from_iter(request.keys.iter().cloned().map(Span::key)), &left()).await?;
+        self.wait_for_lost_locks(txn, &Vec::from_iter(request.keys.iter().cloned().map(Span::key)), &remaining())
+            .await?;
         let read = LockRequest {
-            wait_policy: left(),
+            wait_policy: remaining(),
             keys: reads.to_vec(),
             mode: LockMode::Unlocked,
             skip_locked: false,
@@ -227,11 +228,11 @@ impl ReplicaSet {
             return Ok((safe, vec![Some(row)]));
         }
         let spans: Vec<Span> = locked.iter().cloned().map(Span::key).collect();
-        let left = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
+        let remaining = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
         if !matches!(request.mode, LockMode::Unlocked | LockMode::Probe) {
-            self.wait_for_lost_locks(txn, &spans, &left()).await?;
+            self.wait_for_lost_locks(txn, &spans, &remaining()).await?;
         }
-        self.wait_for_writers(txn, &spans, &left()).await?;
+        self.wait_for_writers(txn, &spans, &remaining()).await?;
         // From here on, the locks keep other commits away from these keys.
         let mut safe = self.safe_snapshot(None).await?;
         if request.at.is_some_and(|at| at > safe.snapshot) {
@@ -259,7 +260,7 @@ impl ReplicaSet {
         }
         // The rows of a large transaction may be newer than the snapshot while they are installed. Wait for a snapshot
         // that includes them, or validation would find them changed. Unlocked keys may change at any time. Their reader
-        // sees that the snapshot is behind, and reads again.
+        // notices a row newer than the snapshot, and reads again.
         let newest = rows.iter().flatten().map(|row| row.changed_at).max().unwrap_or(Timestamp::ZERO);
         if newest > safe.snapshot && request.mode != LockMode::Unlocked {
             safe = self.safe_snapshot(Some(newest)).await?;
@@ -280,7 +281,7 @@ impl ReplicaSet {
         let (keys, holds_locks) = (&keys[taken..], wait_policy.holds_locks || (yields_to_older && taken > 0));
         // Wait for staged writers only on keys that no other transaction has locked. For a locked key, this request
         // waits in the key's lock queue, even if the holder has also staged it.
-        let (unlocked, staged): (Vec<Span>, _) = {
+        let (unlocked, initial_releases): (Vec<Span>, _) = {
             let mut state = self.lock_leader_state()?;
             let locks = &leader(&mut state).locks;
             (
@@ -289,11 +290,11 @@ impl ReplicaSet {
             )
         };
         self.wait_for_staged_writers(txn, &unlocked, wait_policy).await?;
-        let mut waiting = WaitPolicy { holds_locks, ..*wait_policy };
+        let mut key_policy = WaitPolicy { holds_locks, ..*wait_policy };
         for key in keys {
-            let mut seen_releases = staged;
+            let mut seen_releases = initial_releases;
             let acquired = loop {
-                waiting.limit_ms = self.remaining_ms(wait_policy, since);
+                key_policy.limit_ms = self.remaining_ms(wait_policy, since);
                 {
                     let mut state = self.lock_leader_state()?;
                     check_may_lock(&mut state, txn, self.now())?;
@@ -303,13 +304,13 @@ impl ReplicaSet {
                     if std::mem::replace(&mut seen_releases, locks.released_by_staging) == locks.released_by_staging
                         || locks.holder(key).is_some()
                     {
-                        break locks.lock_key(self.now(), txn, &waiting, key, request.mode);
+                        break locks.lock_key(self.now(), txn, &key_policy, key, request.mode);
                     }
                 }
-                Box::pin(self.wait_for_staged_writers(txn, &[Span::key(key.clone())], &waiting)).await?;
+                Box::pin(self.wait_for_staged_writers(txn, &[Span::key(key.clone())], &key_policy)).await?;
             };
-            self.await_grant(acquired, key, &waiting).await?;
-            waiting.holds_locks |= yields_to_older;
+            self.await_grant(acquired, key, &key_policy).await?;
+            key_policy.holds_locks |= yields_to_older;
         }
         Ok(())
     }
@@ -337,7 +338,7 @@ impl ReplicaSet {
                     let writer = writer.or_else(|| state.lost_lock_holder(txn, &Span::key(key.clone())));
                     let locks = &mut leader(&mut state).locks;
                     let writer =
-                        writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.holds_span_with(txn, &key));
+                        writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.holds_span_containing(txn, &key));
                     let locker = locks.first_blocker(txn, &key, request.mode);
                     let Some(holder) = staged_writer.or(locker).or(writer) else {
                         // The key may only seem free because its holder has staged it meanwhile.
@@ -385,7 +386,7 @@ impl ReplicaSet {
         }
     }
 
-    /// The newest version of a key, or what `staged_writer` has staged there.
+    /// The newest version of a key, or the value that `staged_writer` has staged for it.
     fn locked_row(&self, staged_writer: Option<TxnId>, key: &Bytes) -> Result<LockedRow, Failure> {
         let row = self.store.newest(key).map_err(|error| self.fatal(error))?;
         if staged_writer.is_some()
@@ -404,20 +405,20 @@ impl ReplicaSet {
         sorted.sort_unstable();
         sorted.dedup();
         self.wait_for_staged_writers(txn, spans, wait_policy).await?;
-        let mut waiting = *wait_policy;
+        let mut span_policy = *wait_policy;
         for span in sorted {
-            waiting.limit_ms = self.remaining_ms(wait_policy, since);
+            span_policy.limit_ms = self.remaining_ms(wait_policy, since);
             let acquired = {
                 let mut state = self.lock_leader_state()?;
                 check_may_lock(&mut state, txn, self.now())?;
-                leader(&mut state).locks.lock_shared(self.now(), txn, &waiting, span)
+                leader(&mut state).locks.lock_shared(self.now(), txn, &span_policy, span)
             };
-            self.await_grant(acquired, &span.start, &waiting).await?;
-            waiting.holds_locks = true;
+            self.await_grant(acquired, &span.start, &span_policy).await?;
+            span_policy.holds_locks = true;
         }
-        let left = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
-        self.wait_for_lost_locks(txn, spans, &left()).await?;
-        self.wait_for_writers(txn, spans, &left()).await?;
+        let remaining = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
+        self.wait_for_lost_locks(txn, spans, &remaining()).await?;
+        self.wait_for_writers(txn, spans, &remaining()).await?;
         Ok(Reply::Done)
     }
 

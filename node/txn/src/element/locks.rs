@@ -13,9 +13,9 @@
 //! - SQL sessions do not set `holds_locks`. They stay in their queues, and their gateway searches the
 //!   [`LockTable::wait_graph`] of all sets for cycles.
 
+mod bulk;
 mod check;
 mod key_shares;
-mod runs;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -27,8 +27,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use self::bulk::BulkLocks;
 use self::key_shares::MovedKeys;
-use self::runs::LockRuns;
 pub(super) use self::transfer::ExportedLocks;
 use crate::protocol::{
     BACKGROUND_AGE, GatewayId, LockMode, LockSessionId, Span, TxnId, WaitEdge, WaitPolicy, is_system_key,
@@ -52,7 +52,7 @@ pub(crate) enum Acquisition {
 #[derive(Debug, Default)]
 pub(crate) struct LockTable {
     keys: BTreeMap<Bytes, KeyLock>,
-    runs: LockRuns,
+    bulk_locks: BulkLocks,
     /// The keys with waiters. These are few, while `keys` can be very large.
     queued: BTreeSet<Bytes>,
     spans: Vec<SpanLock>,
@@ -61,7 +61,7 @@ pub(crate) struct LockTable {
     guards: BTreeSet<(Bytes, TxnId)>,
     moves: MovedKeys,
     arrivals: u64,
-    /// Counts the locks that were dropped because their keys are staged.
+    /// Counts the locks that were released because their holder staged the key.
     pub(crate) released_by_staging: u64,
 }
 
@@ -76,7 +76,7 @@ struct KeyLock {
 }
 
 impl KeyLock {
-    /// The other transactions whose locks on this key conflict with a mode that is not [`LockMode::Shared`].
+    /// The other transactions whose locks on this key conflict with `mode`, which must not be [`LockMode::Shared`].
     fn conflicts(&self, txn: TxnId, mode: LockMode) -> impl Iterator<Item = TxnId> + '_ {
         let holder = self.holder.filter(|_| mode.is_exclusive() || self.excludes_key_shares).map(|(holder, _)| holder);
         let sharers = self.sharers.iter().copied().take_while(move |_| mode.excludes_key_shares());
@@ -103,7 +103,7 @@ struct SpanLock {
 }
 
 impl SpanLock {
-    /// Whether this lock blocks a request for one of its keys that has the sequence number `arrival`.
+    /// Whether this lock blocks a request for a key in its span. `arrival` is the request's sequence number.
     fn blocks(&self, txn: TxnId, arrival: u64) -> bool {
         self.txn != txn && (self.waiting.is_none() || self.arrival < arrival)
     }
@@ -150,10 +150,10 @@ impl LockTable {
                 self.guard(txn, key);
                 return Acquisition::Granted;
             }
-            LockMode::Exclusive if self.runs.holder(key, None).is_some_and(|(holder, _)| holder == txn) => {
+            LockMode::Exclusive if self.bulk_locks.holder(key, None).is_some_and(|(holder, _)| holder == txn) => {
                 return Acquisition::Granted;
             }
-            _ => self.take_out_of_run(key),
+            _ => self.split_from_bulk_lock(key),
         }
         // An upgrade goes to the front of the queue, because the key's waiters may be blocked by this transaction's own
         // span lock or key share.
@@ -170,11 +170,11 @@ impl LockTable {
         Acquisition::Queued(grant)
     }
 
-    /// Moves a key out of its run (see [`runs`]) into an entry of its own in `keys`.
-    fn take_out_of_run(&mut self, key: &Bytes) {
-        let Some(holder) = self.runs.holder(key, None) else { return };
-        let excludes_key_shares = self.runs.excludes_key_shares(key);
-        self.runs.release_keys(holder.0, [key].into_iter());
+    /// Moves a key out of its bulk lock (see [`bulk`]) into an entry of its own in `keys`.
+    fn split_from_bulk_lock(&mut self, key: &Bytes) {
+        let Some(holder) = self.bulk_locks.holder(key, None) else { return };
+        let excludes_key_shares = self.bulk_locks.excludes_key_shares(key);
+        self.bulk_locks.release_keys(holder.0, [key].into_iter());
         self.keys.insert(key.clone(), KeyLock { holder: Some(holder), excludes_key_shares, ..KeyLock::default() });
         self.owners.entry(holder.0).or_default().keys.insert(key.clone());
     }
@@ -200,10 +200,10 @@ impl LockTable {
 
     /// Whether the transaction already has a weaker lock on the key, so that the key's waiters may be waiting for it.
     fn is_upgrade(&self, txn: TxnId, key: &Bytes) -> bool {
-        self.holds_span_with(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
+        self.holds_span_containing(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
     }
 
-    /// The transactions that block a request with the sequence number `arrival`. The key must not be in a run.
+    /// The transactions that block a request with the sequence number `arrival`. The key must not be in a bulk lock.
     fn blockers<'a>(
         &'a self,
         key: &'a Bytes,
@@ -212,17 +212,17 @@ impl LockTable {
         arrival: u64,
     ) -> impl Iterator<Item = TxnId> + 'a {
         let lock = self.keys.get(key);
-        let heeds_spans = mode.is_exclusive() && !lock.is_some_and(|lock| lock.is_held_by(txn));
-        let spans = heeds_spans.then(|| self.blocking_span_owners(key, txn, arrival));
+        let spans_can_block = mode.is_exclusive() && !lock.is_some_and(|lock| lock.is_held_by(txn));
+        let spans = spans_can_block.then(|| self.blocking_span_owners(key, txn, arrival));
         lock.into_iter().flat_map(move |lock| lock.conflicts(txn, mode)).chain(spans.into_iter().flatten())
     }
 
-    /// Locks all of these ascending keys as one run, if their range has no other locks. Returns whether it did.
-    pub(crate) fn lock_run(&mut self, txn: TxnId, age: u64, keys: &[Bytes], mode: LockMode) -> bool {
+    /// Takes one bulk lock on these ascending keys. Returns false if their range has other locks.
+    pub(crate) fn lock_in_bulk(&mut self, txn: TxnId, age: u64, keys: &[Bytes], mode: LockMode) -> bool {
         let Some(range) = Span::covering(keys).filter(|range| !is_system_key(&range.start)) else { return false };
         let is_free = keys_in(&self.keys, &range).next().is_none()
             && self.spans.iter().all(|lock| lock.txn == txn || !lock.span.overlaps(&range));
-        let is_locked = is_free && self.runs.add((txn, age), keys, mode.excludes_key_shares());
+        let is_locked = is_free && self.bulk_locks.add((txn, age), keys, mode.excludes_key_shares());
         if is_locked {
             self.owners.entry(txn).or_default();
             keys.iter().take_while(|_| mode == LockMode::Move).for_each(|key| self.moves.record(key, txn));
@@ -232,18 +232,17 @@ impl LockTable {
 
     /// A transaction that [`LockTable::lock_key`] would wait for.
     pub(crate) fn first_blocker(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> Option<TxnId> {
-        match (mode, self.runs.holder(key, None)) {
+        match (mode, self.bulk_locks.holder(key, None)) {
             (LockMode::Unlocked | LockMode::Guard, _) => None,
             (LockMode::Shared, _) => self.span_blockers(&Span::key(key.clone()), txn, u64::MAX).next(),
             (_, Some((holder, _))) => {
-                (holder != txn && (mode.is_exclusive() || self.runs.excludes_key_shares(key))).then_some(holder)
+                (holder != txn && (mode.is_exclusive() || self.bulk_locks.excludes_key_shares(key))).then_some(holder)
             }
             (_, None) => self.blockers(key, txn, mode, if self.is_upgrade(txn, key) { 0 } else { u64::MAX }).next(),
         }
     }
 
-    /// Whether the transaction holds a span with the key in it.
-    pub(crate) fn holds_span_with(&self, txn: TxnId, key: &Bytes) -> bool {
+    pub(crate) fn holds_span_containing(&self, txn: TxnId, key: &Bytes) -> bool {
         self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span.contains(key))
     }
 
@@ -279,12 +278,12 @@ impl LockTable {
 
     /// Whether a backfill holds the key, and it has no waiters yet.
     pub(crate) fn is_held_only_by_backfill(&self, key: &Bytes) -> bool {
-        let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.runs.holder(key, None));
+        let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.bulk_locks.holder(key, None));
         holder.is_some_and(|(_, age)| age == BACKGROUND_AGE) && !self.queued.contains(key)
     }
 
     fn holder_except(&self, key: &Bytes, except: Option<TxnId>) -> Option<TxnId> {
-        let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.runs.holder(key, except));
+        let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.bulk_locks.holder(key, except));
         holder.map(|(holder, _)| holder).filter(|holder| Some(*holder) != except)
     }
 
@@ -303,7 +302,7 @@ impl LockTable {
     }
 
     /// The span locks of other transactions that overlap `span`.
-    pub(crate) fn shared_within(&self, span: &Span, txn: TxnId) -> Vec<(Span, TxnId)> {
+    pub(crate) fn overlapping_span_locks(&self, span: &Span, txn: TxnId) -> Vec<(Span, TxnId)> {
         let held =
             self.spans.iter().filter(|lock| lock.txn != txn && lock.waiting.is_none() && lock.span.overlaps(span));
         held.map(|lock| (lock.span.clone(), lock.txn)).collect()
@@ -312,10 +311,10 @@ impl LockTable {
     /// Drops the locks and the waiting requests of a transaction, and grants what becomes free.
     pub(crate) fn release(&mut self, now: Duration, txn: TxnId) {
         let Some(owner) = self.owners.remove(&txn) else {
-            self.forget_waiters(now, txn);
+            self.cancel_waits(now, txn);
             return;
         };
-        let runs = self.runs.release(txn);
+        let bulk_locks = self.bulk_locks.release(txn);
         for key in &owner.keys {
             if let Some(lock) = self.keys.get_mut(key)
                 && lock.holder.is_some_and(|(holder, _)| holder == txn)
@@ -326,19 +325,19 @@ impl LockTable {
         self.drop_key_shares_and_guards(txn, owner.key_shares.iter(), owner.guards.iter());
         let spans: Vec<Span> = self.spans.iter().filter(|lock| lock.txn == txn).map(|lock| lock.span.clone()).collect();
         self.spans.retain(|lock| lock.txn != txn);
-        self.forget_waiters(now, txn);
+        self.cancel_waits(now, txn);
         for key in owner.keys.iter().chain(&owner.key_shares) {
             self.grant_key(now, key);
         }
         self.grant_in_spans(now, &spans);
         self.grant_spans(now, |span| {
-            owner.keys.iter().any(|key| span.contains(key)) || runs.iter().any(|run| run.holds_any(span))
+            owner.keys.iter().any(|key| span.contains(key)) || bulk_locks.iter().any(|bulk| bulk.holds_any(span))
         });
     }
 
     /// Drops a transaction's locks on some keys, and grants what becomes free.
     pub(crate) fn release_keys(&mut self, now: Duration, txn: TxnId, keys: &[Bytes]) {
-        self.runs.release_keys(txn, keys.iter());
+        self.bulk_locks.release_keys(txn, keys.iter());
         for key in keys {
             if self.owners.get_mut(&txn).is_some_and(|owner| owner.keys.remove(key))
                 && let Some(lock) = self.keys.get_mut(key)
@@ -359,13 +358,13 @@ impl LockTable {
         if self.spans.iter().any(|lock| lock.waiting.is_some()) {
             return;
         }
-        let excludes_key_shares = |key: &Bytes| match self.runs.holder(key, None) {
-            Some(_) => self.runs.excludes_key_shares(key),
+        let excludes_key_shares = |key: &Bytes| match self.bulk_locks.holder(key, None) {
+            Some(_) => self.bulk_locks.excludes_key_shares(key),
             None => self.keys.get(key).is_some_and(|lock| lock.excludes_key_shares),
         };
         let keys =
             Vec::from_iter(writes.filter_map(|(key, deletes)| (deletes || !excludes_key_shares(key)).then_some(key)));
-        self.released_by_staging += self.runs.release_keys(txn, keys.iter().copied()) as u64;
+        self.released_by_staging += self.bulk_locks.release_keys(txn, keys.iter().copied()) as u64;
         for key in keys.into_iter().filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
             if owner.keys.remove(key) {
                 self.released_by_staging += 1;
@@ -384,7 +383,7 @@ impl LockTable {
     /// An edge from each waiting transaction to each transaction that blocks it.
     pub(crate) fn wait_graph(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
-        let mut note = |waiter: &Waiter, holder, key: &Bytes| {
+        let mut add_edge = |waiter: &Waiter, holder, key: &Bytes| {
             if waiter.txn != holder && !waiter.sender.is_closed() && waiter.last_progress < waiter.until {
                 waits.push(WaitEdge {
                     txn: waiter.txn,
@@ -398,13 +397,13 @@ impl LockTable {
         for key in &self.queued {
             for waiter in self.keys.get(key).into_iter().flat_map(|lock| &lock.queue) {
                 let holders = self.blockers(key, waiter.txn, waiter.mode, waiter.arrival);
-                holders.for_each(|holder| note(waiter, holder, key));
+                holders.for_each(|holder| add_edge(waiter, holder, key));
             }
         }
         for lock in &self.spans {
             let Some(waiter) = &lock.waiting else { continue };
             let holders = self.span_blockers(&lock.span, lock.txn, lock.arrival);
-            holders.for_each(|holder| note(waiter, holder, &lock.span.start));
+            holders.for_each(|holder| add_edge(waiter, holder, &lock.span.start));
         }
         waits.sort_unstable();
         waits.dedup();
@@ -420,16 +419,16 @@ impl LockTable {
         self.owners.range(first..below).map(|(txn, _)| *txn).collect()
     }
 
-    /// Ends the waits for spans and for these keys that have timed out or may be in a deadlock. `decided` is true for
-    /// transactions that are committing, and so no longer wait for locks.
+    /// Fails the waiters that have timed out or may be deadlocked, on all spans and on `keys`. A committing transaction
+    /// no longer waits for locks, so its waiters get more time.
     pub(crate) fn expire_within(
         &mut self,
         keys: impl RangeBounds<Bytes>,
         now: Duration,
         deadlock_timeout: Duration,
-        decided: &dyn Fn(TxnId) -> bool,
+        is_committing: &dyn Fn(TxnId) -> bool,
     ) {
-        let mut tried = Vec::new();
+        let mut changed_queues = Vec::new();
         for key in self.queued.range(keys) {
             let lock = self.keys.get_mut(key).expect("a key with waiters has a lock");
             let before = lock.queue.len();
@@ -437,17 +436,17 @@ impl LockTable {
             let shared: Vec<&SpanLock> = self.spans.iter().filter(|span| span.span.contains(key)).collect();
             let holder = lock.holder.map(|(txn, _)| txn);
             let holder = holder.or_else(|| shared.iter().find(|span| span.waiting.is_none()).map(|span| span.txn));
-            let timeout = timeout_for(holder, deadlock_timeout, decided);
+            let timeout = timeout_for(holder, deadlock_timeout, is_committing);
             let mut kept = VecDeque::with_capacity(before);
             for waiter in lock.queue.drain(..) {
                 let spans = shared.iter().filter(|span| span.blocks(waiter.txn, waiter.arrival));
                 let mut others = ahead.iter().copied().chain(spans.map(|span| (span.age, span.txn)));
                 let younger = others.any(|other| (waiter.age, waiter.txn) > other);
-                let stuck = waiter.holds_locks && younger && now >= waiter.last_progress + timeout;
+                let may_be_deadlocked = waiter.holds_locks && younger && now >= waiter.last_progress + timeout;
                 if waiter.sender.is_closed() {
                     continue;
                 }
-                if stuck || now >= waiter.until {
+                if may_be_deadlocked || now >= waiter.until {
                     // Report the blocking transaction. The send fails if the request was cancelled.
                     let sharer = || lock.sharers.iter().copied().find(|sharer| *sharer != waiter.txn);
                     let holder = holder.filter(|holder| *holder != waiter.txn).or_else(sharer);
@@ -459,15 +458,15 @@ impl LockTable {
             }
             lock.queue = kept;
             if lock.queue.len() < before {
-                tried.push(key.clone());
+                changed_queues.push(key.clone());
             }
         }
-        let gone = self.expire_spans(now, deadlock_timeout, decided);
-        for key in &tried {
+        let expired = self.expire_spans(now, deadlock_timeout, is_committing);
+        for key in &changed_queues {
             self.grant_key(now, key);
         }
-        self.grant_in_spans(now, &gone);
-        self.grant_spans(now, |span| tried.iter().any(|key| span.contains(key)));
+        self.grant_in_spans(now, &expired);
+        self.grant_spans(now, |span| changed_queues.iter().any(|key| span.contains(key)));
     }
 
     /// Ends the timed-out waits for spans, and returns those spans. A span waits for the holders and earlier waiters of
@@ -476,46 +475,46 @@ impl LockTable {
         &mut self,
         now: Duration,
         deadlock_timeout: Duration,
-        decided: &dyn Fn(TxnId) -> bool,
+        is_committing: &dyn Fn(TxnId) -> bool,
     ) -> Vec<Span> {
-        let mut gone = Vec::new();
-        let (keys, runs) = (&self.keys, &self.runs);
+        let mut expired = Vec::new();
+        let (keys, bulk_locks) = (&self.keys, &self.bulk_locks);
         self.spans.retain_mut(|lock| {
             let Some(waiter) = &lock.waiting else { return true };
-            let is_due = |holder| now >= waiter.last_progress + timeout_for(holder, deadlock_timeout, decided);
+            let is_due = |holder| now >= waiter.last_progress + timeout_for(holder, deadlock_timeout, is_committing);
             let is_older = |(txn, age)| txn != lock.txn && (lock.age, lock.txn) > (age, txn);
-            let stuck = waiter.holds_locks
+            let may_be_deadlocked = waiter.holds_locks
                 && (keys_in(keys, &lock.span).any(|(_, key)| {
                     let earlier = key.queue.iter().filter(|other| other.arrival < lock.arrival);
                     let mut others = key.holder.into_iter().chain(earlier.map(|other| (other.txn, other.age)));
                     is_due(key.holder.map(|(txn, _)| txn)) && others.any(is_older)
-                }) || runs.holders_in(&lock.span).any(|holder| is_due(Some(holder.0)) && is_older(holder)));
-            if !stuck && now < waiter.until && !waiter.sender.is_closed() {
+                }) || bulk_locks.holders_in(&lock.span).any(|holder| is_due(Some(holder.0)) && is_older(holder)));
+            if !may_be_deadlocked && now < waiter.until && !waiter.sender.is_closed() {
                 return true;
             }
-            let holder = holders_in(keys, runs, &lock.span).map(|(txn, _)| txn).find(|txn| *txn != lock.txn);
+            let holder = holders_in(keys, bulk_locks, &lock.span).map(|(txn, _)| txn).find(|txn| *txn != lock.txn);
             if let Some(waiter) = lock.waiting.take() {
                 let _ = waiter.sender.send(Err(holder));
             }
-            gone.push(lock.span.clone());
+            expired.push(lock.span.clone());
             false
         });
-        gone
+        expired
     }
 
-    fn forget_waiters(&mut self, now: Duration, txn: TxnId) {
-        let mut tried = Vec::new();
+    fn cancel_waits(&mut self, now: Duration, txn: TxnId) {
+        let mut changed_queues = Vec::new();
         for key in &self.queued {
             let lock = self.keys.get_mut(key).expect("a key with waiters has a lock");
             let before = lock.queue.len();
             lock.queue.retain(|waiter| waiter.txn != txn);
             if lock.queue.len() < before {
-                tried.push(key.clone());
+                changed_queues.push(key.clone());
             }
         }
         let spans: Vec<Span> = self.spans.iter().filter(|lock| lock.txn == txn).map(|lock| lock.span.clone()).collect();
         self.spans.retain(|lock| lock.txn != txn);
-        for key in tried {
+        for key in changed_queues {
             self.grant_key(now, &key);
         }
         self.grant_in_spans(now, &spans);
@@ -528,11 +527,12 @@ impl LockTable {
         txn: TxnId,
         arrival: u64,
     ) -> impl Iterator<Item = TxnId> + 'a {
-        let waits_for_it = move |lock: &SpanLock| {
-            lock.waiting.is_some() && holders_in(&self.keys, &self.runs, &lock.span).any(|(holder, _)| holder == txn)
+        let waits_for_txn = move |lock: &SpanLock| {
+            lock.waiting.is_some()
+                && holders_in(&self.keys, &self.bulk_locks, &lock.span).any(|(holder, _)| holder == txn)
         };
-        let around = self.spans.iter().filter(move |lock| lock.blocks(txn, arrival) && lock.span.contains(key));
-        around.filter(move |lock| !waits_for_it(lock)).map(|lock| lock.txn)
+        let containing = self.spans.iter().filter(move |lock| lock.blocks(txn, arrival) && lock.span.contains(key));
+        containing.filter(move |lock| !waits_for_txn(lock)).map(|lock| lock.txn)
     }
 
     /// Whether no other transaction holds a key of the span, or has queued for one earlier.
@@ -542,23 +542,25 @@ impl LockTable {
 
     /// The transactions that hold a key of the span, or queued for one before `arrival` and are not blocked by `txn`.
     fn span_blockers<'a>(&'a self, span: &Span, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + use<'a> {
-        let of_others = keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
-        let of_keys = of_others.flat_map(move |(key, lock)| {
+        let other_locks =
+            keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
+        let key_blockers = other_locks.flat_map(move |(key, lock)| {
             let earlier = lock.queue.iter().filter(move |waiter| waiter.txn != txn && waiter.arrival < arrival);
             let earlier = earlier.filter(move |waiter| waiter.mode.is_exclusive() && !self.is_upgrade(txn, key));
             let earlier = earlier.map(|waiter| waiter.txn);
             lock.holder.map(|(holder, _)| holder).into_iter().chain(earlier)
         });
-        of_keys.chain(self.runs.holders_in(span).map(|(holder, _)| holder).filter(move |holder| *holder != txn))
+        key_blockers
+            .chain(self.bulk_locks.holders_in(span).map(|(holder, _)| holder).filter(move |holder| *holder != txn))
     }
 
     /// Grants the waiting requests for a key that are no longer blocked, in queue order. A transaction may be in the
     /// queue several times, after a broken connection or a cancelled statement.
     fn grant_key(&mut self, now: Duration, key: &Bytes) {
         let is_free = |table: &Self, it: &Waiter| table.blockers(key, it.txn, it.mode, it.arrival).next().is_none();
-        while let Some(at) = self.keys.get(key).and_then(|lock| lock.queue.iter().position(|it| is_free(self, it))) {
+        while let Some(index) = self.keys.get(key).and_then(|lock| lock.queue.iter().position(|it| is_free(self, it))) {
             let lock = self.keys.get_mut(key).expect("it was there above");
-            let Waiter { txn, age, mode, sender: grant, .. } = lock.queue.remove(at).expect("it was found above");
+            let Waiter { txn, age, mode, sender: grant, .. } = lock.queue.remove(index).expect("it was found above");
             if mode.is_exclusive() {
                 lock.queue.iter_mut().for_each(|other| other.last_progress = now);
             }
@@ -583,18 +585,18 @@ impl LockTable {
     }
 
     /// Grants the waiting spans that are no longer blocked. A span that still waits counts as having made progress if
-    /// `moved` returns true for it.
-    fn grant_spans(&mut self, now: Duration, moved: impl Fn(&Span) -> bool) {
-        for at in 0..self.spans.len() {
-            if self.spans[at].waiting.is_some() && self.can_grant_span(&self.spans[at]) {
-                let waiter = self.spans[at].waiting.take().expect("it waits");
+    /// `has_progressed` returns true for it.
+    fn grant_spans(&mut self, now: Duration, has_progressed: impl Fn(&Span) -> bool) {
+        for index in 0..self.spans.len() {
+            if self.spans[index].waiting.is_some() && self.can_grant_span(&self.spans[index]) {
+                let waiter = self.spans[index].waiting.take().expect("it waits");
                 // If the request was cancelled, the lock ends with its transaction like any other.
                 let _ = waiter.sender.send(Ok(()));
                 continue;
             }
-            let lock = &mut self.spans[at];
+            let lock = &mut self.spans[index];
             if let Some(waiter) = &mut lock.waiting
-                && moved(&lock.span)
+                && has_progressed(&lock.span)
             {
                 waiter.last_progress = now;
             }
@@ -603,8 +605,8 @@ impl LockTable {
 }
 
 /// How long a younger waiter that holds locks waits for `holder` without progress.
-fn timeout_for(holder: Option<TxnId>, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) -> Duration {
-    if holder.is_some_and(decided) { OUTCOME_TIMEOUT.max(deadlock_timeout) } else { deadlock_timeout }
+fn timeout_for(holder: Option<TxnId>, deadlock_timeout: Duration, is_committing: &dyn Fn(TxnId) -> bool) -> Duration {
+    if holder.is_some_and(is_committing) { OUTCOME_TIMEOUT.max(deadlock_timeout) } else { deadlock_timeout }
 }
 
 fn waiter(
@@ -634,8 +636,8 @@ fn keys_in<'a>(
 
 fn holders_in<'a>(
     keys: &'a BTreeMap<Bytes, KeyLock>,
-    runs: &'a LockRuns,
+    bulk_locks: &'a BulkLocks,
     span: &Span,
 ) -> impl Iterator<Item = (TxnId, u64)> + use<'a> {
-    keys_in(keys, span).filter_map(|(_, lock)| lock.holder).chain(runs.holders_in(span))
+    keys_in(keys, span).filter_map(|(_, lock)| lock.holder).chain(bulk_locks.holders_in(span))
 }

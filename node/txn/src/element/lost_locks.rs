@@ -1,8 +1,8 @@
 //! Protects prepared transactions whose locks were lost with an earlier leader (rule 33, explicit locks).
 //!
 //! The prepare has checked the transaction's lock session, so it may commit, while its writes to other sets are still
-//! in transit. A next holder of its lock would not see them. The prepare record does not say which of its reads were
-//! locked, or in which mode. Until the outcome, all of them therefore count as locked against every mode.
+//! in transit. The next holder of one of its locks would not see those writes. The prepare record does not say which of
+//! its reads were locked, or in which mode. Until the outcome, its reads therefore block every lock mode.
 
 use super::ReplicaSet;
 use super::read::KeyConflict;

@@ -23,7 +23,7 @@ const HORIZON_IDLE_AFTER: Duration = Duration::from_secs(10);
 /// A gateway that is silent for this long is forgotten, and no longer holds back garbage collection.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// After a gap this long between two ticks, the messages of gateways may still be waiting to be read.
+/// A gap this long between two ticks counts as a stall, after which messages from gateways may still be unread.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The target time to install one backlog chunk of the usual size. Other commands wait that long to be applied. See
@@ -70,11 +70,10 @@ impl ReplicaSet {
         }
     }
 
-    /// Ends the lock waits that have timed out.
     pub(super) fn expire_waits(&self, state: &mut State, keys: impl RangeBounds<Bytes>, now: Duration) {
         let State { leader: Some(leader), prepared, .. } = state else { return };
-        let decided = |txn| prepared.contains_key(&txn) || leader.in_flight_intents.contains(txn);
-        leader.locks.expire_within(keys, now, self.options.deadlock_timeout, &decided);
+        let is_committing = |txn| prepared.contains_key(&txn) || leader.in_flight_intents.contains(txn);
+        leader.locks.expire_within(keys, now, self.options.deadlock_timeout, &is_committing);
     }
 
     /// Drops locks and staged writes of gateways that are silent or have ended; prepared transactions keep theirs.
@@ -83,11 +82,11 @@ impl ReplicaSet {
         leader.fences.expire(now);
         // After a stall, allow time for the gateways' queued messages to be read. Do not allow it twice in a row, or a
         // leader whose ticks are always late would never drop a lock.
-        let checked = std::mem::replace(&mut leader.silence_checked_at, now);
-        if now >= checked + STALL_MIN && leader.resumed_at != Some(checked) {
-            leader.resumed_at = Some(now);
+        let last_check = std::mem::replace(&mut leader.silence_checked_at, now);
+        if now >= last_check + STALL_MIN && leader.stall_ended_at != Some(last_check) {
+            leader.stall_ended_at = Some(now);
         }
-        let has_listened = leader.resumed_at.is_none_or(|resumed| now >= resumed + self.options.gateway_silence_max);
+        let is_past_grace = leader.stall_ended_at.is_none_or(|ended| now >= ended + self.options.gateway_silence_max);
         let silent_for = |gateway: GatewayId| {
             // A newer incarnation counts even before it is logged, since the leader may be deposed before that.
             let is_newer =
@@ -103,9 +102,9 @@ impl ReplicaSet {
         };
         let loses_locks = |gateway: GatewayId| {
             let silence = silent_for(gateway);
-            let is_gone = || self.router.get().is_some_and(|sets| sets.is_process_gone(gateway.instance()));
+            let is_gone = || self.router.get().is_some_and(|router| router.is_process_gone(gateway.instance()));
             silence == Duration::MAX
-                || (silence > self.options.lock_silence_max && has_listened)
+                || (silence > self.options.lock_silence_max && is_past_grace)
                 || (silence > self.options.gateway_silence_max && is_gone())
         };
         let silent: Vec<TxnId> = leader
@@ -118,7 +117,7 @@ impl ReplicaSet {
             .keys()
             .copied()
             .filter(|txn| silent_for(txn.gateway()) > self.options.staged_silence_max)
-            .filter(|txn| !prepared.contains_key(txn) && leader.resolving.get(txn).is_none_or(|again| now >= *again))
+            .filter(|txn| !prepared.contains_key(txn) && leader.resolving.get(txn).is_none_or(|retry| now >= *retry))
             .collect();
         for txn in silent {
             leader.locks.release(now, txn);
@@ -130,12 +129,12 @@ impl ReplicaSet {
     }
 
     fn propose_maintenance(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
-        let (horizon, written, gc_threshold) = (state.horizon, state.last_write, state.gc_threshold);
+        let (horizon, last_write, gc_threshold) = (state.horizon, state.last_write, state.gc_threshold);
         let due = state.leader.as_ref().is_some_and(|leader| {
             now >= leader.gc_advanced_at + self.options.gc_interval && now >= leader.since + self.options.gc_age
         });
-        let frees_any = due && gc_threshold < written.max(state.ledger.unpin_threshold(self.clock.now()));
-        let retained_from = frees_any.then(|| self.retained_from(state));
+        let frees_any = due && gc_threshold < last_write.max(state.ledger.unpin_threshold(self.clock.now()));
+        let retention_limit = frees_any.then(|| self.retention_limit(state));
         let State { leader: Some(leader), watermarks, incarnations, .. } = state else { return };
         if leader.horizon_proposed > horizon && !leader.in_flight.contains_key(&leader.horizon_proposal) {
             // The horizon's proposal was lost, and a request may be waiting for it.
@@ -151,8 +150,8 @@ impl ReplicaSet {
         let mut maintenance = Maintenance::default();
         if now >= leader.watermarks_logged_at + self.options.watermark_interval {
             for (gateway, info) in &leader.gateways {
-                let known = watermarks.get(gateway).copied().unwrap_or(TxnId::new(*gateway, 0));
-                if info.watermark > known {
+                let logged = watermarks.get(gateway).copied().unwrap_or(TxnId::new(*gateway, 0));
+                if info.watermark > logged {
                     maintenance.watermarks.push((*gateway, info.watermark));
                 }
                 if incarnations.get(&gateway.instance()).is_none_or(|running| *running < gateway.incarnation()) {
@@ -161,22 +160,22 @@ impl ReplicaSet {
             }
         }
         leader.record_timestamp(now, self.clock.last(), self.options.gc_age);
-        if let Some(retained_from) = retained_from {
-            let open = leader.gateways.values().filter_map(|info| info.oldest_snapshot).min();
-            let old = leader.last_timestamp.max(self.clock.last()).minus(self.options.gc_age);
+        if let Some(retention_limit) = retention_limit {
+            let oldest_open = leader.gateways.values().filter_map(|info| info.oldest_snapshot).min();
+            let age_limit = leader.last_timestamp.max(self.clock.last()).minus(self.options.gc_age);
             // If a clock that ran far ahead has pushed timestamps into the future, they barely advance afterwards. A
             // timestamp's age is then known only from the samples in `timestamp_history`.
-            let old = leader
+            let age_limit = leader
                 .timestamp_history
                 .front()
                 .filter(|(at, _)| now >= *at + self.options.gc_age)
-                .map_or(old, |(_, at)| old.max(*at));
-            let threshold = open.map_or(old, |open| open.min(old));
+                .map_or(age_limit, |(_, at)| age_limit.max(*at));
+            let threshold = oldest_open.map_or(age_limit, |open| open.min(age_limit));
             if threshold > gc_threshold {
                 leader.gc_advanced_at = now;
             }
-            if threshold.min(retained_from) > gc_threshold {
-                maintenance.gc_threshold = threshold.min(retained_from);
+            if threshold.min(retention_limit) > gc_threshold {
+                maintenance.gc_threshold = threshold.min(retention_limit);
             }
         }
         if maintenance == Maintenance::default() && !leader.may_have_lost_proposal(now) {
@@ -193,9 +192,9 @@ impl ReplicaSet {
 
     fn propose_level(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let level = self.target_level.load(Ordering::Acquire);
-        let known = state.level;
+        let current = state.level;
         let Some(leader) = &mut state.leader else { return };
-        if level <= known || leader.level_proposed_at.is_some_and(|at| now < at + self.options.watermark_interval) {
+        if level <= current || leader.level_proposed_at.is_some_and(|at| now < at + self.options.watermark_interval) {
             return;
         }
         leader.level_proposed_at = Some(now);
@@ -218,9 +217,9 @@ impl ReplicaSet {
         // Without disk space for the replaced versions, a transaction stays in the backlog until those versions are no
         // longer readable.
         let is_low_on_disk = self.is_low_on_disk.load(Ordering::Relaxed);
-        let next = backlog
-            .iter()
-            .find(|(_, left)| !is_low_on_disk || left.needs_no_history(state.ledger.readable_from(state.gc_threshold)));
+        let next = backlog.iter().find(|(_, entry)| {
+            !is_low_on_disk || entry.needs_no_history(state.ledger.readable_from(state.gc_threshold))
+        });
         if let Some((&txn, _)) = next.filter(|_| writes > 0 && !leader.in_flight.contains_key(&leader.install_proposal))
         {
             let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
@@ -241,9 +240,9 @@ impl ReplicaSet {
         let Some(leader) = &state.leader else { return Vec::new() };
         let waited = |since: Duration| now.saturating_sub(since.max(leader.since));
         let in_doubt = state.prepared.iter().filter(|(txn, prepared)| {
-            let ended = state.is_gateway_dead(txn.gateway());
-            (ended || waited(prepared.since) >= self.options.in_doubt_timeout)
-                && leader.resolving.get(txn).is_none_or(|again| now >= *again)
+            let is_dead = state.is_gateway_dead(txn.gateway());
+            (is_dead || waited(prepared.since) >= self.options.in_doubt_timeout)
+                && leader.resolving.get(txn).is_none_or(|retry| now >= *retry)
         });
         in_doubt.map(|(txn, _)| *txn).collect()
     }

@@ -87,7 +87,7 @@ pub struct Options {
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
     pub in_doubt_timeout: Duration,
-    /// How long a gateway may take to send all prepares of a transaction, and how long its locks outlast its process.
+    /// How long a gateway may take to send all prepares of a transaction, and how long a dead gateway keeps its locks.
     pub gateway_silence_max: Duration,
     /// How long a gateway that may still be running can be silent before its locks are dropped.
     pub lock_silence_max: Duration,
@@ -99,7 +99,7 @@ pub struct Options {
     pub freeze_max: Duration,
     /// Versions younger than this are never collected.
     pub gc_age: Duration,
-    /// Versions that the epochs within this retention need are kept too.
+    /// Limits the epochs whose versions are kept beyond `gc_age`.
     pub retention: Retention,
     /// How often the garbage-collection threshold is raised.
     pub gc_interval: Duration,
@@ -157,7 +157,7 @@ impl Default for Options {
 /// The logical hash of all rows of an element at one position of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowsHash {
-    /// The position: the last entry before the checkpoint's.
+    /// The last log entry before the checkpoint command.
     pub index: LogIndex,
     /// Number of rows.
     pub rows: u64,
@@ -168,9 +168,9 @@ pub struct RowsHash {
 /// The status of an element, for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElementStatus {
-    /// The last position applied.
+    /// The index of the last applied log entry.
     pub applied: LogIndex,
-    /// The term it leads in, if it does.
+    /// The current term, if the element is the leader.
     pub leader_term: Option<Term>,
     /// Transactions prepared and not resolved.
     pub prepared: usize,
@@ -202,7 +202,6 @@ pub struct ReplicaSet {
     log: OnceLock<Arc<dyn ReplicaLog>>,
     router: OnceLock<Arc<dyn SetRouter>>,
     hashes: Arc<Mutex<BTreeMap<u64, Option<RowsHash>>>>,
-    /// The raft state as last written, and as last flushed.
     raft_state: Mutex<RaftState>,
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
@@ -367,7 +366,7 @@ impl ReplicaSet {
         self.replicated.is_locked()
     }
 
-    /// Drops all garbage now, which takes long. The store otherwise does so gradually.
+    /// Compacts the whole store now, which is slow. Garbage is otherwise dropped gradually.
     pub fn compact(&self) -> Result<(), StoreError> {
         self.store.compact()
     }
@@ -381,22 +380,22 @@ impl ReplicaSet {
         self.flush().map(drop)
     }
 
-    /// Returns a probe for whether the store is still open. It can outlive the element, for example while rows are
-    /// being hashed.
+    /// Returns a function that checks whether the store is still open. The store can outlive the element, for example
+    /// while rows are being hashed.
     pub fn in_use(&self) -> impl Fn() -> bool + Send + use<> {
         let (kv, files) = (Arc::downgrade(self.store.kv()), self.store.kv().open_files());
         move || kv.strong_count() > 0 || files.strong_count() > 0
     }
 
-    /// Reports that this element leads in `term`, as returned by [`ReplicaLog::term`]. Without the call, it notices at
-    /// its next request or tick.
+    /// Notifies this element that it leads in `term`, as returned by [`ReplicaLog::term`]. Otherwise it notices at its
+    /// next request or tick.
     pub fn became_leader(&self, term: Term) {
         if self.log.get().is_some_and(|log| log.term() == Some(term)) {
             let _ = self.lock_leader();
         }
     }
 
-    /// Reports that this element no longer leads. Its locks are dropped, and waiting requests fail.
+    /// Notifies this element that it no longer leads. Its locks are dropped, and waiting requests fail.
     pub fn lost_leadership(&self) {
         self.state.lock().become_follower();
     }
@@ -430,8 +429,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Serves a request to the leader. It may wait long for locks or intents, so calls run concurrently. A call should
-    /// be driven to its end, because a commit message is executed only once.
+    /// Serves a request to the leader. It may wait long for locks or intents, so calls run concurrently. The future
+    /// should not be dropped early, because a commit message is executed only once.
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.record_sender(&request.sender) {
@@ -501,7 +500,7 @@ impl ReplicaSet {
                 Box::pin(self.validate_predicate(&predicate_read, required(predicate_read.quorum_check))).await
             }
             Operation::Fence { wait_policy, spans } => Box::pin(self.fence(&wait_policy, spans)).await,
-            Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
+            Operation::Checkpoint { nonce } => Box::pin(self.propose_checkpoint(nonce)).await,
             Operation::InquireAfterLoss { txn, replacement_count } => self.inquire_after_loss(txn, replacement_count),
             Operation::OldestPrepared { replacement_count } => Box::pin(self.oldest_prepared(replacement_count)).await,
             Operation::ReleaseOutcomes { up_to } => Box::pin(self.release_outcomes(up_to)).await,
@@ -516,19 +515,19 @@ impl ReplicaSet {
         let now = self.now();
         let mut state = self.lock_leader_state()?;
         let Sender::Gateway(status) = sender else { return Ok(()) };
-        let ended = state.is_gateway_dead(status.gateway);
+        let is_dead = state.is_gateway_dead(status.gateway);
         let leader = state.leader.as_mut().expect("checked by lock_leader_state");
         let outdated = |known: &crate::protocol::GatewayId| {
             known.instance() == status.gateway.instance() && known.incarnation() < status.gateway.incarnation()
         };
-        let newer = leader.gateways.keys().any(|known| {
+        let has_newer = leader.gateways.keys().any(|known| {
             known.instance() == status.gateway.instance() && known.incarnation() > status.gateway.incarnation()
         });
-        if ended || newer {
+        if is_dead || has_newer {
             return Ok(());
         }
-        let gone: Vec<_> = leader.gateways.keys().copied().filter(outdated).collect();
-        for gateway in gone {
+        let old_incarnations: Vec<_> = leader.gateways.keys().copied().filter(outdated).collect();
+        for gateway in old_incarnations {
             leader.gateways.remove(&gateway);
             for txn in leader.locks.owners_below(gateway, TxnId::new(gateway, (1 << 35) - 1)) {
                 leader.locks.release(now, txn);
@@ -542,20 +541,20 @@ impl ReplicaSet {
         });
         gateway_info.last_seen = now;
         gateway_info.oldest_snapshot = status.oldest_snapshot;
-        let before = gateway_info.watermark;
+        let old_watermark = gateway_info.watermark;
         // Ignore a watermark that belongs to another gateway.
-        if status.watermark > before && status.watermark.gateway() == status.gateway {
+        if status.watermark > old_watermark && status.watermark.gateway() == status.gateway {
             gateway_info.watermark = status.watermark;
             for txn in leader.locks.owners_below(status.gateway, status.watermark) {
                 leader.locks.release(now, txn);
             }
-            leader.seen.forget(before, status.watermark);
+            leader.seen.forget(old_watermark, status.watermark);
             leader.refused.retain(|txn, _| *txn < first || *txn >= status.watermark);
         }
         Ok(())
     }
 
-    async fn mark_checkpoint(&self, nonce: u64) -> Result<Reply, Failure> {
+    async fn propose_checkpoint(&self, nonce: u64) -> Result<Reply, Failure> {
         if self.is_low_on_disk.load(Ordering::Relaxed) && self.store.backlog().is_some() {
             let why = "not enough disk space to finish applying an earlier large transaction";
             return Err(Failure::Refused(Refusal::Limit(why.to_owned())));
@@ -577,13 +576,13 @@ impl ReplicaSet {
                 hashes.remove(&other.expect("there are several"));
             }
         }
-        let sum = Arc::new(Mutex::new((xxhash_rust::xxh3::Xxh3::new(), 0u64, false)));
-        let (into, closed) = (sum.clone(), self.closed.clone());
+        let progress = Arc::new(Mutex::new((xxhash_rust::xxh3::Xxh3::new(), 0u64, false)));
+        let (visit_progress, closed) = (progress.clone(), self.closed.clone());
         let visit = move |key: &[u8], version: &[u8]| {
             if closed.load(Ordering::Acquire) {
                 return ControlFlow::Break(());
             }
-            let (hash, rows, damaged) = &mut *into.lock();
+            let (hash, rows, damaged) = &mut *visit_progress.lock();
             match VersionHead::split(version) {
                 None => *damaged = true,
                 // Skip deletions, because each replica compacts them at a different time.
@@ -605,7 +604,7 @@ impl ReplicaSet {
             if closed.load(Ordering::Acquire) {
                 return;
             }
-            let (hash, rows, damaged) = &*sum.lock();
+            let (hash, rows, damaged) = &*progress.lock();
             match result {
                 Ok(()) if !damaged => {
                     let hash = RowsHash { index, rows: *rows, hash: hash.digest() };
@@ -655,12 +654,12 @@ impl ReplicaSet {
 
     /// Waits for a condition until `until`. Fails if leadership is lost meanwhile.
     async fn wait(&self, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
-        self.wait_as(None, wait, until).await
+        self.wait_as_txn(None, wait, until).await
     }
 
     /// Like [`Self::wait`], but names the waiting transaction for the wait-for graph.
-    async fn wait_as(&self, by: Option<TxnId>, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
-        let receiver = self.state.lock().wait(wait, by, until);
+    async fn wait_as_txn(&self, txn: Option<TxnId>, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
+        let receiver = self.state.lock().wait(wait, txn, until);
         match receiver {
             None => Ok(WaitResult::Ready),
             Some(receiver) => receiver.await.map_err(|_| Failure::NotLeader { hint: None }),

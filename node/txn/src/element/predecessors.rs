@@ -34,12 +34,12 @@ impl ReplicaSet {
             if self.now() >= until {
                 break;
             }
-            self.wait_as(Some(txn), Wait::Ended(other), until).await?;
+            self.wait_as_txn(Some(txn), Wait::Ended(other), until).await?;
         }
         Ok(())
     }
 
-    /// A predecessor that is worth waiting for. There is none if the transaction's reads would fail validation anyway.
+    /// A predecessor to wait for. `None` if the transaction's reads would fail validation anyway.
     fn predecessor(
         &self,
         txn: TxnId,

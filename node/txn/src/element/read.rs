@@ -67,7 +67,7 @@ impl ReplicaSet {
         loop {
             let safe = self.safe_snapshot_for_spans(wanted, spans.as_deref()).await?;
             self.check_quorum_if_required(std::mem::replace(&mut quorum_check, QuorumCheck::Skip), safe.term).await?;
-            match self.read_safe(safe.snapshot, false, wait_policy, reads).await? {
+            match self.read_at_safe_snapshot(safe.snapshot, false, wait_policy, reads).await? {
                 ReadResponse::Rows(results) => {
                     return Ok(Reply::Read { snapshot: safe.snapshot, index: safe.index, results });
                 }
@@ -91,7 +91,7 @@ impl ReplicaSet {
         if self.wait(Wait::Applied(index), until).await? == WaitResult::TimedOut {
             return Err(Failure::NotLeader { hint: None });
         }
-        self.read_safe(snapshot, false, wait_policy, reads).await
+        self.read_at_safe_snapshot(snapshot, false, wait_policy, reads).await
     }
 
     /// The approximate compressed size of `[start, end)` on disk, as a fraction of the block cache.
@@ -113,7 +113,7 @@ impl ReplicaSet {
         if self.wait(Wait::Applied(index), until).await? == WaitResult::TimedOut {
             return Err(Failure::NotLeader { hint: None });
         }
-        match self.read_safe(at, true, wait_policy, reads).await? {
+        match self.read_at_safe_snapshot(at, true, wait_policy, reads).await? {
             ReadResponse::Rows(results) => Ok(Reply::Read { snapshot: at, index, results }),
             ReadResponse::Uncertain(outcome) => Ok(Reply::Uncertain(outcome)),
         }
@@ -205,7 +205,7 @@ impl ReplicaSet {
     }
 
     /// Promises that no timestamp will be assigned at or below a snapshot that was issued elsewhere or has advanced
-    /// (rule 5, foreign snapshots). The inner `Err` is the condition to wait for before it is safe.
+    /// (rule 5, foreign snapshots). The inner `Err` is the condition to wait for until the snapshot is safe.
     pub(super) fn adopt_snapshot(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
         check_timestamp(at)?;
         if !state.is_readable(at, true) && !self.options.faults.ignore_gc_threshold {
@@ -227,8 +227,7 @@ impl ReplicaSet {
         Ok(if is_safe || self.options.faults.unsafe_snapshots { Ok(at) } else { Err(Wait::ProposalsDone(at)) })
     }
 
-    /// Reads at a snapshot that is safe here; waits for intents.
-    async fn read_safe(
+    async fn read_at_safe_snapshot(
         &self,
         snapshot: Timestamp,
         is_global: bool,
@@ -310,10 +309,10 @@ impl ReplicaSet {
     }
 
     /// How long a request waits for another transaction's writes. The rule is the same as for locks (rule 13, bounded
-    /// waiting), with the writer counting as older. `decided` means that the writer no longer waits for locks.
-    pub(super) fn wait_limit(&self, wait_policy: &WaitPolicy, decided: bool) -> Duration {
+    /// waiting), with the writer counting as older. A committing writer cannot be in a deadlock.
+    pub(super) fn wait_limit(&self, wait_policy: &WaitPolicy, is_committing: bool) -> Duration {
         let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
-        match (wait_policy.holds_locks, decided) {
+        match (wait_policy.holds_locks, is_committing) {
             (false, _) => limit,
             (true, true) => limit.min(OUTCOME_TIMEOUT.max(self.options.deadlock_timeout)),
             (true, false) => limit.min(self.options.deadlock_timeout),
@@ -340,20 +339,20 @@ impl ReplicaSet {
         since: Duration,
         wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
-        let is_decided = || self.state.lock().prepared.contains_key(&conflict.txn);
-        let mut decided = is_decided();
+        let is_prepared = || self.state.lock().prepared.contains_key(&conflict.txn);
+        let mut was_prepared = is_prepared();
         loop {
-            let until = since + self.wait_limit(wait_policy, decided);
-            if self.wait_as(wait_policy.txn, Wait::Ended(conflict.txn), until).await? == WaitResult::Ready {
+            let until = since + self.wait_limit(wait_policy, was_prepared);
+            if self.wait_as_txn(wait_policy.txn, Wait::Ended(conflict.txn), until).await? == WaitResult::Ready {
                 return Ok(());
             }
             // If the transaction has prepared during the wait, the longer limit applies.
-            if decided || !is_decided() {
+            if was_prepared || !is_prepared() {
                 break;
             }
-            decided = true;
+            was_prepared = true;
         }
-        if wait_policy.holds_locks || !decided {
+        if wait_policy.holds_locks || !was_prepared {
             let (key, holder) = (conflict.key.clone(), Some(conflict.txn));
             return Err(Failure::Refused(Refusal::LockTimeout { key, holder }));
         }
@@ -392,7 +391,7 @@ impl PendingWrites {
     /// The intent that blocks a read, given the span that its result covers. Only the staged write with the lowest key
     /// is known. It blocks a reverse scan even if it lies outside that span, because higher staged keys may lie inside.
     fn conflict(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<KeyConflict> {
-        let span = span_read(read, result);
+        let span = covered_span(read, result);
         let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });
         let staged = self.staged.iter().filter(|conflict| backwards || span.contains(&conflict.key));
         self.intents
@@ -414,7 +413,7 @@ fn span_of(read: &ReadOp) -> Span {
 }
 
 /// The span that a read's result covers. A page may end before its range does.
-fn span_read(read: &ReadOp, result: Option<&ReadResult>) -> Span {
+fn covered_span(read: &ReadOp, result: Option<&ReadResult>) -> Span {
     match (read, result) {
         (
             ReadOp::Scan { start, end, reverse, .. },

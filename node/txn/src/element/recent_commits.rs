@@ -13,10 +13,10 @@ use crate::clock::Timestamp;
 use crate::protocol::{Span, TxnId};
 
 /// Up to this many newer commits are searched linearly. Beyond that, the index by key is used.
-const WALK_MAX: usize = 256;
+const LINEAR_COMMITS_MAX: usize = 256;
 
 /// After this many lookups in a row with the same snapshot, the index pays off even for few commits.
-const WALKS_MAX: usize = 128;
+const LINEAR_LOOKUPS_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct RecentCommits {
@@ -62,7 +62,7 @@ impl RecentCommits {
         }
     }
 
-    /// Forgets all commits. `floor` must be at least the timestamp of the last one.
+    /// Removes all commits. `floor` must be at least the timestamp of the last one.
     pub(crate) fn reset(&mut self, floor: Timestamp) {
         self.floor = self.floor.max(floor);
         self.order.clear();
@@ -74,10 +74,10 @@ impl RecentCommits {
     /// floor.
     pub(crate) fn changed_since(&mut self, span: &Span, snapshot: Timestamp) -> Option<(Bytes, TxnId)> {
         assert!(snapshot >= self.floor, "below the floor only the store knows");
-        let is_few = self.order.iter().nth_back(WALK_MAX).is_none_or(|(at, ..)| *at <= snapshot);
+        let is_few = self.order.iter().nth_back(LINEAR_COMMITS_MAX).is_none_or(|(at, ..)| *at <= snapshot);
         self.repeated_lookups =
             (snapshot, if self.repeated_lookups.0 == snapshot { self.repeated_lookups.1 + 1 } else { 1 });
-        if is_few && self.repeated_lookups.1 <= WALKS_MAX {
+        if is_few && self.repeated_lookups.1 <= LINEAR_LOOKUPS_MAX {
             let mut newer = self.order.iter().rev().take_while(|(at, ..)| *at > snapshot);
             return newer.find(|(.., key)| span.contains(key)).map(|(_, txn, key)| (key.clone(), *txn));
         }
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn lookups_agree_with_a_plain_list() {
-        const KEPT: u64 = 4 * WALK_MAX as u64;
+        const KEPT: u64 = 4 * LINEAR_COMMITS_MAX as u64;
         let random = Rng::new(1);
         let below = |bound: u64| random.below(bound as usize) as u64;
         let (mut recent, mut all) = (RecentCommits::new(Timestamp(0), KEPT as usize), Vec::new());

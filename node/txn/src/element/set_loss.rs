@@ -28,7 +28,7 @@ use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::ReplicaLog;
 
-/// The state that a surviving replica would give to a set that is bootstrapped from it.
+/// The initial state of a set that would be bootstrapped from this surviving replica.
 #[derive(Clone, Debug, Default)]
 pub struct SurvivorState {
     /// The highest timestamp that the replica has.
@@ -151,8 +151,8 @@ impl ReplicaSet {
         }));
         let responses = responses.await;
         // An abort needs all responses, because a silent survivor may have received a commit.
-        let all = responses.iter().all(Option::is_some) || self.options.faults.resolve_orphans_early;
-        let Some(outcome) = decide(at, &responses).filter(|outcome| all || *outcome != Outcome::Aborted) else {
+        let has_all = responses.iter().all(Option::is_some) || self.options.faults.resolve_orphans_early;
+        let Some(outcome) = decide(at, &responses).filter(|outcome| has_all || *outcome != Outcome::Aborted) else {
             return;
         };
         let proposal = {

@@ -61,7 +61,7 @@ impl ReplicaSet {
             purpose: ValidationPurpose::Staging,
         };
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
-        let proposal = self.validate_past_backfills(Some(term), &validation, |state| {
+        let proposal = self.validate_awaiting_backfills(Some(term), &validation, |state| {
             if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));
             }

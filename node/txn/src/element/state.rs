@@ -34,7 +34,7 @@ const EARLY_RELEASE_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct State {
     // The state that results from the log, up to `applied`.
     pub(crate) applied: LogIndex,
-    /// The log index that covers everything in this state. It is above `applied` while an entry is partly applied.
+    /// The index of the last entry that is applied at least in part.
     pub(crate) covering_index: LogIndex,
     /// Like `covering_index`, but only for system rows and their intents, which rarely change.
     pub(crate) system_index: LogIndex,
@@ -55,7 +55,7 @@ pub(crate) struct State {
     pub(crate) prepared: BTreeMap<TxnId, PreparedTxn>,
     pub(crate) intents: IntentTable,
     pub(crate) recent_commits: RecentCommits,
-    /// When rows were last written.
+    /// The timestamp of the last write to rows.
     pub(crate) last_write: Timestamp,
     /// Transactions that have ended since the element was opened. One that spans n sets counts as 1/n.
     pub(crate) ended_count: f64,
@@ -63,8 +63,8 @@ pub(crate) struct State {
     pub(crate) backlog_grew_at: Duration,
     /// Discarded ranges that still take disk space.
     pub(crate) discarded: Vec<std::ops::Range<Bytes>>,
-    /// Staged writes were added or removed since their disk space was last checked.
-    pub(crate) has_staged: bool,
+    /// Staged writes were added or removed since their size on disk was last checked.
+    pub(crate) is_staged_check_due: bool,
     // The state that is not replicated.
     pub(crate) leader: Option<Leader>,
     /// The locks of a leader that is transferring leadership to this element.
@@ -74,7 +74,6 @@ pub(crate) struct State {
     pub(crate) closed: bool,
 }
 
-/// A prepared transaction.
 #[derive(Debug)]
 pub(crate) struct PreparedTxn {
     pub(crate) at: Timestamp,
@@ -116,7 +115,6 @@ pub(crate) struct Waiter {
     pub(crate) sender: oneshot::Sender<WaitResult>,
 }
 
-/// How a wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitResult {
     Ready,
@@ -133,7 +131,7 @@ pub(crate) struct LockExport {
 }
 
 /// Whether a transaction may release its locks before its outcome is applied (rule 28, early lock release). DDL may
-/// not, because its locks on system keys hold other commits back.
+/// not, because its locks on system keys must keep blocking other commits.
 fn may_release_early(record: &PrepareRecord) -> bool {
     let bytes = record.writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
     record.staged == 0
@@ -173,7 +171,7 @@ impl State {
             ended_count: 0.0,
             backlog_grew_at: Duration::ZERO,
             discarded: Vec::new(),
-            has_staged: true,
+            is_staged_check_due: true,
             leader: None,
             lock_export: None,
             waiters: Vec::new(),
@@ -226,7 +224,7 @@ impl State {
                 Effect::Staged => {
                     self.staged.clone_from(&replicated.staged);
                     self.staged_changes += 1;
-                    self.has_staged = true;
+                    self.is_staged_check_due = true;
                 }
                 Effect::Thresholds => {
                     self.level = replicated.level;
@@ -429,9 +427,9 @@ impl State {
     }
 
     /// The failure for a request that is blocked by this prepared transaction.
-    pub(crate) fn blocked_by(&self, txn: TxnId, this: SetId) -> Failure {
+    pub(crate) fn blocked_by(&self, txn: TxnId, own_set: SetId) -> Failure {
         let participants = self.prepared.get(&txn).map(|prepared| prepared.participants.clone()).unwrap_or_default();
-        Failure::Blocked { by: txn, participants: participants.into_iter().filter(|set| *set != this).collect() }
+        Failure::Blocked { by: txn, participants: participants.into_iter().filter(|set| *set != own_set).collect() }
     }
 
     /// Panics if an invariant of this state or of its parts does not hold. See [`Options::checks_invariants`].

@@ -10,7 +10,7 @@ use crate::protocol::TxnId;
 pub(crate) struct TxnBitmap(BTreeMap<u64, u64>);
 
 impl TxnBitmap {
-    /// Adds a transaction; false if it was there.
+    /// Returns false if the transaction was already in the set.
     pub(crate) fn insert(&mut self, txn: TxnId) -> bool {
         let word = self.0.entry(txn.0 >> 6).or_insert(0);
         let bit = 1 << (txn.0 & 63);
@@ -23,8 +23,8 @@ impl TxnBitmap {
         self.0.get(&(txn.0 >> 6)).is_some_and(|word| word & (1 << (txn.0 & 63)) != 0)
     }
 
-    /// Forgets one gateway's transactions in `from..to`. Those below `from` must already be forgotten. Up to 63 may
-    /// stay until a later call.
+    /// Removes one gateway's ids in `from..to`. Ids below `from` must already be removed. Up to 63 ids may stay until a
+    /// later call.
     pub(crate) fn forget(&mut self, from: TxnId, to: TxnId) {
         // No word is shared between gateways, since their ids differ in the high bits.
         let (first, last) = (from.0 >> 6, to.0 >> 6);

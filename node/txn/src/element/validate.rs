@@ -18,7 +18,7 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
 use crate::store::StoreError;
 
-/// The most attempts at a validation. Its prefetch (the read of the store) is repeated when the in-memory state has
+/// The most attempts at a validation. Its prefetch (the read of the store) is retried when the in-memory state has
 /// changed too much meanwhile.
 const ROUNDS_MAX: usize = 16;
 /// While other transactions stage constantly, a prefetch is always stale. Newly staged keys are then looked up under
@@ -27,7 +27,6 @@ const LOOKUP_WRITES: usize = 64;
 const LOOKUP_WRITES_MAX: usize = 16_384;
 const ROUNDS_BEFORE_LARGE_LOOKUP: usize = 3;
 
-/// The reads and writes to validate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ValidationRequest<'a> {
     pub(super) txn: Option<TxnId>,
@@ -38,7 +37,6 @@ pub(super) struct ValidationRequest<'a> {
     pub(super) purpose: ValidationPurpose,
 }
 
-/// The purpose of a validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValidationPurpose {
     /// To check that spans are unchanged. Proposals in flight are no conflict, since they can be ordered after the
@@ -57,13 +55,12 @@ pub(super) struct Prefetched {
     /// The fields below are valid up to this timestamp.
     max_timestamp: Timestamp,
     staged_changes: u64,
-    /// Prepared transactions whose staged writes lie outside the spans read.
+    /// The prepared transactions whose staged writes were checked against the read spans.
     staged_prepares: BTreeSet<TxnId>,
-    /// An inserted key that exists.
+    /// The first inserted key that already has a row.
     duplicate: Option<Bytes>,
 }
 
-/// The result of a validation under the mutex.
 pub(super) enum ValidationResult {
     Valid,
     Invalid(Refusal),
@@ -78,7 +75,7 @@ impl ReplicaSet {
         &self,
         validation: &ValidationRequest<'_>,
     ) -> Result<Prefetched, Result<Refusal, Failure>> {
-        let (floor, mut prefetched, staged_open) = {
+        let (floor, mut prefetched, has_staged) = {
             let state = self.lock_leader_state().map_err(Err)?;
             if !validation.reads.is_empty()
                 && validation.snapshot < state.gc_threshold
@@ -98,60 +95,59 @@ impl ReplicaSet {
         let failed = |error| Err(self.fatal(error));
         if validation.snapshot < floor && !validation.reads.is_empty() {
             for span in validation.reads {
-                if let Some((key, by)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
+                if let Some((key, writer)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
                     && !self.options.faults.skip_read_validation
                 {
-                    return Err(Ok(conflict(key, by)));
+                    return Err(Ok(conflict(key, writer)));
                 }
             }
             prefetched.reads_valid_until = prefetched.max_timestamp;
         }
-        let mut own = Vec::new();
-        if staged_open {
+        let mut staged = Vec::new();
+        if has_staged {
             let keys: Vec<&[u8]> = validation.writes.iter().map(|write| &write.key[..]).collect();
-            own = self.store.staged_among(&keys).map_err(failed)?;
-            if let Some((at, by, _)) = own.iter().find(|(_, by, _)| Some(*by) != validation.txn) {
-                return Err(Ok(conflict(validation.writes[*at].key.clone(), *by)));
+            staged = self.store.staged_among(&keys).map_err(failed)?;
+            if let Some((index, writer, _)) = staged.iter().find(|(_, writer, _)| Some(*writer) != validation.txn) {
+                return Err(Ok(conflict(validation.writes[*index].key.clone(), *writer)));
             }
             if prefetched.staged_prepares.iter().any(|txn| Some(*txn) != validation.txn) {
-                let others = |txn: TxnId| Some(txn) != validation.txn && prefetched.staged_prepares.contains(&txn);
+                let is_other = |txn: TxnId| Some(txn) != validation.txn && prefetched.staged_prepares.contains(&txn);
                 for span in validation.reads {
-                    if let Some((key, by)) = self.store.staged_in(span, &others).map_err(failed)? {
-                        return Err(Ok(conflict(key, by)));
+                    if let Some((key, writer)) = self.store.staged_in(span, &is_other).map_err(failed)? {
+                        return Err(Ok(conflict(key, writer)));
                     }
                     // A transaction that is being installed leaves `staged` key by key, and reaches the recent commits
                     // only at the end.
-                    if let Some((key, by)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
+                    if let Some((key, writer)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
                         && !self.options.faults.skip_read_validation
                     {
-                        return Err(Ok(conflict(key, by)));
+                        return Err(Ok(conflict(key, writer)));
                     }
                 }
             }
         }
-        prefetched.duplicate = self.first_duplicate(validation.writes, &own).map_err(failed)?;
+        prefetched.duplicate = self.first_duplicate(validation.writes, &staged).map_err(failed)?;
         Ok(prefetched)
     }
 
-    /// The first inserted key that already has a row. `own` lists the transaction's own staged writes, which take
-    /// precedence over the stored rows.
+    /// The first inserted key that already has a row. The transaction's `own` staged writes override stored rows.
     fn first_duplicate(&self, writes: &[Write], own: &[(usize, TxnId, bool)]) -> Result<Option<Bytes>, StoreError> {
         let inserts = || writes.iter().enumerate().filter(|(_, write)| write.insert);
         let keys: Vec<&[u8]> = inserts().map(|(_, write)| &write.key[..]).collect();
-        let staged = |at| own.binary_search_by_key(&at, |(at, ..)| *at).ok().map(|found| own[found].2);
+        let staged = |index| own.binary_search_by_key(&index, |(index, ..)| *index).ok().map(|found| own[found].2);
         let duplicate =
-            inserts().zip(self.store.exist(&keys)?).find(|((at, _), exists)| staged(*at).unwrap_or(*exists));
+            inserts().zip(self.store.exist(&keys)?).find(|((index, _), exists)| staged(*index).unwrap_or(*exists));
         Ok(duplicate.map(|((_, write), _)| write.key.clone()))
     }
 
-    /// Validates under the mutex, from the prefetch and the in-memory state. With `look_up`, it also reads the store
-    /// for keys that others may have staged since.
+    /// Validates under the mutex, from the prefetch and the in-memory state. With `may_read_store`, also looks up keys
+    /// that other transactions may have staged since the prefetch.
     fn validate_prefetched(
         &self,
         state: &mut State,
         validation: &ValidationRequest<'_>,
         prefetched: &Prefetched,
-        look_up: bool,
+        may_read_store: bool,
     ) -> ValidationResult {
         let faults = &self.options.faults;
         if !validation.reads.is_empty() && validation.snapshot < state.gc_threshold && !faults.ignore_gc_threshold {
@@ -162,18 +158,18 @@ impl ReplicaSet {
         }
         let floor = state.recent_commits.floor();
         let inserts = validation.writes.iter().any(|write| write.insert);
-        let unseen = (!validation.reads.is_empty() || inserts)
+        let has_new_staged_prepares = (!validation.reads.is_empty() || inserts)
             && !state
                 .staged_prepares(validation.purpose == ValidationPurpose::Committing)
                 .is_subset(&prefetched.staged_prepares);
-        if unseen
+        if has_new_staged_prepares
             || (!validation.reads.is_empty() && prefetched.reads_valid_until < floor)
             || (inserts && prefetched.max_timestamp < floor)
         {
             return ValidationResult::Stale;
         }
         if state.staged_changes != prefetched.staged_changes && !validation.writes.is_empty() {
-            if !look_up {
+            if !may_read_store {
                 return ValidationResult::Stale;
             }
             for write in validation.writes {
@@ -182,7 +178,7 @@ impl ReplicaSet {
                         return ValidationResult::Invalid(conflict(write.key.clone(), by));
                     }
                     Ok(_) => {}
-                    // The next prefetch meets the error again, and reports it.
+                    // The next prefetch hits the error again, and reports it.
                     Err(_) => return ValidationResult::Stale,
                 }
             }
@@ -218,7 +214,7 @@ impl ReplicaSet {
     ) -> Result<T, Failure> {
         for round in 0..ROUNDS_MAX {
             let limit = if round < ROUNDS_BEFORE_LARGE_LOOKUP { LOOKUP_WRITES } else { LOOKUP_WRITES_MAX };
-            let look_up = validation.writes.len() <= limit;
+            let may_read_store = validation.writes.len() <= limit;
             let prefetched = match self.prefetch_for_validation(validation) {
                 Ok(prefetched) => prefetched,
                 Err(Ok(refusal)) => return Err(Failure::Refused(refusal)),
@@ -228,7 +224,7 @@ impl ReplicaSet {
             if term.is_some_and(|term| leader(&mut state).term != term) && !self.options.faults.skip_term_fencing {
                 return Err(Failure::NotLeader { hint: None });
             }
-            match self.validate_prefetched(&mut state, validation, &prefetched, look_up) {
+            match self.validate_prefetched(&mut state, validation, &prefetched, may_read_store) {
                 ValidationResult::Valid => return then(&mut state),
                 ValidationResult::Invalid(refusal) => return Err(Failure::Refused(refusal)),
                 ValidationResult::Stale => {}
@@ -270,7 +266,7 @@ impl ReplicaSet {
             }
             Ok((leader(state).term, state.index_for_snapshot(advance_to.unwrap_or(snapshot))))
         };
-        let (term, index) = self.validate_past_aborting_prepares(None, &validation, promise).await?;
+        let (term, index) = self.validate_awaiting_prepares(None, &validation, promise).await?;
         self.check_quorum_if_required(quorum_check, term).await?;
         Ok(Reply::Valid { index })
     }
@@ -304,7 +300,7 @@ impl ReplicaSet {
             let (intent, in_flight) = {
                 let mut state = self.lock_leader_state()?;
                 let locks = &leader(&mut state).locks;
-                let own: Vec<&Bytes> = spans
+                let guarded_keys: Vec<&Bytes> = spans
                     .iter()
                     .map(|span| &span.start)
                     .filter(|key| (is_system_key(key) && locks.holder(key) == Some(txn)) || locks.holds_guard(txn, key))
@@ -313,16 +309,16 @@ impl ReplicaSet {
                     spans
                         .iter()
                         .find_map(|span| intent_table.writer_in(span, Some(txn)))
-                        .or_else(|| own.iter().find_map(|key| intent_table.reader_of(key, Some(txn))))
+                        .or_else(|| guarded_keys.iter().find_map(|key| intent_table.reader_of(key, Some(txn))))
                 };
                 let (intent, in_flight) = (blocker(&state.intents), blocker(&leader(&mut state).in_flight_intents));
                 // An early-released commit is not in doubt, so a timeout on it is reported as a lock timeout.
-                let decided = intent.clone().and_then(|key_intent| {
+                let released_early = intent.clone().and_then(|key_intent| {
                     Some(KeyIntent { at: state.early_release(key_intent.txn)?.outcome, ..key_intent })
                 });
                 (
                     intent.map(|key_intent| KeyConflict { key: key_intent.key, txn: key_intent.txn }),
-                    in_flight.or(decided),
+                    in_flight.or(released_early),
                 )
             };
             if let Some(in_flight) = in_flight {

@@ -9,7 +9,7 @@ impl LockTable {
         assert!(queued.eq(&self.queued), "`queued` lists exactly the keys with waiters");
         for (key, lock) in &self.keys {
             assert!(!lock.is_unused(), "the unused entry of {key:?} was not removed");
-            assert_eq!(self.runs.holder(key, None), None, "{key:?} has an entry and is in a run");
+            assert_eq!(self.bulk_locks.holder(key, None), None, "{key:?} has an entry and is in a run");
             if let Some((holder, _)) = lock.holder {
                 assert!(self.owners[&holder].keys.contains(key), "{holder:?} does not list its lock on {key:?}");
                 let has_other_sharers = lock.sharers.iter().any(|sharer| *sharer != holder);
@@ -30,9 +30,9 @@ impl LockTable {
         }
         for lock in &self.spans {
             assert!(self.owners.contains_key(&lock.txn), "{:?} has a span lock and is not an owner", lock.txn);
-            let is_free = holders_in(&self.keys, &self.runs, &lock.span).all(|(holder, _)| holder == lock.txn);
+            let is_free = holders_in(&self.keys, &self.bulk_locks, &lock.span).all(|(holder, _)| holder == lock.txn);
             assert!(is_free || lock.waiting.is_some(), "{:?} is shared, and contains an exclusive lock", lock.span);
         }
-        self.runs.check(|txn| self.owners.contains_key(&txn));
+        self.bulk_locks.check(|txn| self.owners.contains_key(&txn));
     }
 }

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use super::LockTable;
 use crate::protocol::{LockMode, LockRelease, LockSessionId, Span, Term, TxnId};
 
-/// The number of moves that a leader remembers.
 const MOVES_MAX: usize = 4096;
 
 /// The keys that were last locked in [`LockMode::Move`], each with the transaction that did so.
@@ -54,13 +53,13 @@ impl LockTable {
     pub(crate) fn holds(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> bool {
         match mode {
             LockMode::KeyShare => self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn)),
-            _ => self.holder(key) == Some(txn) || self.holds_span_with(txn, key),
+            _ => self.holder(key) == Some(txn) || self.holds_span_containing(txn, key),
         }
     }
 
     /// Grants a key share without queueing, because a committing transaction cannot wait for locks.
     pub(crate) fn grant_key_share(&mut self, txn: TxnId, key: &Bytes) {
-        self.take_out_of_run(key);
+        self.split_from_bulk_lock(key);
         self.grant(key, (txn, 0), LockMode::KeyShare);
     }
 
@@ -74,7 +73,6 @@ impl LockTable {
         self.owners.entry(txn).or_default().guards.insert(key.clone());
     }
 
-    /// Whether the transaction guards the key.
     pub(crate) fn holds_guard(&self, txn: TxnId, key: &Bytes) -> bool {
         !self.guards.is_empty() && self.guards.contains(&(key.clone(), txn))
     }
@@ -112,12 +110,12 @@ impl LockTable {
         let owner = self.owners.entry(txn).or_default();
         if release.number > owner.last_release {
             owner.last_release = release.number;
-            self.release_some(now, txn, release);
+            self.release_listed(now, txn, release);
         }
     }
 
     /// Drops some locks and waiting requests of a transaction, and grants what becomes free.
-    pub(crate) fn release_some(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
+    pub(crate) fn release_listed(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
         let LockRelease { keys, key_shares, guards, ranges, .. } = release;
         if let Some(owner) = self.owners.get_mut(&txn) {
             key_shares.iter().for_each(|key| _ = owner.key_shares.remove(key));

@@ -7,8 +7,8 @@ impl LockTable {
         self.lock_key(now, txn, wait_policy, key, LockMode::Exclusive)
     }
 
-    pub(super) fn expire(&mut self, now: Duration, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) {
-        self.expire_within(.., now, deadlock_timeout, decided);
+    pub(super) fn expire(&mut self, now: Duration, deadlock_timeout: Duration, is_committing: &dyn Fn(TxnId) -> bool) {
+        self.expire_within(.., now, deadlock_timeout, is_committing);
     }
 }
 
@@ -81,10 +81,10 @@ fn waiters_wait_longer_for_a_committing_holder() {
     locks.lock(ms(0), TxnId(1), &wait_policy(1, true), &k());
     let mut second = locks.lock(ms(0), TxnId(2), &wait_policy(2, true), &k());
     let mut shared = locks.lock_shared(ms(0), TxnId(3), &wait_policy(3, true), &span());
-    let decided = |txn| txn == TxnId(1);
-    locks.expire(ms(999), TIMEOUT, &decided);
+    let is_committing = |txn| txn == TxnId(1);
+    locks.expire(ms(999), TIMEOUT, &is_committing);
     assert_eq!((poll_grant(&mut second), poll_grant(&mut shared)), (None, None));
-    locks.expire(ms(1000), TIMEOUT, &decided);
+    locks.expire(ms(1000), TIMEOUT, &is_committing);
     assert_eq!(
         (poll_grant(&mut second), poll_grant(&mut shared)),
         (Some(Err(Some(TxnId(1)))), Some(Err(Some(TxnId(1)))))
@@ -161,19 +161,19 @@ fn duplicate_requests_are_both_granted() {
 
 #[test]
 fn a_lock_holder_bypasses_waiters_that_it_blocks() {
-    let (mut locks, patient) = (LockTable::default(), wait_policy(1, false));
-    locks.lock_key(ms(0), TxnId(1), &patient, &k(), LockMode::Shared);
-    let mut writer = locks.lock(ms(0), TxnId(2), &patient, &k());
-    let mut reader = locks.lock_key(ms(0), TxnId(3), &patient, &k(), LockMode::Shared);
+    let (mut locks, policy) = (LockTable::default(), wait_policy(1, false));
+    locks.lock_key(ms(0), TxnId(1), &policy, &k(), LockMode::Shared);
+    let mut writer = locks.lock(ms(0), TxnId(2), &policy, &k());
+    let mut reader = locks.lock_key(ms(0), TxnId(3), &policy, &k(), LockMode::Shared);
     let waits: Vec<_> = locks.wait_graph().iter().map(|wait| (wait.txn.0, wait.holder.0)).collect();
     assert_eq!(waits, [(2, 1), (3, 2)]);
     assert_eq!(locks.first_blocker(TxnId(1), &k(), LockMode::Exclusive), None);
     assert_eq!(locks.first_blocker(TxnId(4), &k(), LockMode::Shared), Some(TxnId(2)));
-    assert_eq!(poll_grant(&mut locks.lock(ms(0), TxnId(1), &patient, &k())), Some(Ok(())), "it shared the key");
+    assert_eq!(poll_grant(&mut locks.lock(ms(0), TxnId(1), &policy, &k())), Some(Ok(())), "it shared the key");
     let all = Span::range(Bytes::from_static(b"a"), Bytes::from_static(b"z"));
-    let mut table = locks.lock_shared(ms(0), TxnId(4), &patient, &all);
+    let mut table = locks.lock_shared(ms(0), TxnId(4), &policy, &all);
     let further = Bytes::from_static(b"m");
-    assert_eq!(poll_grant(&mut locks.lock(ms(0), TxnId(1), &patient, &further)), Some(Ok(())), "the span waits for it");
+    assert_eq!(poll_grant(&mut locks.lock(ms(0), TxnId(1), &policy, &further)), Some(Ok(())), "the span waits for it");
     locks.release(ms(1), TxnId(1));
     assert_eq!((poll_grant(&mut writer), poll_grant(&mut reader), poll_grant(&mut table)), (Some(Ok(())), None, None));
 }
@@ -242,7 +242,7 @@ fn span_locks_block_writers_and_wait_for_key_holders() {
 #[test]
 fn imported_locks_keep_their_lock_session() {
     let key = |name: &'static str| Bytes::from_static(name.as_bytes());
-    let (mut old, patient) = (LockTable::default(), wait_policy(1, false));
+    let (mut old, policy) = (LockTable::default(), wait_policy(1, false));
     let held = [
         ("a", LockMode::Exclusive),
         ("b", LockMode::Removal),
@@ -251,11 +251,11 @@ fn imported_locks_keep_their_lock_session() {
         ("e", LockMode::Guard),
     ];
     for (name, mode) in held {
-        old.lock_key(ms(0), TxnId(1), &patient, &key(name), mode);
+        old.lock_key(ms(0), TxnId(1), &policy, &key(name), mode);
     }
-    assert!(old.lock_run(TxnId(1), 1, &[key("r1"), key("r2")], LockMode::Removal));
-    old.lock(ms(0), TxnId(2), &patient, &key("x"));
-    let _waiting = old.lock(ms(0), TxnId(3), &patient, &key("a"));
+    assert!(old.lock_in_bulk(TxnId(1), 1, &[key("r1"), key("r2")], LockMode::Removal));
+    old.lock(ms(0), TxnId(2), &policy, &key("x"));
+    let _waiting = old.lock(ms(0), TxnId(3), &policy, &key("a"));
     let lock_session = old.lock_session(TxnId(1), 7);
 
     let mut new = LockTable::default();

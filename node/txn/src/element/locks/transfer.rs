@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::runs::LockRun;
+use super::bulk::BulkLock;
 use super::{LockTable, Owner, SpanLock};
 use crate::protocol::{LockMode, LockSessionId, Span, TxnId};
 
@@ -19,17 +19,18 @@ pub(crate) struct ExportedLocks {
     lock_session: Option<LockSessionId>,
     last_release: u64,
     keys: Vec<(u64, Bytes, LockMode)>,
-    runs: Vec<(u64, Vec<Bytes>, bool)>,
+    #[serde(rename = "runs")]
+    bulk_locks: Vec<(u64, Vec<Bytes>, bool)>,
     spans: Vec<(u64, Span)>,
     guards: Vec<Bytes>,
 }
 
 impl LockTable {
-    /// The locks of the transactions that are `wanted`, the smallest first.
+    /// Exports the locks of the `wanted` transactions, starting with those that have the fewest bytes of keys.
     pub(crate) fn export(&self, wanted: impl Fn(TxnId) -> bool) -> Vec<ExportedLocks> {
         let bytes = |txn, owner: &Owner| {
             let keys = owner.keys.iter().chain(&owner.key_shares).chain(&owner.guards);
-            keys.map(Bytes::len).chain(self.runs.of(txn).map(LockRun::bytes)).sum::<usize>()
+            keys.map(Bytes::len).chain(self.bulk_locks.held_by(txn).map(BulkLock::bytes)).sum::<usize>()
         };
         let owners = self.owners.iter().filter(|(txn, _)| wanted(**txn));
         let mut owners = Vec::from_iter(owners.map(|(txn, owner)| (bytes(*txn, owner), *txn, owner)));
@@ -55,7 +56,7 @@ impl LockTable {
             lock_session: owner.lock_session,
             last_release: owner.last_release,
             keys: exclusive.chain(key_shares).collect(),
-            runs: self.runs.of(txn).map(LockRun::export).collect(),
+            bulk_locks: self.bulk_locks.held_by(txn).map(BulkLock::export).collect(),
             spans: spans.map(|lock| (lock.age, lock.span.clone())).collect(),
             guards: owner.guards.iter().cloned().collect(),
         }
@@ -64,14 +65,14 @@ impl LockTable {
     /// Grants exported locks. The table must hold nothing but other locks of the same export.
     pub(crate) fn import(
         &mut self,
-        ExportedLocks { txn, lock_session, last_release, keys, runs, spans, guards }: ExportedLocks,
+        ExportedLocks { txn, lock_session, last_release, keys, bulk_locks, spans, guards }: ExportedLocks,
     ) {
         self.owners.insert(txn, Owner { lock_session, last_release, ..Owner::default() });
         for (age, key, mode) in keys {
             self.grant(&key, (txn, age), mode);
         }
-        for (age, keys, excludes_key_shares) in runs {
-            self.runs.add((txn, age), &keys, excludes_key_shares);
+        for (age, keys, excludes_key_shares) in bulk_locks {
+            self.bulk_locks.add((txn, age), &keys, excludes_key_shares);
         }
         self.spans.extend(spans.into_iter().map(|(age, span)| SpanLock { span, txn, age, arrival: 0, waiting: None }));
         guards.iter().for_each(|key| self.guard(txn, key));

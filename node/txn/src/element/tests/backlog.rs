@@ -73,8 +73,8 @@ async fn the_outcome_of_a_large_transaction_installs_nothing_and_others_commit_b
     assert_eq!(set.hash(1).await.rows, 1000);
 }
 
-/// Large transactions overlap, commit and roll back among small ones and crashes. Snapshots are compared with a plain
-/// map.
+/// Overlapping large transactions commit and roll back, mixed with small ones and with crashes. Snapshots are compared
+/// with a plain map.
 #[tokio::test]
 async fn snapshots_are_independent_of_install_progress() {
     for seed in 0..12 {

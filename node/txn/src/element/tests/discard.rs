@@ -78,7 +78,7 @@ async fn rows_stay_while_a_snapshot_an_epoch_or_a_hold_may_need_them() {
 }
 
 #[tokio::test]
-async fn without_the_rule_an_epoch_loses_its_rows() {
+async fn an_early_discard_removes_rows_from_an_epoch() {
     let set = TestSet::with_epochs(with_faults(|faults| faults.discard_early = true)).await;
     set.put(1, "b1", "row").await;
     let before = set.epoch(1).await;

@@ -38,7 +38,7 @@ async fn prepare_at(set: &TestSet, key: &'static str) -> Timestamp {
 }
 
 #[tokio::test]
-async fn all_prepared_commits_at_the_highest_prepare() {
+async fn prepared_participants_commit_at_the_highest_prepare_timestamp() {
     let pair = Pair::new();
     let at = prepare_at(&pair.a, "a").await;
     pair.b.advance(300);
@@ -53,7 +53,7 @@ async fn all_prepared_commits_at_the_highest_prepare() {
 }
 
 #[tokio::test]
-async fn one_not_prepared_refuses_and_all_abort() {
+async fn all_participants_abort_if_one_has_not_prepared() {
     let pair = Pair::new();
     prepare_at(&pair.a, "a").await;
     pair.wait(1000).await;
@@ -80,7 +80,7 @@ async fn short_in_doubt_timeout_does_not_abort_a_slow_prepare() {
 }
 
 #[tokio::test]
-async fn one_committed_commits_all() {
+async fn all_participants_commit_if_one_has_committed() {
     let pair = Pair::new();
     prepare_at(&pair.a, "a").await;
     let highest = prepare_at(&pair.b, "b").await;
@@ -91,7 +91,7 @@ async fn one_committed_commits_all() {
 }
 
 #[tokio::test]
-async fn one_aborted_aborts_all() {
+async fn all_participants_abort_if_one_has_aborted() {
     let pair = Pair::new();
     prepare_at(&pair.a, "a").await;
     pair.b.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await.unwrap();
@@ -137,10 +137,10 @@ async fn a_second_outcome_changes_nothing() {
     let pair = Pair::new();
     let at = prepare_at(&pair.a, "a").await;
     let outcome = Outcome::Committed(at);
-    let told = Ok(Reply::Resolved(outcome));
-    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome }).await, told);
-    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome }).await, told);
-    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await, told);
+    let resolved = Ok(Reply::Resolved(outcome));
+    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome }).await, resolved);
+    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome }).await, resolved);
+    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await, resolved);
 }
 
 /// The gateway has aborted the transaction before a late copy of its prepare arrives.

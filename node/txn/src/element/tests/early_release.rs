@@ -1,4 +1,4 @@
-//! Tests early lock release (rule 28), including the next holder's fate if the outcome is lost.
+//! Tests early lock release (rule 28), including how the next lock holder fails if the outcome is lost.
 
 use tokio::task::JoinHandle;
 
@@ -68,15 +68,15 @@ async fn log(set: &TestSet, command: Command) {
 #[tokio::test]
 async fn next_holder_validates_after_the_outcome_even_if_in_doubt() {
     let (set, _, snapshot) = released_early().await;
-    let asked = [validate(snapshot), prepare(1, 2, snapshot, &["a"], &[("a", Some("2"))])].map(|one| set.send(one));
+    let requests = [validate(snapshot), prepare(1, 2, snapshot, &["a"], &[("a", Some("2"))])].map(|one| set.send(one));
     set.run_until_idle().await;
     set.advance(2000);
     let inquiry = set.send(Operation::Inquire { txn: id(2), refuse: true });
     set.run_until_idle().await;
-    assert!(asked.iter().all(|response| !response.is_finished()));
+    assert!(requests.iter().all(|response| !response.is_finished()));
     set.hold_proposals(false);
     set.run_until_idle().await;
-    for response in asked {
+    for response in requests {
         response.await.unwrap().result.unwrap();
     }
     assert!(matches!(inquiry.await.unwrap().result, Ok(Reply::Status(TxnStatus::Prepared(_)))));
@@ -87,7 +87,7 @@ async fn next_holder_is_refused_if_the_outcome_is_lost_and_logged_later() {
     for term in [1, 2] {
         let (set, resolve, snapshot) = released_early().await;
         if term == 1 {
-            set.lose_held()
+            set.lose_proposals()
         } else {
             set.start_term(term)
         }

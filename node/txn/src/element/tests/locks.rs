@@ -87,7 +87,7 @@ async fn locks_of_a_gateway_whose_process_is_gone_are_dropped_after_half_a_secon
 }
 
 #[tokio::test]
-async fn a_leader_that_has_stalled_listens_before_it_drops_locks() {
+async fn a_stalled_leader_waits_for_heartbeats_before_it_drops_locks() {
     let set = TestSet::new();
     set.call(lock(1, &["a"])).await.unwrap();
     set.advance(10_000);
@@ -179,7 +179,7 @@ async fn system_key_lock_waits_for_readers_and_refuses_new_ones() {
     assert!(!waiting.is_finished());
     assert!(is_conflict(&set.call(prepare(1, 3, snapshot, &[SYSTEM], &[("b", Some("1"))])).await));
     set.hold_proposals(false);
-    set.apply_held().await;
+    set.apply_proposals().await;
     assert!(reader.await.unwrap().result.is_ok() && waiting.await.unwrap().result.is_ok());
     set.call(commit(1, 4, snapshot, &["row"], &[("c", Some("1"))])).await.expect("other locks keep no reader back");
     set.call(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("it has no conflict");

@@ -115,7 +115,7 @@ impl TestLog {
     }
 }
 
-/// A replica set of one element, and what the test needs to drive it.
+/// A replica set of one element, with its log, clock and disk.
 pub(super) struct TestSet {
     pub(super) set: SetId,
     pub(super) log: Arc<TestLog>,
@@ -248,16 +248,16 @@ impl TestSet {
     }
 
     /// Loses the proposals in flight, without ending the term.
-    pub(super) fn lose_held(&self) {
+    pub(super) fn lose_proposals(&self) {
         self.log.inner.lock().in_flight.clear();
     }
 
-    /// Rejects the proposals in flight, as Raft does when it has not heard from a majority for too long.
-    pub(super) fn reject_held(&self) {
+    /// Rejects the proposals in flight, as Raft does after losing contact with a majority.
+    pub(super) fn reject_proposals(&self) {
         self.log.inner.lock().in_flight.drain(..).for_each(|(_, _, sender)| sender.rejected());
     }
 
-    pub(super) async fn apply_held(&self) {
+    pub(super) async fn apply_proposals(&self) {
         while self.log.apply_one() {}
         self.run_until_idle().await;
     }

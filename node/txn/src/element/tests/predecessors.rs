@@ -50,7 +50,7 @@ async fn a_later_writer_waits_for_the_outcome() {
 }
 
 #[tokio::test]
-async fn a_batch_waits_for_no_reader() {
+async fn a_staged_batch_does_not_wait_for_prepared_readers() {
     let (set, at) = prepared().await;
     assert_eq!(await_response(&set, send_at(&set, at.next(), stage(2, "read")).await).await, Ok(Reply::Done));
 }

@@ -35,7 +35,7 @@ impl PushdownRunner for KeyFilter {
 
 type PageOutput = (Result<Bytes, Bytes>, Option<Bytes>);
 
-async fn run(set: &TestSet, start: &'static str, end: &'static str, reverse: bool, rows_max: u32) -> PageOutput {
+async fn scan_page(set: &TestSet, start: &'static str, end: &'static str, reverse: bool, rows_max: u32) -> PageOutput {
     let pushdown = Some(b("keep"));
     let read = ReadOp::Scan { start: b(start), end: b(end), reverse, rows_max, bytes_max: 1 << 20, pushdown };
     let operation =
@@ -49,7 +49,7 @@ async fn run(set: &TestSet, start: &'static str, end: &'static str, reverse: boo
     }
 }
 
-async fn filled(rows: &[(&'static str, &'static str)]) -> TestSet {
+async fn set_with_rows(rows: &[(&'static str, &'static str)]) -> TestSet {
     let set = TestSet::with(1, &Arc::default(), Options { pushdown: Arc::new(KeyFilterEngine), ..options() });
     for (n, (key, value)) in (1..).zip(rows.iter()) {
         set.put(n, key, value).await;
@@ -59,31 +59,31 @@ async fn filled(rows: &[(&'static str, &'static str)]) -> TestSet {
 
 #[tokio::test]
 async fn pushdown_without_output_still_pages_to_the_end() {
-    let set = filled(&[("a", "-"), ("b", "-"), ("c", "-"), ("d", "x")]).await;
-    assert_eq!(run(&set, "a", "z", false, 2).await, (Ok(b("")), Some(b("b\0"))));
-    assert_eq!(run(&set, "b\0", "z", false, 2).await, (Ok(b("d")), Some(b("d\0"))));
-    assert_eq!(run(&set, "d\0", "z", false, 2).await, (Ok(b("")), None));
-    assert_eq!(run(&set, "a", "z", true, 3).await, (Ok(b("d")), Some(b("b"))));
+    let set = set_with_rows(&[("a", "-"), ("b", "-"), ("c", "-"), ("d", "x")]).await;
+    assert_eq!(scan_page(&set, "a", "z", false, 2).await, (Ok(b("")), Some(b("b\0"))));
+    assert_eq!(scan_page(&set, "b\0", "z", false, 2).await, (Ok(b("d")), Some(b("d\0"))));
+    assert_eq!(scan_page(&set, "d\0", "z", false, 2).await, (Ok(b("")), None));
+    assert_eq!(scan_page(&set, "a", "z", true, 3).await, (Ok(b("d")), Some(b("b"))));
 }
 
 #[tokio::test]
 async fn pushdown_can_end_its_page_early() {
-    let set = filled(&[("a", "x"), ("b", "."), ("c", "x")]).await;
-    assert_eq!(run(&set, "a", "z", false, 10).await, (Ok(b("ab")), Some(b("b\0"))));
+    let set = set_with_rows(&[("a", "x"), ("b", "."), ("c", "x")]).await;
+    assert_eq!(scan_page(&set, "a", "z", false, 10).await, (Ok(b("ab")), Some(b("b\0"))));
 }
 
 #[tokio::test]
 async fn row_error_is_reported_only_when_the_scan_reaches_the_row() {
-    let set = filled(&[("a", "x"), ("b", "!"), ("c", "x")]).await;
-    assert_eq!(run(&set, "a", "z", false, 10).await, (Ok(b("a")), Some(b("b"))));
-    assert_eq!(run(&set, "b", "z", false, 10).await, (Err(b("wrong")), Some(b("b\0"))));
-    assert_eq!(run(&set, "a", "z", true, 10).await, (Ok(b("c")), Some(b("b\0"))));
-    assert_eq!(run(&set, "a", "b\0", true, 10).await, (Err(b("wrong")), Some(b("b"))));
+    let set = set_with_rows(&[("a", "x"), ("b", "!"), ("c", "x")]).await;
+    assert_eq!(scan_page(&set, "a", "z", false, 10).await, (Ok(b("a")), Some(b("b"))));
+    assert_eq!(scan_page(&set, "b", "z", false, 10).await, (Err(b("wrong")), Some(b("b\0"))));
+    assert_eq!(scan_page(&set, "a", "z", true, 10).await, (Ok(b("c")), Some(b("b\0"))));
+    assert_eq!(scan_page(&set, "a", "b\0", true, 10).await, (Err(b("wrong")), Some(b("b"))));
 }
 
 #[tokio::test]
 async fn failed_pushdown_still_waits_for_intents() {
-    let set = filled(&[("b", "!")]).await;
+    let set = set_with_rows(&[("b", "!")]).await;
     let prepared = match set.call(prepare(1, 9, Timestamp::ZERO, &[], &[("b", Some("x"))])).await {
         Ok(Reply::Prepared(at)) => at,
         other => panic!("{other:?}"),

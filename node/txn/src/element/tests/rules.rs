@@ -49,7 +49,7 @@ async fn rule_1_disabled_lets_a_snapshot_show_two_states() {
     set.run_until_idle().await;
     let (at, _) = set.snapshot().await;
     assert_eq!(set.get_at(at, "k").await, Ok(Some(b("old"))));
-    set.apply_held().await;
+    set.apply_proposals().await;
     assert_eq!(set.get_at(at, "k").await, Ok(Some(b("new"))), "this is the anomaly that the rule prevents");
 }
 
@@ -139,7 +139,7 @@ async fn rule_4_nothing_above_the_horizon_is_promised() {
     let waiting = set.send(Operation::Snapshot { at: Some(foreign), quorum_check: false });
     set.run_until_idle().await;
     assert!(!waiting.is_finished(), "the horizon has to be replicated first");
-    set.apply_held().await;
+    set.apply_proposals().await;
     assert!(matches!(waiting.await.unwrap().result, Ok(Reply::Snapshot { snapshot, .. }) if snapshot == foreign));
 }
 
@@ -150,7 +150,7 @@ async fn rule_4_a_horizon_that_was_lost_within_a_term_is_proposed_again() {
     let foreign = Timestamp::from_ms(START_MS + 60_000);
     let waiting = set.send(Operation::Snapshot { at: Some(foreign), quorum_check: false });
     set.run_until_idle().await;
-    set.lose_held();
+    set.lose_proposals();
     set.hold_proposals(false);
     for _ in 0..20 {
         set.advance(50);
@@ -167,7 +167,7 @@ async fn rejected_proposal_blocks_no_writer_and_can_be_resent() {
     let write = || commit(1, 2, Timestamp::ZERO, &[], &[("k", Some("v"))]);
     let refused = set.send(write());
     set.run_until_idle().await;
-    set.reject_held();
+    set.reject_proposals();
     assert_eq!(refused.await.unwrap().result, Err(Failure::NotLeader { hint: None }));
     set.hold_proposals(false);
     committed(set.call(commit(1, 3, Timestamp::ZERO, &[], &[("k", Some("other"))])).await);
@@ -209,7 +209,7 @@ async fn rule_5_a_writer_waits_only_for_entries_that_concern_its_keys_or_the_sys
         let (at, wait_policy) =
             (Some(snapshot.plus(Duration::from_millis(1))), WaitPolicy { holds_locks: true, ..wait_policy(Some(2)) });
         let lock = LockRequest { wait_policy, keys: vec![b("k")], mode: LockMode::Exclusive, skip_locked: false, at };
-        let asked = [
+        let requests = [
             set.send(Operation::LockRows(Box::new(lock))),
             set.send(Operation::Read {
                 at,
@@ -228,11 +228,11 @@ async fn rule_5_a_writer_waits_only_for_entries_that_concern_its_keys_or_the_sys
         let reader = set.send(read(at, "k"));
         set.run_until_idle().await;
         assert!(!reader.is_finished(), "a mere reader needs an index");
-        assert!(asked.iter().all(|response| response.is_finished() != waits), "{written:?} at level {level}");
+        assert!(requests.iter().all(|response| response.is_finished() != waits), "{written:?} at level {level}");
 
         set.hold_proposals(false);
-        set.apply_held().await;
-        for response in asked {
+        set.apply_proposals().await;
+        for response in requests {
             match response.await.unwrap().result {
                 Ok(Reply::LockedRows { index, .. } | Reply::Read { index, .. } | Reply::Valid { index }) => {
                     assert_eq!(index == NO_INDEX, !waits)
@@ -245,7 +245,7 @@ async fn rule_5_a_writer_waits_only_for_entries_that_concern_its_keys_or_the_sys
 }
 
 #[tokio::test]
-async fn rule_6_a_lost_proposal_is_unknown_until_the_log_says_so() {
+async fn rule_6_a_lost_commit_has_no_outcome_until_a_refusal_is_logged() {
     let set = TestSet::new();
     set.hold_proposals(true);
     let lost = set.send(commit(1, 1, Timestamp::ZERO, &[], &[("k", Some("v"))]));
@@ -329,7 +329,7 @@ async fn rule_8_a_commit_message_is_executed_once_and_only_in_its_term() {
     );
     set.run_until_idle().await;
     assert_eq!(set.proposed(), 1, "the duplicate waits for the first");
-    set.apply_held().await;
+    set.apply_proposals().await;
     set.hold_proposals(false);
     let first = first.await.unwrap().result;
     assert_eq!(first, second.await.unwrap().result);
@@ -388,7 +388,7 @@ async fn rule_9_a_new_leader_starts_above_logged_outcomes() {
 }
 
 #[tokio::test]
-async fn rule_10_outcomes_are_forgotten_below_the_watermark_and_never_called_absent() {
+async fn rule_10_outcomes_below_the_watermark_are_reported_as_forgotten() {
     let mut set = TestSet::new();
     set.put(5, "k", "v").await;
     assert!(matches!(set.status(5, false).await, TxnStatus::Ended(Outcome::Committed(_))));
@@ -427,20 +427,20 @@ async fn rule_10_a_dead_gateway_cannot_commit() {
 #[tokio::test]
 async fn rule_12_the_first_snapshot_after_idling_stays_readable() {
     let set = TestSet::new();
-    let rest = async |seconds| {
+    let idle = async |seconds| {
         for _ in 0..seconds {
             set.advance(1000);
             set.run_until_idle().await;
         }
     };
     set.put(1, "k", "1").await;
-    rest(30).await;
+    idle(30).await;
     // Take a snapshot, so that the last log entry is an extension of the horizon.
     set.snapshot().await;
-    rest(60).await;
+    idle(60).await;
     let (first, _) = set.snapshot().await;
     set.put(2, "k", "2").await;
-    rest(4).await;
+    idle(4).await;
     assert_eq!(set.get_at(first, "k").await, Ok(Some(b("1"))));
 }
 
@@ -512,7 +512,7 @@ async fn rule_13_locks_refuse_commits_and_lock_holders_time_out_on_intents() {
 }
 
 #[tokio::test]
-async fn rule_15_a_poisoned_clock_costs_speed_only() {
+async fn rule_15_timestamps_keep_increasing_with_a_wrong_clock() {
     let set = TestSet::new();
     set.put(1, "k", "1").await;
     set.time.physical.store(u64::MAX, Ordering::Relaxed);
@@ -528,7 +528,7 @@ async fn rule_15_a_poisoned_clock_costs_speed_only() {
 }
 
 #[tokio::test]
-async fn the_horizon_costs_no_round_per_request() {
+async fn snapshots_rarely_propose_a_new_horizon() {
     let set = TestSet::new();
     set.snapshot().await;
     let before = set.proposed();

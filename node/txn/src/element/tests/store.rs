@@ -58,7 +58,7 @@ fn value(text: &'static str) -> RowAt {
 }
 
 /// Runs a test on RocksDB and on the in-memory store.
-fn each_kind(test: impl Fn(Arc<ReplicaSet>)) {
+fn with_each_store(test: impl Fn(Arc<ReplicaSet>)) {
     let dir = tempfile::tempdir().unwrap();
     test(element(&location(&dir.path().join("1"), true)).unwrap());
     test(element(&StoreLocation::Memory(MemoryDisk::new())).unwrap());
@@ -66,7 +66,7 @@ fn each_kind(test: impl Fn(Arc<ReplicaSet>)) {
 
 #[test]
 fn each_snapshot_reads_its_version() {
-    each_kind(|element| {
+    with_each_store(|element| {
         apply(&element, &[put(1, 10, "k", Some("1")), put(2, 20, "k", None), put(3, 30, "k", Some("3"))]);
         apply(&element, &[put(4, 40, "k", Some("4")), put(5, 50, "kk", Some("other"))]);
         let store = &element.store;
@@ -79,7 +79,7 @@ fn each_snapshot_reads_its_version() {
 
 #[test]
 fn scans_page_in_both_directions_at_any_snapshot() {
-    each_kind(|element| {
+    with_each_store(|element| {
         let mut entries = vec![put(1, 10, "a", Some("1")), put(2, 11, "b", Some("1")), put(3, 12, "c", Some("1"))];
         entries.extend([put(4, 20, "b", None), put(5, 21, "d", Some("2"))]);
         apply(&element, &entries);
@@ -110,7 +110,7 @@ fn scans_page_in_both_directions_at_any_snapshot() {
 
 #[test]
 fn compaction_follows_only_the_durable_gc_threshold() {
-    each_kind(|element| {
+    with_each_store(|element| {
         let mut entries = vec![put(1, 10, "k", Some("1")), put(2, 20, "k", Some("2")), put(3, 30, "k", Some("3"))];
         entries.extend([put(4, 11, "gone", Some("1"))].map(|mut e| {
             e.commands = vec![
@@ -136,7 +136,7 @@ fn compaction_follows_only_the_durable_gc_threshold() {
 
 #[test]
 fn deleted_row_stays_deleted_after_partial_compaction() {
-    each_kind(|element| {
+    with_each_store(|element| {
         apply(&element, &[put(1, 10, "k", Some("1")), put(2, 20, "k", None)]);
         // Simulate a compaction that drops the deletion but leaves the version before it.
         let mut batch = crate::store::kv::Batch::default();
@@ -150,7 +150,7 @@ fn deleted_row_stays_deleted_after_partial_compaction() {
 
 #[test]
 fn global_snapshot_reads_by_commit_timestamp_and_survives_gc() {
-    each_kind(|element| {
+    with_each_store(|element| {
         let writes = vec![LoggedWrite { key: b("k"), value: Some(b("new")) }];
         let record =
             PrepareRecord { at: Timestamp(20), participants: vec![1, 2], reads: Vec::new(), writes, staged: 0 };
@@ -303,10 +303,10 @@ fn missing_foreign_and_damaged_stores_are_reported() {
 #[test]
 fn a_store_is_in_use_until_another_thread_has_closed_its_files() {
     let folder = tempfile::tempdir().unwrap();
-    let place = location(&folder.path().join("store"), true);
+    let store_location = location(&folder.path().join("store"), true);
     std::thread::scope(|scope| {
         for index in 1..=10 {
-            let open = element(&place).unwrap();
+            let open = element(&store_location).unwrap();
             apply(&open, &[put(index, index, "unflushed", Some("so closing takes time"))]);
             let in_use = open.in_use();
             let closing = scope.spawn(move || drop(open));

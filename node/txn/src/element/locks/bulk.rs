@@ -1,7 +1,7 @@
-//! Exclusive locks on many ascending keys, packed into one entry of the lock table.
+//! Bulk locks: exclusive locks on a run of ascending keys, packed into one entry of the lock table.
 //!
-//! A run holds only its keys, not the gaps between them. The key ranges of runs never overlap. A key in a run has no
-//! waiters and no entry of its own: it is taken out of the run before anyone queues for it.
+//! A bulk lock holds only its keys, not the gaps between them. The key ranges of bulk locks never overlap. Their keys
+//! have no waiters and no entries of their own: a key is split off before a request queues for it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -15,7 +15,7 @@ type Holder = (TxnId, u64);
 
 /// The keys that one request has locked.
 #[derive(Debug)]
-pub(super) struct LockRun {
+pub(super) struct BulkLock {
     holder: Holder,
     excludes_key_shares: bool,
     /// The keys, concatenated. They are copied, since the keys of a request may be slices of much larger buffers.
@@ -23,12 +23,12 @@ pub(super) struct LockRun {
     /// Where each key starts in `bytes`, and where the last one ends.
     offsets: Vec<usize>,
     is_held: Vec<bool>,
-    /// The number of keys that are still held; never 0 in [`LockRuns`].
+    /// The number of keys that are still held; never 0 in [`BulkLocks`].
     held: usize,
 }
 
-impl LockRun {
-    fn new(holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> LockRun {
+impl BulkLock {
+    fn new(holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> BulkLock {
         let mut bytes = Vec::with_capacity(keys.iter().map(Bytes::len).sum());
         let mut offsets = Vec::with_capacity(keys.len() + 1);
         offsets.push(0);
@@ -36,15 +36,15 @@ impl LockRun {
             bytes.extend_from_slice(key);
             offsets.push(bytes.len());
         }
-        LockRun { holder, excludes_key_shares, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
+        BulkLock { holder, excludes_key_shares, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
     }
 
     fn len(&self) -> usize {
         self.is_held.len()
     }
 
-    fn key(&self, at: usize) -> &[u8] {
-        &self.bytes[self.offsets[at]..self.offsets[at + 1]]
+    fn key(&self, index: usize) -> &[u8] {
+        &self.bytes[self.offsets[index]..self.offsets[index + 1]]
     }
 
     fn last(&self) -> &[u8] {
@@ -63,65 +63,61 @@ impl LockRun {
 
     /// The position of a key that is held. `guess` is tried first.
     fn find(&self, key: &[u8], guess: usize) -> Option<usize> {
-        let is_at = |at: usize| at < self.len() && self.key(at) == key;
-        let at = if is_at(guess) { guess } else { Some(self.position(key)).filter(|at| is_at(*at))? };
-        self.is_held[at].then_some(at)
+        let is_at = |index: usize| index < self.len() && self.key(index) == key;
+        let index = if is_at(guess) { guess } else { Some(self.position(key)).filter(|index| is_at(*index))? };
+        self.is_held[index].then_some(index)
     }
 
-    fn release(&mut self, at: usize) {
-        self.is_held[at] = false;
+    fn release(&mut self, index: usize) {
+        self.is_held[index] = false;
         self.held -= 1;
     }
 
-    /// An upper bound for the bytes of its keys.
+    /// An upper bound for the size of the held keys.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The age of the run's holder, the keys that are still held, and whether they keep key shares out.
+    /// The holder's age, the keys that are still held, and whether they keep key shares out.
     pub(super) fn export(&self) -> (u64, Vec<Bytes>, bool) {
-        let held = (0..self.len()).filter(|at| self.is_held[*at]);
-        (self.holder.1, held.map(|at| Bytes::copy_from_slice(self.key(at))).collect(), self.excludes_key_shares)
+        let held = (0..self.len()).filter(|index| self.is_held[*index]);
+        (self.holder.1, held.map(|index| Bytes::copy_from_slice(self.key(index))).collect(), self.excludes_key_shares)
     }
 
-    /// Whether the run holds a key of the span.
     pub(super) fn holds_any(&self, span: &Span) -> bool {
         let from = self.position(&span.start);
-        (from..self.len()).take_while(|at| span.contains(self.key(*at))).any(|at| self.is_held[at])
+        (from..self.len()).take_while(|index| span.contains(self.key(*index))).any(|index| self.is_held[index])
     }
 }
 
-/// All runs, by their first keys.
 #[derive(Debug, Default)]
-pub(super) struct LockRuns {
-    by_first_key: BTreeMap<Bytes, LockRun>,
-    /// The number of runs of each transaction that has any, so that releasing a transaction without runs needs no
-    /// search.
+pub(super) struct BulkLocks {
+    by_first_key: BTreeMap<Bytes, BulkLock>,
+    /// The number of bulk locks per holder, so that releasing any other transaction needs no search.
     counts: BTreeMap<TxnId, usize>,
 }
 
-impl LockRuns {
-    /// The last run that starts at or before the key.
-    fn before(&self, key: &[u8]) -> Option<(&Bytes, &LockRun)> {
+impl BulkLocks {
+    /// The last bulk lock that starts at or before the key.
+    fn preceding(&self, key: &[u8]) -> Option<(&Bytes, &BulkLock)> {
         self.by_first_key.range::<[u8], _>((Unbounded, Included(key))).next_back()
     }
 
-    /// Adds a run of ascending keys, unless its range overlaps that of another. Returns whether it did.
+    /// Adds a bulk lock on ascending keys. Returns false if its range overlaps that of another.
     pub(super) fn add(&mut self, holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> bool {
         debug_assert!(keys.is_sorted_by(|a, b| a < b), "the keys of a run ascend");
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return false };
-        if self.before(last).is_some_and(|(_, run)| &first[..] <= run.last()) {
+        if self.preceding(last).is_some_and(|(_, bulk)| &first[..] <= bulk.last()) {
             return false;
         }
-        self.by_first_key.insert(Bytes::copy_from_slice(first), LockRun::new(holder, keys, excludes_key_shares));
+        self.by_first_key.insert(Bytes::copy_from_slice(first), BulkLock::new(holder, keys, excludes_key_shares));
         *self.counts.entry(holder.0).or_default() += 1;
         true
     }
 
-    /// The runs of a transaction.
-    pub(super) fn of(&self, txn: TxnId) -> impl Iterator<Item = &LockRun> {
+    pub(super) fn held_by(&self, txn: TxnId) -> impl Iterator<Item = &BulkLock> {
         let all = self.counts.contains_key(&txn).then(|| self.by_first_key.values());
-        all.into_iter().flatten().filter(move |run| run.holder.0 == txn)
+        all.into_iter().flatten().filter(move |bulk| bulk.holder.0 == txn)
     }
 
     /// The holder of a key, unless it is `except`.
@@ -129,24 +125,25 @@ impl LockRuns {
         if self.counts.keys().all(|txn| Some(*txn) == except) {
             return None;
         }
-        let (_, run) = self.before(key).filter(|(_, run)| Some(run.holder.0) != except)?;
-        run.find(key, 0).map(|_| run.holder)
+        let (_, bulk) = self.preceding(key).filter(|(_, bulk)| Some(bulk.holder.0) != except)?;
+        bulk.find(key, 0).map(|_| bulk.holder)
     }
 
-    /// Whether the run that holds a key keeps key shares out.
+    /// Whether the bulk lock on a key conflicts with key shares.
     pub(super) fn excludes_key_shares(&self, key: &[u8]) -> bool {
-        self.before(key).is_some_and(|(_, run)| run.excludes_key_shares)
+        self.preceding(key).is_some_and(|(_, bulk)| bulk.excludes_key_shares)
     }
 
-    /// The holders of the keys of a span, once for each run.
+    /// The holders of the keys of a span, once for each bulk lock.
     pub(super) fn holders_in(&self, span: &Span) -> impl Iterator<Item = Holder> + use<'_> {
         let end = span.end.as_ref().filter(|end| span.start < **end);
         let within = end.map(|end| self.by_first_key.range::<Bytes, _>((Excluded(&span.start), Excluded(end))));
-        let (runs, span) = (self.before(&span.start).into_iter().chain(within.into_iter().flatten()), span.clone());
-        runs.filter(move |(_, run)| run.holds_any(&span)).map(|(_, run)| run.holder)
+        let (bulk_locks, span) =
+            (self.preceding(&span.start).into_iter().chain(within.into_iter().flatten()), span.clone());
+        bulk_locks.filter(move |(_, bulk)| bulk.holds_any(&span)).map(|(_, bulk)| bulk.holder)
     }
 
-    /// Releases those of the keys that `txn` holds in runs, and returns their number. Fastest if the keys ascend.
+    /// Releases the keys from the bulk locks of `txn`, and returns how many it held. Fastest if the keys ascend.
     pub(super) fn release_keys<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes>) -> usize {
         if !self.counts.contains_key(&txn) {
             return 0;
@@ -154,16 +151,18 @@ impl LockRuns {
         let (mut keys, mut released) = (keys.peekable(), 0);
         while let Some(key) = keys.next() {
             let mut before = self.by_first_key.range_mut::<Bytes, _>(..=key);
-            let Some((first, run)) = before.next_back().filter(|(_, run)| run.holder.0 == txn) else { continue };
+            let Some((first, bulk)) = before.next_back().filter(|(_, bulk)| bulk.holder.0 == txn) else {
+                continue;
+            };
             let (mut next, mut guess) = (Some(key), 0);
             while let Some(key) = next {
-                if let Some(at) = run.find(key, guess) {
-                    run.release(at);
-                    (guess, released) = (at + 1, released + 1);
+                if let Some(index) = bulk.find(key, guess) {
+                    bulk.release(index);
+                    (guess, released) = (index + 1, released + 1);
                 }
-                next = keys.next_if(|next| key < *next && &next[..] <= run.last());
+                next = keys.next_if(|next| key < *next && &next[..] <= bulk.last());
             }
-            if run.held == 0 {
+            if bulk.held == 0 {
                 let first = first.clone();
                 self.by_first_key.remove(&first);
                 self.counts.entry(txn).and_modify(|count| *count -= 1);
@@ -173,23 +172,22 @@ impl LockRuns {
         released
     }
 
-    /// Removes and returns the runs of a transaction.
-    pub(super) fn release(&mut self, txn: TxnId) -> Vec<LockRun> {
+    pub(super) fn release(&mut self, txn: TxnId) -> Vec<BulkLock> {
         if self.counts.remove(&txn).is_none() {
             return Vec::new();
         }
-        self.by_first_key.extract_if(.., |_, run| run.holder.0 == txn).map(|(_, run)| run).collect()
+        self.by_first_key.extract_if(.., |_, bulk| bulk.holder.0 == txn).map(|(_, bulk)| bulk).collect()
     }
 
-    /// Panics if runs overlap, if a counter is wrong, or if a run's holder is not an owner in the lock table.
+    /// Panics if bulk locks overlap, if a counter is wrong, or if a holder is not an owner in the lock table.
     pub(super) fn check(&self, is_owner: impl Fn(TxnId) -> bool) {
         assert!(self.by_first_key.values().is_sorted_by(|a, b| a.last() < b.key(0)), "runs overlap");
         let mut counts = BTreeMap::new();
-        for run in self.by_first_key.values() {
-            let held = run.is_held.iter().filter(|is_held| **is_held).count();
-            assert!(held > 0 && held == run.held, "a run holds {held} keys and counts {}", run.held);
-            assert!(is_owner(run.holder.0), "{:?} has a run and is not an owner", run.holder.0);
-            *counts.entry(run.holder.0).or_default() += 1;
+        for bulk in self.by_first_key.values() {
+            let held = bulk.is_held.iter().filter(|is_held| **is_held).count();
+            assert!(held > 0 && held == bulk.held, "a run holds {held} keys and counts {}", bulk.held);
+            assert!(is_owner(bulk.holder.0), "{:?} has a run and is not an owner", bulk.holder.0);
+            *counts.entry(bulk.holder.0).or_default() += 1;
         }
         assert_eq!(self.counts, counts, "runs per transaction");
     }
@@ -218,10 +216,10 @@ mod tests {
             .collect()
     }
 
-    /// One table uses runs where it can, and the other takes the same locks one by one. Both must behave the same.
+    /// One table uses bulk locks where it can, and the other takes the same locks one by one.
     #[test]
-    fn a_run_behaves_like_locks_on_its_keys() {
-        let mut runs_made = 0;
+    fn a_bulk_lock_behaves_like_locks_on_its_keys() {
+        let mut bulk_count = 0;
         for seed in 0..300 {
             let (random, mut tables) = (Rng::new(seed), [LockTable::default(), LockTable::default()]);
             let mut waiting: Vec<[Acquisition; 2]> = Vec::new();
@@ -232,8 +230,8 @@ mod tests {
                 let mode = *random.pick(&[LockMode::Exclusive, LockMode::Removal, LockMode::KeyShare]);
                 match random.below(10) {
                     0..=3 => {
-                        if mode.is_exclusive() && tables[0].lock_run(txn, txn.0, &keys, mode) {
-                            runs_made += 1;
+                        if mode.is_exclusive() && tables[0].lock_in_bulk(txn, txn.0, &keys, mode) {
+                            bulk_count += 1;
                             let mut locks =
                                 keys.iter().map(|key| tables[1].lock_key(now, txn, &wait_policy, key, mode));
                             assert!(locks.all(|lock| matches!(lock, Acquisition::Granted)), "seed {seed}");
@@ -272,8 +270,11 @@ mod tests {
                 });
             }
             (1..=3).for_each(|txn| tables[0].release(Duration::MAX / 2, TxnId(txn)));
-            assert!(tables[0].runs.by_first_key.is_empty() && tables[0].runs.counts.is_empty(), "seed {seed}");
+            assert!(
+                tables[0].bulk_locks.by_first_key.is_empty() && tables[0].bulk_locks.counts.is_empty(),
+                "seed {seed}"
+            );
         }
-        assert!(runs_made > 1000, "{runs_made}");
+        assert!(bulk_count > 1000, "{bulk_count}");
     }
 }
