@@ -68,7 +68,7 @@ impl Map {
         }
     }
 
-    /// Where a slot is read and written, unless it is closed.
+    /// The set where a slot is read and written, unless the slot is closed.
     #[must_use]
     pub fn owner(&self, slot: Slot) -> SetId {
         self.owners[usize::from(slot)]
@@ -85,7 +85,7 @@ impl Map {
         (0..).zip(self.owners.iter().copied())
     }
 
-    /// The sets that are not filling, ascending: there is at least one.
+    /// The sets that have all duplicated rows, ascending. There is at least one.
     pub fn complete_sets(&self) -> impl Iterator<Item = SetId> {
         self.members.iter().filter(|(_, member)| !member.filling).map(|(set, _)| *set)
     }
@@ -114,7 +114,7 @@ impl Map {
         postcard::to_extend(self, vec![FORMAT_VERSION]).expect("a map has no unserialisable parts").into()
     }
 
-    /// Decodes the row.
+    /// Decodes the value of the map's catalog row.
     ///
     /// # Errors
     /// [`TxnError::Fatal`] if it is damaged or of another version.

@@ -68,7 +68,7 @@ pub trait Schema: Send + Sync {
     /// Changes the catalog to its next version.
     fn bump_version(&self, catalog: &mut CatalogRows, bump: VersionBump) -> Result<(), TxnError>;
 
-    /// The keys that some transactions validate in place of this catalog row.
+    /// The marker keys of a catalog row. Some transactions validate these instead of the row itself.
     fn markers_of(&self, key: &[u8]) -> Vec<Bytes> {
         let _ = key;
         Vec::new()
@@ -93,20 +93,20 @@ pub trait Schema: Send + Sync {
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;
 }
 
-/// What a mover is doing.
+/// The current activity of a mover, for progress reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Waiting for a set to respond.
     Waiting(SetId),
     /// Waiting for a set's prepared transactions to end, which needs all their participants.
     InDoubt(SetId),
-    /// The map is being changed.
+    /// Committing a new version of the map.
     Switching,
     /// Counting the rows to copy. Holds the count so far.
     Counting(u64),
-    /// Rows are copied.
+    /// Copying rows to their new sets.
     Copying,
-    /// Rows are deleted from the sets that they have left.
+    /// Deleting rows from the sets that they have left.
     Purging,
     /// See [`Schema::repair`].
     Repairing,

@@ -5,7 +5,7 @@
 //!
 //! | The stored map | The step |
 //! |---|---|
-//! | names an ended set | Close its slots, and give them to its replacement or to no set |
+//! | names a removed or lost set | Close its slots, and give them to its replacement or to no set |
 //! | has targets that the goal does not want | Drop them, and the sets that were added for them |
 //! | has no targets, and a set with rows of moved slots | Delete these rows |
 //! | has slots without an owner | Give them to the goal's sets, empty |
@@ -72,7 +72,7 @@ impl Mover<'_> {
     /// Any transaction error. The stored state stays consistent, and the caller should call this again.
     pub async fn run_to_goal(&self, goal: &Goal) -> Result<Option<Vec<String>>, TxnError> {
         // Whether the targets have only the rows that writers have sent them. Knowing this only saves work.
-        let mut are_new = false;
+        let mut targets_are_new = false;
         loop {
             let ended = self.coordinator.set_replacements();
             if any_ended(&ended, &goal.slots) {
@@ -82,7 +82,7 @@ impl Mover<'_> {
             if stored.map.goal_version > goal.version {
                 return Ok(None);
             }
-            let Some((mut next, bump)) = self.step(goal, &ended, &stored, &mut are_new).await? else {
+            let Some((mut next, bump)) = self.step(goal, &ended, &stored, &mut targets_are_new).await? else {
                 // Once a removed set is gone, the others must abort its unresolved transactions. So wait for their
                 // outcomes.
                 if !self.faults.skip_outcome_wait {
@@ -94,8 +94,8 @@ impl Mover<'_> {
             next.routing_version += u64::from(bump != VersionBump::Quiet);
             // Load the catalog again, because DDL may have changed it during a long step.
             with_retries(self.schema, || async {
-                let now = self.load_newest_catalog(goal, &ended).await?;
-                if now.map == stored.map { self.change_map(&now, &next, bump, &ended).await } else { Ok(()) }
+                let current = self.load_newest_catalog(goal, &ended).await?;
+                if current.map == stored.map { self.change_map(&current, &next, bump, &ended).await } else { Ok(()) }
             })
             .await?;
         }
@@ -107,12 +107,12 @@ impl Mover<'_> {
         goal: &Goal,
         ended: &[SetReplacement],
         stored: &StoredCatalog,
-        are_new: &mut bool,
+        targets_are_new: &mut bool,
     ) -> Result<Option<(Map, VersionBump)>, TxnError> {
         let (map, mut next) = (&stored.map, stored.map.clone());
-        let wanted = |slot: Slot| goal.slots[usize::from(slot)];
-        let moving = map.slots().filter(|(slot, owner)| wanted(*slot) != *owner);
-        let targets: BTreeMap<Slot, SetId> = moving.map(|(slot, _)| (slot, wanted(slot))).collect();
+        let goal_owner = |slot: Slot| goal.slots[usize::from(slot)];
+        let moving = map.slots().filter(|(slot, owner)| goal_owner(*slot) != *owner);
+        let targets: BTreeMap<Slot, SetId> = moving.map(|(slot, _)| (slot, goal_owner(slot))).collect();
         let members = map.participants();
         if map.goal_version < goal.version {
             next.notes.clear();
@@ -134,8 +134,8 @@ impl Mover<'_> {
             bump = VersionBump::Quiet;
         } else if map.owners.contains(&NO_OWNER) {
             let vacant: Vec<Slot> = map.slots().filter(|(_, owner)| *owner == NO_OWNER).map(|(slot, _)| slot).collect();
-            vacant.iter().for_each(|slot| next.owners[usize::from(*slot)] = wanted(*slot));
-            let replacements = vacant.into_iter().map(wanted).collect();
+            vacant.iter().for_each(|slot| next.owners[usize::from(*slot)] = goal_owner(*slot));
+            let replacements = vacant.into_iter().map(goal_owner).collect();
             self.add_members(stored, &mut next, replacements).await?;
         } else if !map.closed.is_empty() && map.members.values().any(|member| member.filling) {
             self.fill(stored).await?;
@@ -149,10 +149,10 @@ impl Mover<'_> {
             next.members
                 .iter_mut()
                 .for_each(|(set, member)| member.has_moved_rows |= targets.values().any(|to| to == set));
-            (next.targets, *are_new) = (targets, true);
+            (next.targets, *targets_are_new) = (targets, true);
         } else if !targets.is_empty() {
             self.fill(stored).await?;
-            self.copy(stored, std::mem::take(are_new)).await?;
+            self.copy(stored, std::mem::take(targets_are_new)).await?;
             let sources = map.sources();
             (next.owners, next.targets) = (goal.slots.clone(), BTreeMap::new());
             next.members = goal
@@ -173,7 +173,7 @@ impl Mover<'_> {
         Ok(Some((next, bump)))
     }
 
-    /// Adds those of `sets` that are not members yet. Purges them first, because a former member may still have rows.
+    /// Adds the sets that are not members yet. Purges them first, because a former member may still have rows.
     async fn add_members(
         &self,
         stored: &StoredCatalog,
@@ -201,7 +201,7 @@ impl Mover<'_> {
     /// Finds the newest catalog by following the maps from set to set. A removed set has a map that names the remaining
     /// sets, and a replacement set may be behind.
     async fn load_newest_catalog(&self, goal: &Goal, ended: &[SetReplacement]) -> Result<StoredCatalog, TxnError> {
-        let mut read: BTreeMap<SetId, (u64, CatalogRows)> = BTreeMap::new();
+        let mut catalogs: BTreeMap<SetId, (u64, CatalogRows)> = BTreeMap::new();
         let mut unread: BTreeSet<SetId> = goal.from.iter().filter_map(|set| surviving_set(ended, *set)).collect();
         if unread.is_empty() {
             // Another mover has reached the goal.
@@ -215,21 +215,21 @@ impl Mover<'_> {
                 let mut reader = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
                 let catalog = self.read_catalog(&mut reader, set).await?;
                 reader.commit().await?;
-                read.insert(set, (self.schema.version(&catalog)?, catalog));
+                catalogs.insert(set, (self.schema.version(&catalog)?, catalog));
             }
-            let newest = read.iter().max_by_key(|(_, (version, _))| version);
+            let newest = catalogs.iter().max_by_key(|(_, (version, _))| version);
             let (newest, (_, catalog)) = newest.ok_or_else(|| TxnError::Fatal("a goal without sets".into()))?;
             let map = catalog
                 .get(&self.schema.map_key())
                 .map_or_else(|| Ok(self.schema.initial_map()), |row| Map::decode(row))?;
             let replacements = || map.complete_sets().filter_map(|set| surviving_set(ended, set));
-            unread.extend(replacements().filter(|set| !read.contains_key(set)));
+            unread.extend(replacements().filter(|set| !catalogs.contains_key(set)));
             if !unread.is_empty() {
                 continue;
             }
             // Prefer a set that has lost nothing, and otherwise the one that has lost least.
             let position = |set: &SetId| goal.from.iter().position(|other| other == set);
-            let rank = |set: &SetId| (map.members.contains_key(set), read[set].0, position(set));
+            let rank = |set: &SetId| (map.members.contains_key(set), catalogs[set].0, position(set));
             let source = replacements().max_by_key(rank).unwrap_or(*newest);
             return Ok(StoredCatalog { catalog: catalog.clone(), source, map });
         }
@@ -337,8 +337,8 @@ impl Mover<'_> {
 
     /// Waits until a set has the outcomes of all transactions that are prepared in it now.
     async fn wait_for_outcomes(&self, set: SetId) -> Result<(), TxnError> {
-        let waits = || self.observer.enter_phase(Phase::Waiting(set));
-        let (mut oldest, now) = self.coordinator.oldest_prepared(set).await.inspect_err(|_| waits())?;
+        let report_waiting = || self.observer.enter_phase(Phase::Waiting(set));
+        let (mut oldest, now) = self.coordinator.oldest_prepared(set).await.inspect_err(|_| report_waiting())?;
         while oldest.is_some_and(|oldest| oldest <= now) {
             self.observer.enter_phase(Phase::InDoubt(set));
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -354,8 +354,8 @@ fn clear_targets(map: &mut Map) {
     map.members.retain(|set, member| !member.filling || map.owners.contains(set));
 }
 
-/// Removes the ended sets from the map. A replacement's contents are unknown, so it counts as filling unless it is the
-/// `source`.
+/// Drops removed and lost sets from the map. A replacement's contents are unknown, so it counts as filling unless it is
+/// the `source`.
 fn apply_set_replacements(map: &mut Map, ended: &[SetReplacement], source: SetId) {
     for (slot, owner) in (0..).zip(&mut map.owners).filter(|(_, owner)| any_ended(ended, &[**owner])) {
         *owner = surviving_set(ended, *owner).unwrap_or(NO_OWNER);

@@ -118,7 +118,7 @@ impl Mover<'_> {
                     let rows_to_copy = keys
                         .into_iter()
                         .zip(rows)
-                        .map(|(key, scanned)| RowToCopy { key, scanned_value: scanned, to })
+                        .map(|(key, scanned_value)| RowToCopy { key, scanned_value, to })
                         .collect();
                     let rows_to_copy = self.filter_outdated(rows_to_copy).await?;
                     self.copy_rows(stored, from, &rows_to_copy).await?;
@@ -129,13 +129,12 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Copies the rows of all slots that have a target. Unless the targets `are_new`, an earlier mover may have copied
-    /// some.
-    pub(super) async fn copy(&self, stored: &StoredCatalog, are_new: bool) -> Result<(), TxnError> {
+    /// Copies the rows of all moving slots. Unless `targets_are_new`, an earlier mover may have copied some.
+    pub(super) async fn copy(&self, stored: &StoredCatalog, targets_are_new: bool) -> Result<(), TxnError> {
         let (map, extents) = (&stored.map, self.schema.extents(&stored.catalog)?);
         let (sources, mut counted) = (Vec::from_iter(map.sources()), 0);
-        for counts in [true, false] {
-            self.observer.enter_phase(if counts { Phase::Counting(0) } else { Phase::Copying });
+        for is_counting in [true, false] {
+            self.observer.enter_phase(if is_counting { Phase::Counting(0) } else { Phase::Copying });
             for (from, extent) in set_extent_pairs(&sources, &extents) {
                 let Some(slot_of) = &extent.slot_of else { continue };
                 let mut scanner = self.scan_extent(from, extent);
@@ -147,12 +146,13 @@ impl Mover<'_> {
                         rows_to_copy.extend(to.map(|to| RowToCopy { key, scanned_value: Some(value), to }));
                     }
                     let rows = rows_to_copy.len() as u64;
-                    if counts {
+                    if is_counting {
                         counted += rows;
                         self.observer.enter_phase(Phase::Counting(counted));
                         continue;
                     }
-                    let rows_to_copy = if are_new { rows_to_copy } else { self.filter_outdated(rows_to_copy).await? };
+                    let rows_to_copy =
+                        if targets_are_new { rows_to_copy } else { self.filter_outdated(rows_to_copy).await? };
                     self.copy_rows(stored, from, &rows_to_copy).await?;
                     self.observer.throttle(rows, total_bytes(&rows_to_copy)).await;
                 }
@@ -206,17 +206,17 @@ impl Mover<'_> {
     async fn filter_outdated(&self, rows_to_copy: Vec<RowToCopy>) -> Result<Vec<RowToCopy>, TxnError> {
         let mut by_set: BTreeMap<SetId, Vec<RowToCopy>> = BTreeMap::new();
         rows_to_copy.into_iter().for_each(|row_to_copy| by_set.entry(row_to_copy.to).or_default().push(row_to_copy));
-        let mut lacking = Vec::new();
+        let mut outdated = Vec::new();
         for (set, rows_to_copy) in by_set {
             let keys: Vec<Bytes> = rows_to_copy.iter().map(|row_to_copy| row_to_copy.key.clone()).collect();
             let pairs = rows_to_copy.into_iter().zip(self.read_keys(set, &keys).await?);
-            lacking.extend(
+            outdated.extend(
                 pairs
                     .filter(|(row_to_copy, found)| row_to_copy.scanned_value != *found)
                     .map(|(row_to_copy, _)| row_to_copy),
             );
         }
-        Ok(lacking)
+        Ok(outdated)
     }
 
     /// Copies the current values of the rows in one transaction, or in smaller ones after conflicts with writers.
@@ -226,13 +226,13 @@ impl Mover<'_> {
         from: SetId,
         mut rows_to_copy: &[RowToCopy],
     ) -> Result<(), TxnError> {
-        let mut at_once = rows_to_copy.len();
+        let mut batch_size = rows_to_copy.len();
         while !rows_to_copy.is_empty() {
-            let (some, rest) = rows_to_copy.split_at(at_once.min(rows_to_copy.len()));
-            match self.copy_batch(stored, from, some).await {
-                Ok(()) => (rows_to_copy, at_once) = (rest, at_once * 2),
+            let (batch, rest) = rows_to_copy.split_at(batch_size.min(rows_to_copy.len()));
+            match self.copy_batch(stored, from, batch).await {
+                Ok(()) => (rows_to_copy, batch_size) = (rest, batch_size * 2),
                 Err(error) if may_retry(self.schema, &error) => {
-                    at_once = some.len().div_ceil(4);
+                    batch_size = batch.len().div_ceil(4);
                     tokio::time::sleep(BACKOFF).await;
                 }
                 Err(error) => return Err(error),

@@ -6,12 +6,12 @@
 use bytes::Bytes;
 
 use super::history::{Key, Value};
-use super::workload::{Session, place};
+use super::workload::{Session, locate};
 use super::world::{Feature, World, writer_of};
 use crate::coordinator::{IfHeld, RangeMerge, ReadView, SetReads, Transaction, TxnError};
 use crate::protocol::{LockMode, SetId, next_key};
 
-/// Reads a random batch and returns everything that it has seen.
+/// Reads a random batch, and returns each key that it covered with its value.
 pub(super) async fn read(
     world: &World,
     txn: &mut Transaction,
@@ -20,7 +20,7 @@ pub(super) async fn read(
     if world.rng.chance(50) { read_keys(world, txn, view).await } else { read_ranges(world, txn, view).await }
 }
 
-/// Locks some keys, which the transaction may hold already, and returns those that are now locked exclusively.
+/// Locks some keys, which the transaction may hold already, and returns the keys that are now locked exclusively.
 pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());
@@ -33,12 +33,12 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     }
     // Usually leave out system keys, because a batch with them is locked one set after the other.
     if rng.chance(80) {
-        keys.retain(|key| !crate::protocol::is_system_key(&place(*key).1));
+        keys.retain(|key| !crate::protocol::is_system_key(&locate(*key).1));
     }
     let mut keys = rng.sample(&keys, rng.within(1, keys.len().min(3)));
     keys.sort_unstable();
-    let of_set = |keys: &[Key]| (place(keys[0]).0, keys.iter().map(|key| place(*key).1).collect());
-    let batch: Vec<_> = keys.chunk_by(|a, b| place(*a).0 == place(*b).0).map(of_set).collect();
+    let of_set = |keys: &[Key]| (locate(keys[0]).0, keys.iter().map(|key| locate(*key).1).collect());
+    let batch: Vec<_> = keys.chunk_by(|a, b| locate(*a).0 == locate(*b).0).map(of_set).collect();
     let mode = if rng.chance(80) { LockMode::Exclusive } else { LockMode::Unlocked };
     let if_held = if rng.chance(80) { IfHeld::Wait } else { IfHeld::Abort };
     if mode == LockMode::Exclusive && if_held == IfHeld::Wait && keys.len() > 1 && rng.chance(40) {
@@ -51,11 +51,11 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     Ok(if mode == LockMode::Exclusive { keys } else { Vec::new() })
 }
 
-/// Locks the keys one by one, like pipelined statements, after the free ones were locked ahead.
+/// Locks the keys one by one, like pipelined statements, after `lock_ahead` has taken the uncontended locks.
 async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key>, TxnError> {
-    session.txn.lock_ahead(&Vec::from_iter(keys.iter().map(|key| place(*key))), LockMode::Exclusive).await?;
+    session.txn.lock_ahead(&Vec::from_iter(keys.iter().map(|key| locate(*key))), LockMode::Exclusive).await?;
     for key in &keys {
-        let (set, bytes) = place(*key);
+        let (set, bytes) = locate(*key);
         let locked = session.txn.lock_sets(&[(set, vec![bytes])], LockMode::Exclusive, IfHeld::Wait).await?;
         session.record_read(*key, writer_of(locked.values[0][0].as_ref()));
     }
@@ -67,12 +67,12 @@ async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key
 async fn lock_scanned(session: &mut Session, mut view: Option<ReadView>) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());
-    let set = place(*rng.pick(&keys)).0;
-    keys.retain(|key| place(*key).0 == set && !crate::protocol::is_system_key(&place(*key).1) && rng.chance(70));
+    let set = locate(*rng.pick(&keys)).0;
+    keys.retain(|key| locate(*key).0 == set && !crate::protocol::is_system_key(&locate(*key).1) && rng.chance(70));
     if keys.is_empty() {
         return Ok(keys);
     }
-    let bytes: Vec<Bytes> = keys.iter().map(|key| place(*key).1).collect();
+    let bytes: Vec<Bytes> = keys.iter().map(|key| locate(*key).1).collect();
     let batch = [SetReads { set, keys: bytes.clone(), ranges: Vec::new() }];
     let values = session.txn.read_batch(view.as_mut(), &batch).await?.remove(0).values;
     tokio::time::sleep(rng.ms(0, 20)).await;
@@ -98,14 +98,14 @@ async fn read_keys(
     view: Option<&mut ReadView>,
 ) -> Result<Vec<(Key, Value)>, TxnError> {
     let keys = world.rng.sample(&world.keys(), world.rng.within(2, 4));
-    let (mut batch, mut asked) = (Vec::new(), Vec::new());
+    let (mut batch, mut requested) = (Vec::new(), Vec::new());
     for set in shuffled_sets(world) {
-        let own: Vec<Key> = keys.iter().copied().filter(|key| place(*key).0 == set).collect();
-        batch.push(SetReads { set, keys: own.iter().map(|key| place(*key).1).collect(), ranges: Vec::new() });
-        asked.extend(own);
+        let set_keys: Vec<Key> = keys.iter().copied().filter(|key| locate(*key).0 == set).collect();
+        batch.push(SetReads { set, keys: set_keys.iter().map(|key| locate(*key).1).collect(), ranges: Vec::new() });
+        requested.extend(set_keys);
     }
     let values = txn.read_batch(view, &batch).await?.into_iter().flat_map(|results| results.values);
-    Ok(asked.into_iter().zip(values.map(|value| writer_of(value.as_ref()))).collect())
+    Ok(requested.into_iter().zip(values.map(|value| writer_of(value.as_ref()))).collect())
 }
 
 async fn read_ranges(
@@ -115,7 +115,7 @@ async fn read_ranges(
 ) -> Result<Vec<(Key, Value)>, TxnError> {
     let rng = &world.rng;
     let range = |_| {
-        let mut ends = [(); 2].map(|()| place(*rng.pick(&world.keys())).1);
+        let mut ends = [(); 2].map(|()| locate(*rng.pick(&world.keys())).1);
         ends.sort();
         (shuffled_sets(world), ends[0].clone()..next_key(&ends[1]))
     };
@@ -132,7 +132,7 @@ async fn read_ranges(
             world.report_failure(format!("{wanted} rows of {keys:?} were wanted in order, {found:?} came"));
         }
         for key in world.keys() {
-            let bytes = place(key).1;
+            let bytes = locate(key).1;
             let is_reached = found.complete || found.rows.last().is_some_and(|(last, _)| !precedes(last, &bytes));
             if keys.contains(&bytes) && is_reached {
                 seen.push((key, writer_of(found.rows.iter().find(|row| row.0 == bytes).map(|row| &row.1))));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::history::{ClientResult, Key, Record, Value};
-use super::workload::place;
+use super::workload::locate;
 use super::world::{Feature, KEYS_PER_SET, World, writer_of};
 use crate::clock::Timestamp;
 use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError};
@@ -23,7 +23,7 @@ use crate::protocol::{Epoch, EpochSelector, SetId};
 #[derive(Debug, Default)]
 pub(crate) struct EpochHistory {
     /// Each epoch, with the event numbers of its request and its response.
-    made: Vec<(Epoch, u64, u64)>,
+    created: Vec<(Epoch, u64, u64)>,
     held: Vec<Epoch>,
     rows: Vec<(Timestamp, Key, Value)>,
     /// Comparisons of two epochs: their timestamps, a key, and its value at the later epoch if a change was reported.
@@ -50,7 +50,9 @@ pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
             tokio::time::sleep(rng.ms(0, 40)).await;
             cut_power(&world);
         };
-        let (Ok(Some(epoch)), ()) = tokio::join!(biased; make(&world, &coordinator), power_cut) else { continue };
+        let (Ok(Some(epoch)), ()) = tokio::join!(biased; create_epoch(&world, &coordinator), power_cut) else {
+            continue;
+        };
         cut_power(&world);
         if rng.chance(25) {
             let hold = (Duration::from_secs(24 * 3600), rng.chance(70));
@@ -60,7 +62,7 @@ pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
         }
         let (earlier, is_held) = {
             let epoch_history = world.epoch_history.lock();
-            let earlier = rng.pick(&epoch_history.made).0.clone();
+            let earlier = rng.pick(&epoch_history.created).0.clone();
             (earlier.clone(), epoch_history.held.contains(&earlier))
         };
         let since = (earlier.at < epoch.at).then_some(earlier.at);
@@ -71,29 +73,29 @@ pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
     }
 }
 
-/// Records what a power cut would leave, without disturbing the running world.
+/// Records the rows that would survive a power cut now. The running world is not affected.
 fn cut_power(world: &World) {
     let (rolled_back, mut epoch_history) = (super::power_cuts::roll_back_to_epoch(world), world.epoch_history.lock());
-    let given = epoch_history.made.iter().map(|(epoch, ..)| epoch.number).max();
-    if rolled_back.as_ref().map(|(epoch, _)| epoch.number) < given {
-        world.report_failure(format!("a power cut loses epoch {given:?}"));
+    let last_returned = epoch_history.created.iter().map(|(epoch, ..)| epoch.number).max();
+    if rolled_back.as_ref().map(|(epoch, _)| epoch.number) < last_returned {
+        world.report_failure(format!("a power cut loses epoch {last_returned:?}"));
     }
     if let Some((epoch, rows)) = rolled_back {
         epoch_history.rows.extend(rows.into_iter().map(|(key, value)| (epoch.at, key, value)));
     }
 }
 
-async fn make(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>, TxnError> {
-    let (sets, requested) = (sets_of(world), world.event());
+async fn create_epoch(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>, TxnError> {
+    let (sets, requested) = (sets_of(world), world.next_event());
     let marked = coordinator.epoch_statuses(&sets).await?.iter().map(|status| status.last_marked).max().unwrap_or(0);
     let mut reader = coordinator.begin(Options::default());
     if !reader.take_global_snapshot(&sets).await? {
         return Ok(None);
     }
-    let made = coordinator.make_epoch(&reader, &sets, marked).await?;
-    super::trace(|| format!("made: {made:?}"));
-    world.epoch_history.lock().made.extend(made.clone().map(|epoch| (epoch, requested, world.event())));
-    Ok(made)
+    let created = coordinator.make_epoch(&reader, &sets, marked).await?;
+    super::trace(|| format!("created: {created:?}"));
+    world.epoch_history.lock().created.extend(created.clone().map(|epoch| (epoch, requested, world.next_event())));
+    Ok(created)
 }
 
 async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result<(), TxnError> {
@@ -103,7 +105,7 @@ async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result
         world.epoch_history.lock().rows.extend(seen.into_iter().map(|(key, value)| (epoch.at, key, value)));
     }
     for key in world.keys() {
-        let (set, bytes) = place(key);
+        let (set, bytes) = locate(key);
         let value = writer_of(reader.get(set, &[bytes]).await?[0].as_ref());
         world.epoch_history.lock().rows.push((epoch.at, key, value));
     }
@@ -143,7 +145,7 @@ async fn compare(
     epoch: &Epoch,
 ) -> Result<(), TxnError> {
     for keys in world.keys().chunks(KEYS_PER_SET) {
-        let (set, first) = place(keys[0]);
+        let (set, first) = locate(keys[0]);
         let (mut start, end, mut changes) = (Some(first), Bytes::from(vec![b'k', set as u8]), Vec::new());
         while let Some(from) = start {
             let page = coordinator.changes(set, since, epoch.at, (from, end.clone())).await?;
@@ -151,7 +153,7 @@ async fn compare(
             start = page.resume;
         }
         for key in keys {
-            let change = changes.iter().find(|change| change.key == place(*key).1);
+            let change = changes.iter().find(|change| change.key == locate(*key).1);
             let reported = change.map(|change| writer_of((!change.deleted).then_some(&change.value)));
             world.epoch_history.lock().changes.push((since, epoch.at, *key, reported));
         }
@@ -169,8 +171,9 @@ pub(crate) async fn read_retained_epochs(world: &World) -> Result<(), String> {
         let found = retry_until_ok(async || coordinator.find_epochs(set.set, EpochSelector::Newest(2)).await).await?;
         kept.extend(found.into_iter().map(|epoch| (epoch.number, epoch)));
     }
-    let (mut kept, made) = (Vec::from_iter(kept.into_values().rev().take(2)), world.epoch_history.lock().made.clone());
-    if made.iter().any(|(epoch, ..)| kept.first().is_none_or(|newest| newest.number < epoch.number)) {
+    let (mut kept, created) =
+        (Vec::from_iter(kept.into_values().rev().take(2)), world.epoch_history.lock().created.clone());
+    if created.iter().any(|(epoch, ..)| kept.first().is_none_or(|newest| newest.number < epoch.number)) {
         return Err("an epoch that was given out is not found".into());
     }
     kept.extend(world.epoch_history.lock().held.iter().cloned());
@@ -200,14 +203,14 @@ impl EpochHistory {
             let writes = history.iter().filter_map(|record| Some((stamp(record)?, *record.writes.get(&key)?)));
             writes.filter(|(stamp, _)| *stamp <= at.0).max().and_then(|(_, value)| value)
         };
-        for (epoch, requested, given) in &self.made {
-            let mut others = self.made.iter().map(|(other, ..)| other);
+        for (epoch, requested, responded) in &self.created {
+            let mut others = self.created.iter().map(|(other, ..)| other);
             if let Some(other) = others.find(|other| other.number.cmp(&epoch.number) != other.at.cmp(&epoch.at)) {
                 return Err(format!("{epoch:?} and {other:?} disagree about their order"));
             }
             for (record, stamp) in history.iter().filter_map(|record| Some((record, stamp(record)?))) {
                 let is_before = record.result == ClientResult::Committed && record.respond < *requested;
-                if (is_before && stamp > epoch.at.0) || (record.invoke > *given && stamp <= epoch.at.0) {
+                if (is_before && stamp > epoch.at.0) || (record.invoke > *responded && stamp <= epoch.at.0) {
                     return Err(format!("transaction {} lies on the wrong side of {epoch:?}", record.txn));
                 }
             }

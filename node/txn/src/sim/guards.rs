@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering;
 
 use super::history::Key;
 use super::log::SimSet;
-use super::workload::{Session, place};
+use super::workload::{Session, locate};
 use super::world::{Feature, KEYS_PER_SET, World, writer_of};
 use crate::coordinator::{LockParams, LockResult, Options, TxnError};
 use crate::protocol::LockMode;
 
 const PARENT: Key = 1;
 const CHILD: Key = KEYS_PER_SET + 1;
-/// Written by clients that have only read the parent.
+/// The key that `share_parent` writes while it holds a key-share lock on the parent.
 const OTHER: Key = KEYS_PER_SET;
 
 /// Runs one random transaction. No other kind of client may run in the same simulation, since it would write the keys
@@ -39,7 +39,7 @@ async fn pause(session: &Session) {
 }
 
 async fn lock_parent(session: &mut Session, mode: LockMode) -> Result<(), TxnError> {
-    let (set, key) = place(PARENT);
+    let (set, key) = locate(PARENT);
     let params = LockParams { mode, is_explicit: mode == LockMode::KeyShare, ..LockParams::default() };
     if let Some(LockResult::Value(row)) = session.txn.lock(set, &[key], params).await?.pop() {
         session.record_read(PARENT, writer_of(row.as_ref()));
@@ -48,7 +48,7 @@ async fn lock_parent(session: &mut Session, mode: LockMode) -> Result<(), TxnErr
 }
 
 async fn change_parent(session: &mut Session) -> Result<(), TxnError> {
-    let ((parents, parent), (children, child)) = (place(PARENT), place(CHILD));
+    let ((parents, parent), (children, child)) = (locate(PARENT), locate(CHILD));
     // Take the guard first, so that the row's lock belongs to the same lock session.
     session.txn.guard(&[(parents, vec![parent])]).await?;
     lock_parent(session, LockMode::Removal).await?;
@@ -69,7 +69,7 @@ async fn share_parent(session: &mut Session) -> Result<(), TxnError> {
     lock_parent(session, LockMode::KeyShare).await?;
     pause(session).await;
     // Advance the snapshot past changes of the parent, which is not in the read set.
-    session.txn.advance_to_latest(place(OTHER).0).await?;
+    session.txn.advance_to_latest(locate(OTHER).0).await?;
     session.write(OTHER, false).await
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Record {
     pub(crate) reads: BTreeMap<Key, Value>,
     /// Keys that were reported as duplicates (23505).
     pub(crate) exists: BTreeSet<Key>,
-    /// Keys of which a predicate read has shown only that they do not [match](matches_predicate).
+    /// Keys that a predicate read has filtered out. Their values are unknown, but do not [match](matches_predicate).
     pub(crate) non_matching: BTreeSet<Key>,
     pub(crate) writes: BTreeMap<Key, Value>,
 }
@@ -60,34 +60,35 @@ impl Record {
 }
 
 pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
-    let counts = |t: &&Record| {
+    let is_relevant = |t: &&Record| {
         t.result == ClientResult::Committed || (t.result == ClientResult::Unknown && !t.writes.is_empty())
     };
-    let txns: Vec<&Record> = history.iter().filter(counts).collect();
+    let txns: Vec<&Record> = history.iter().filter(is_relevant).collect();
     assert!(txns.len() <= 128, "the search is exponential");
-    let must = (0..txns.len()).filter(|&i| txns[i].result == ClientResult::Committed).fold(0u128, |m, i| m | 1 << i);
+    let required =
+        (0..txns.len()).filter(|&i| txns[i].result == ClientResult::Committed).fold(0u128, |m, i| m | 1 << i);
     let end: Vec<u64> =
         txns.iter().map(|t| if t.result == ClientResult::Committed { t.respond } else { u64::MAX }).collect();
     // A transaction with an unknown outcome is worth ordering only while a committed one that may observe its writes is
     // still unordered. Otherwise the search would try all subsets of the unknown ones, and a lost set leaves dozens.
     let observers = |t: &Record| (0..txns.len()).filter(|&i| txns[i].may_observe(t)).fold(0u128, |m, i| m | 1 << i);
-    let needed_by: Vec<u128> = (0..txns.len()).map(|i| must & (1 << i | observers(txns[i]))).collect();
+    let needed_by: Vec<u128> = (0..txns.len()).map(|i| required & (1 << i | observers(txns[i]))).collect();
     let mut seen = HashSet::new();
     // Depth first with an explicit stack: (done, state).
     let mut stack = vec![(0u128, vec![None; keys])];
     while let Some((done, state)) = stack.pop() {
-        if must & !done == 0 {
+        if required & !done == 0 {
             return true;
         }
         if !seen.insert((done, state.clone())) {
             continue;
         }
-        let left = (0..txns.len()).filter(|i| done & (1 << i) == 0);
-        let bound = left.clone().map(|i| end[i]).min().unwrap_or(u64::MAX);
-        for i in left {
+        let remaining = (0..txns.len()).filter(|i| done & (1 << i) == 0);
+        let earliest_end = remaining.clone().map(|i| end[i]).min().unwrap_or(u64::MAX);
+        for i in remaining {
             let t = txns[i];
             // Another remaining transaction had ended before this one began, and so must go first.
-            let too_early = t.invoke > bound;
+            let too_early = t.invoke > earliest_end;
             if too_early || needed_by[i] & !done == 0 || !t.is_explained_by(&state) {
                 continue;
             }
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_transaction_may_have_happened_or_not_but_not_both() {
+    fn an_unknown_outcome_must_be_the_same_for_all_readers() {
         let unknown = record(1, (0, 5), ClientResult::Unknown, &[], &[(0, Some(1))]);
         let read = |txn, at, v| record(txn, at, ClientResult::Committed, &[(0, v)], &[]);
         assert!(strictly_serializable(&[unknown.clone(), read(2, (6, 7), None)], 1));

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::batches;
 use super::history::{ClientResult, Key, Record, Value};
-use super::workload::{Session, place};
+use super::workload::{Session, locate};
 use super::world::{Feature, KEYS_PER_SET, World, new_record, writer_of};
 use crate::coordinator::{LockParams, LockResult, LockWaitLimit, Options, ReadView, ScanRange, TxnError};
 use crate::protocol::{LockMode, SetId};
@@ -79,7 +79,7 @@ async fn read_committed(session: &mut Session) -> Result<(), TxnError> {
                 session.read_batch().await?;
             }
             4 => {
-                session.txn.advance_to_latest(place(key).0).await?;
+                session.txn.advance_to_latest(locate(key).0).await?;
                 session.read(key).await?;
             }
             5..=7 if world.has(Feature::Batches) => {
@@ -89,7 +89,7 @@ async fn read_committed(session: &mut Session) -> Result<(), TxnError> {
                     }
                 }
             }
-            _ => drop(change(session, key, None).await?),
+            _ => drop(lock_and_write(session, key, None).await?),
         }
         tokio::time::sleep(rng.ms(0, 20)).await;
     }
@@ -109,7 +109,7 @@ async fn repeatable_read(
         let key = *world.rng.pick(&world.keys());
         if world.rng.chance(40) {
             recorder.statement(session).await?;
-        } else if let Some(value) = change(session, key, Some(&recorder.view)).await? {
+        } else if let Some(value) = lock_and_write(session, key, Some(&recorder.view)).await? {
             locked.insert(key, value);
         }
     }
@@ -118,8 +118,12 @@ async fn repeatable_read(
 
 /// Locks a key in a random mode, and usually writes it. Returns the locked value if another transaction wrote it.
 /// Returns `None` for a deleted row, because the deletion may be garbage-collected.
-async fn change(session: &mut Session, key: Key, read_view: Option<&ReadView>) -> Result<Option<Value>, TxnError> {
-    let (rng, (set, bytes)) = (Arc::clone(&session.world.rng), place(key));
+async fn lock_and_write(
+    session: &mut Session,
+    key: Key,
+    read_view: Option<&ReadView>,
+) -> Result<Option<Value>, TxnError> {
+    let (rng, (set, bytes)) = (Arc::clone(&session.world.rng), locate(key));
     let mode =
         *rng.pick(&[LockMode::Shared, LockMode::Unlocked, LockMode::Exclusive, LockMode::Removal, LockMode::Move]);
     let params = LockParams {
@@ -129,7 +133,7 @@ async fn change(session: &mut Session, key: Key, read_view: Option<&ReadView>) -
         ..LockParams::default()
     };
     let Some(LockResult::Value(value)) = session.txn.lock(set, &[bytes], params).await?.pop() else { return Ok(None) };
-    let (value, is_own) = (writer_of(value.as_ref()), own(session, key).is_some());
+    let (value, is_own) = (writer_of(value.as_ref()), own_write(session, key).is_some());
     session.record_read(key, value);
     if mode.is_exclusive() && rng.chance(80) {
         session.write(key, false).await?;
@@ -137,13 +141,13 @@ async fn change(session: &mut Session, key: Key, read_view: Option<&ReadView>) -
     Ok((!is_own && value.is_some()).then_some(value))
 }
 
-fn own(session: &Session, key: Key) -> Option<Value> {
+fn own_write(session: &Session, key: Key) -> Option<Value> {
     session.writes.iter().rfind(|(written, _)| *written == key).map(|(_, value)| *value)
 }
 
 impl ViewRecorder {
     fn new(session: &mut Session) -> ViewRecorder {
-        ViewRecorder { view: session.txn.read_view(), invoke: session.world.event(), reads: BTreeMap::new() }
+        ViewRecorder { view: session.txn.read_view(), invoke: session.world.next_event(), reads: BTreeMap::new() }
     }
 
     async fn take_global_snapshot(&mut self, world: &World) -> Result<bool, TxnError> {
@@ -159,11 +163,11 @@ impl ViewRecorder {
                 seen.extend(batches::read(&world, &mut session.txn, Some(&mut self.view)).await?);
                 continue;
             }
-            let (set, bytes) = place(key);
+            let (set, bytes) = locate(key);
             let value = if world.rng.chance(70) {
                 session.txn.get_in(&mut self.view, set, &[bytes]).await?.remove(0)
             } else {
-                let (start, end) = (place(key - key % KEYS_PER_SET).1, Bytes::from(vec![b'k', set as u8]));
+                let (start, end) = (locate(key - key % KEYS_PER_SET).1, Bytes::from(vec![b'k', set as u8]));
                 let range = ScanRange {
                     start,
                     end,
@@ -180,7 +184,7 @@ impl ViewRecorder {
         }
         self.view.validate().await?;
         for (key, value) in seen {
-            match own(session, key) {
+            match own_write(session, key) {
                 None => self.record_read(&world, key, value),
                 // Staged writes may be lost if the gateway was silent for long. The transaction then must not commit.
                 Some(_) => session.record_read(key, value),
@@ -200,7 +204,7 @@ impl ViewRecorder {
             let mut history = world.history.lock();
             let begun = new_record(history.len() as u32 + 1, self.invoke);
             history.push(Record {
-                respond: world.event(),
+                respond: world.next_event(),
                 result: ClientResult::Committed,
                 reads: self.reads,
                 ..begun

@@ -42,7 +42,6 @@ struct SetState {
     rejects_proposals: bool,
 }
 
-/// A process of a replica.
 #[derive(Clone)]
 pub(crate) struct Process {
     pub(crate) element: Arc<ReplicaSet>,
@@ -61,18 +60,17 @@ impl Process {
     }
 }
 
-/// A replica.
 struct SimReplica {
     running: Option<Process>,
-    /// The number of its current process. Calls from earlier processes have no effect.
+    /// The number of the replica's current process. Calls from earlier processes have no effect.
     process: usize,
     /// The store had the entries up to this index when the process started, so their replies are not compared.
     applied_at_start: usize,
-    /// The number of log entries that were passed to it.
+    /// The number of log entries that were passed to the replica.
     applied: usize,
-    /// The term in which it acts as the leader, even if it is deposed.
+    /// The term in which the replica acts as the leader, even if it is deposed.
     leads: Option<Term>,
-    /// Proposals that will never be applied. They fail when it steps down.
+    /// Proposals that will never be applied. They fail when the replica steps down.
     lost_proposals: Vec<ProposalSender>,
 }
 
@@ -130,7 +128,7 @@ impl SimSet {
 
     /// The log as one replica might have it: without the last `behind` committed entries, or with `ahead` of the
     /// commands in flight.
-    pub(crate) fn copy(&self, behind: usize, ahead: usize) -> Vec<AppliedEntry> {
+    pub(crate) fn log_copy(&self, behind: usize, ahead: usize) -> Vec<AppliedEntry> {
         let state = self.state.lock();
         let mut log = state.log[..state.log.len().saturating_sub(behind)].to_vec();
         for (command, _) in state.in_flight.iter().take(if behind == 0 { ahead } else { 0 }) {
@@ -145,7 +143,7 @@ impl SimSet {
         (state.term, state.log) = (log.last().map_or(0, |entry| entry.term), log);
     }
 
-    /// The protocol violations that its running elements have observed.
+    /// The protocol violations that the running elements have observed.
     pub(crate) fn violations(&self) -> u64 {
         let running: Vec<_> = self.state.lock().replicas.iter().filter_map(|replica| replica.running.clone()).collect();
         running.iter().map(|process| process.element.violations()).sum()
@@ -209,9 +207,9 @@ impl SimSet {
         pairs.flat_map(|(entry, replies)| entry.commands.iter().cloned().zip(replies.iter().cloned())).collect()
     }
 
-    /// Commits the first `commands` proposals as one entry, which the leader applies. With `lost`, the replies are
+    /// Commits the first `commands` proposals as one entry, which the leader applies. With `loses_replies`, the replies are
     /// dropped.
-    pub(crate) fn commit(&self, commands: usize, lost: bool) {
+    pub(crate) fn commit(&self, commands: usize, loses_replies: bool) {
         let (leader, senders) = {
             let mut state = self.state.lock();
             if state.stalled || state.in_flight.is_empty() {
@@ -225,7 +223,7 @@ impl SimSet {
         };
         let replies = self.catch_up(leader, usize::MAX).pop().expect("the entry just appended was applied");
         for (sender, reply) in senders.into_iter().zip(replies) {
-            if lost {
+            if loses_replies {
                 drop(sender);
             } else {
                 sender.applied(reply);
@@ -233,14 +231,14 @@ impl SimSet {
         }
     }
 
-    /// Lets a replica apply up to `most` entries.
-    pub(crate) fn catch_up(&self, replica: usize, most: usize) -> Vec<Vec<Bytes>> {
+    /// Lets a replica apply up to `limit` entries.
+    pub(crate) fn catch_up(&self, replica: usize, limit: usize) -> Vec<Vec<Bytes>> {
         let mut replies = Vec::new();
-        for _ in 0..most {
+        for _ in 0..limit {
             let (element, entry) = {
                 let mut state = self.state.lock();
-                let at = state.replicas[replica].applied;
-                let Some(entry) = state.log.get(at).cloned() else { break };
+                let applied_count = state.replicas[replica].applied;
+                let Some(entry) = state.log.get(applied_count).cloned() else { break };
                 state.replicas[replica].applied += 1;
                 let running = state.replicas[replica].running.as_ref().expect("elements are started");
                 (Arc::clone(&running.element), entry)
@@ -356,12 +354,12 @@ impl ReplicaLog for SimReplicaLog {
         let (sender, proposal) = Proposal::channel();
         let Some(set) = self.set.upgrade() else { return proposal };
         let mut state = set.state.lock();
-        let (leader, term, refuses) = (state.leader, state.term, state.rejects_proposals);
+        let (leader, term, rejects) = (state.leader, state.term, state.rejects_proposals);
         let replica = &mut state.replicas[self.replica];
         if replica.process != self.process {
             return proposal;
         }
-        if refuses {
+        if rejects {
             sender.rejected();
             return proposal;
         }
@@ -374,8 +372,8 @@ impl ReplicaLog for SimReplicaLog {
     }
 
     /// Also true for a deposed leader that has not stepped down.
-    fn is_confirmed_by(&self, term: Term, Voucher { voter, leader, term: vouched }: Voucher) -> bool {
-        self.term() == Some(term) && (leader, vouched) == (self.replica as u64, term) && voter != leader
+    fn is_confirmed_by(&self, term: Term, Voucher { voter, leader, term: voted_term }: Voucher) -> bool {
+        self.term() == Some(term) && (leader, voted_term) == (self.replica as u64, term) && voter != leader
     }
 
     async fn check_quorum(&self, term: Term) -> bool {

@@ -34,7 +34,6 @@ mod world;
 
 use world::{Feature, SimFaults, World};
 
-/// Whether to print a trace.
 static TRACE: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
 /// Prints one line of the trace, if a single seed or script runs.
@@ -62,21 +61,21 @@ fn run(seed: u64, faults: &SimFaults, features: Option<&[Feature]>) -> Result<[u
     })
 }
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
 }
 
 #[test]
 fn random_grids_are_strictly_serializable() {
-    if let Some(seed) = number("QUORATE_SEED") {
+    if let Some(seed) = env_number("QUORATE_SEED") {
         TRACE.store(true, std::sync::atomic::Ordering::Relaxed);
         let result = run(seed, &SimFaults::default(), None);
         assert!(result.is_ok(), "seed {seed}: {}\n{}", result.clone().unwrap_err().0, result.unwrap_err().1);
         return;
     }
-    let first = number("QUORATE_FIRST").unwrap_or(1);
+    let first = env_number("QUORATE_FIRST").unwrap_or(1);
     let mut sum = [0; 3];
-    for seed in first..first + number("QUORATE_RUNS").unwrap_or(500) {
+    for seed in first..first + env_number("QUORATE_RUNS").unwrap_or(500) {
         match run(seed, &SimFaults::default(), None) {
             Ok(tally) => sum.iter_mut().zip(tally).for_each(|(sum, n)| *sum += n),
             Err((why, report)) => panic!("QUORATE_SEED={seed}: {why}\n{report}"),
@@ -95,7 +94,7 @@ fn a_lock_from_a_deposed_leader_is_requested_again() {
 
 /// In this run no leader lasts long enough to resolve a transaction in doubt, until the faults are turned off.
 #[test]
-fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
+fn a_wait_for_a_transaction_in_doubt_ends_under_a_stable_leader() {
     runtime().block_on(async {
         let world = World::new(12265, SimFaults::default(), None);
         assert_eq!(world.run().await, Ok(()), "{}", world.failure_report());

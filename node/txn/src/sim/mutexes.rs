@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::history::Key;
-use super::workload::{Session, place};
+use super::workload::{Session, locate};
 use super::world::{Feature, KEYS_PER_SET, World, writer_of};
 use crate::coordinator::{LockParams, LockResult, Options, TxnError};
 use crate::protocol::LockMode;
@@ -29,7 +29,7 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
 
 /// Locks the mutex row. Returns `false` if the row was skipped, as with SKIP LOCKED.
 async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
-    let ((set, key), skip_locked) = (place(MUTEX), session.world.rng.chance(15));
+    let ((set, key), skip_locked) = (locate(MUTEX), session.world.rng.chance(15));
     let locked = session
         .txn
         .lock(set, &[key], LockParams { mode, skip_locked, is_explicit: true, ..LockParams::default() })
@@ -39,7 +39,7 @@ async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
 
 /// Reads like a READ COMMITTED statement, and then pauses.
 async fn read_in_view(session: &mut Session, key: Key) -> Result<(), TxnError> {
-    let ((set, bytes), mut view) = (place(key), session.txn.read_view());
+    let ((set, bytes), mut view) = (locate(key), session.txn.read_view());
     let rows = session.txn.get_in(&mut view, set, &[bytes]).await?;
     view.validate().await?;
     session.record_read(key, writer_of(rows[0].as_ref()));
@@ -62,7 +62,7 @@ async fn read(session: &mut Session) -> Result<(), TxnError> {
     let is_held = match *session.world.rng.pick(&modes) {
         Some(mode) => lock(session, mode).await?,
         None => {
-            let (set, key) = place(MUTEX);
+            let (set, key) = locate(MUTEX);
             // Like the range of a table lock, this range begins before the first row's key.
             session.txn.lock_range_explicitly(set, key.slice(..2), crate::protocol::next_key(&key)).await?;
             true

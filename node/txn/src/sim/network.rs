@@ -51,8 +51,7 @@ pub(crate) struct Network {
 /// The faults that a script has requested.
 #[derive(Debug, Default)]
 struct ScriptedFaults {
-    /// A script is running, so there are no random delays.
-    directed: bool,
+    skips_random_delays: bool,
     rules: Vec<Rule>,
     /// Sets whose messages go to the deposed leader.
     to_deposed: BTreeSet<SetId>,
@@ -120,12 +119,11 @@ impl Network {
         percent > 0 && !self.healed.load(Ordering::Relaxed) && self.rng.chance(percent)
     }
 
-    /// Turns random delays off.
-    pub(crate) fn directed(&self) {
-        self.scripted.lock().directed = true;
+    pub(crate) fn disable_random_delays(&self) {
+        self.scripted.lock().skips_random_delays = true;
     }
 
-    pub(crate) fn rule(&self, rule: Rule) {
+    pub(crate) fn add_rule(&self, rule: Rule) {
         self.scripted.lock().rules.push(rule);
     }
 
@@ -141,7 +139,7 @@ impl Network {
         });
     }
 
-    pub(crate) fn to_deposed(&self, set: SetId, on: bool) {
+    pub(crate) fn route_to_deposed(&self, set: SetId, on: bool) {
         let mut scripted = self.scripted.lock();
         if on {
             scripted.to_deposed.insert(set);
@@ -161,23 +159,23 @@ impl Network {
     /// The scripted fault for a message. A loss happens only once.
     fn scripted_fault(&self, set: SetId, operation: &Operation) -> Option<MessageFault> {
         let mut scripted = self.scripted.lock();
-        let at = scripted.rules.iter().position(|rule| rule.set == set && rule.kind == kind(operation))?;
-        match scripted.rules[at].fault.clone() {
+        let index = scripted.rules.iter().position(|rule| rule.set == set && rule.kind == kind(operation))?;
+        match scripted.rules[index].fault.clone() {
             held @ MessageFault::Held(_) => Some(held),
             lost => {
-                scripted.rules.remove(at);
+                scripted.rules.remove(index);
                 Some(lost)
             }
         }
     }
 
     async fn delay(&self) {
-        if self.scripted.lock().directed {
+        if self.scripted.lock().skips_random_delays {
             return;
         }
         let slow = self.injects_fault(self.faults.slow);
-        let most = if slow { self.faults.slow_ms } else { 2 };
-        tokio::time::sleep(self.rng.ms(0, most)).await;
+        let max_ms = if slow { self.faults.slow_ms } else { 2 };
+        tokio::time::sleep(self.rng.ms(0, max_ms)).await;
     }
 
     /// The replica that receives a message for the leader.
@@ -238,13 +236,13 @@ fn may_be_duplicated(operation: &Operation) -> bool {
 /// The network as one instance uses it.
 pub(crate) struct SimRouter {
     pub(crate) network: Arc<Network>,
-    /// The replica of every set that this instance's gateway reads at.
+    /// The index of the replica, in every set, at which this instance's gateway reads.
     pub(crate) local_replica: Option<usize>,
     /// An injected fault: a follower serves reads before it has applied the leader's log index.
-    pub(crate) ignore_index: bool,
+    pub(crate) skip_index_wait: bool,
     pub(crate) false_leases: bool,
     /// An injected fault: each request carries the vote that was read for the previous one.
-    pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
+    pub(crate) stale_votes: Option<Mutex<BTreeMap<SetId, Voucher>>>,
     /// The number of set replacements that this router knows from the start, and the delay before it learns of later
     /// ones.
     pub(crate) replacement_lag: (usize, Duration),
@@ -255,14 +253,14 @@ pub(crate) struct SimRouter {
 impl SimRouter {
     /// A router for an instance without replicas.
     pub(crate) fn new(network: &Arc<Network>) -> SimRouter {
-        let late = [0, 400, 30, 3000, 5][network.router_count.fetch_add(1, Ordering::Relaxed) % 5];
-        let replacement_lag = (network.set_replacements.lock().len(), Duration::from_millis(late));
+        let lag = [0, 400, 30, 3000, 5][network.router_count.fetch_add(1, Ordering::Relaxed) % 5];
+        let replacement_lag = (network.set_replacements.lock().len(), Duration::from_millis(lag));
         SimRouter {
             network: Arc::clone(network),
             local_replica: None,
-            ignore_index: false,
+            skip_index_wait: false,
             false_leases: false,
-            early_vouchers: None,
+            stale_votes: None,
             replacement_lag,
             delays_outcomes: false,
         }
@@ -274,7 +272,7 @@ impl SetRouter for SimRouter {
     fn voucher(&self, id: SetId) -> Option<Voucher> {
         let set = self.network.set(id)?;
         let now = set.voucher(self.local_replica? % set.replicas());
-        self.early_vouchers.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
+        self.stale_votes.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
     }
 
     fn leader_instance(&self, _: SetId) -> Option<u32> {
@@ -310,24 +308,24 @@ impl SetRouter for SimRouter {
             tokio::time::sleep(net.rng.ms(1, 200)).await;
             return Err(CallError::Lost(set));
         }
-        let again = (may_be_duplicated(&request.operation) && net.injects_fault(net.faults.duplicated))
+        let duplicate = (may_be_duplicated(&request.operation) && net.injects_fault(net.faults.duplicated))
             .then(|| request.clone());
         // The request is executed even if the caller stops waiting.
-        let first = Arc::clone(net);
+        let network = Arc::clone(net);
         let held = if let Some(MessageFault::Held(gate)) = &fault { Some(Arc::clone(gate)) } else { None };
         let executed = tokio::spawn(async move {
             if let Some(gate) = held {
                 // Closing the semaphore releases the message. It is then delivered even if its sender has died.
                 let _ = gate.acquire().await;
             }
-            let response = Arc::clone(&first).execute(set, request).await;
+            let response = Arc::clone(&network).execute(set, request).await;
             // After `NotLeader`, no copy of a request may be executed. `SetRouter::call` guarantees that.
             let refused = matches!(&response, Some(Response { result: Err(Failure::NotLeader { .. }), .. }));
-            if let (Some(again), false) = (again, refused) {
+            if let (Some(duplicate), false) = (duplicate, refused) {
                 tokio::spawn(async move {
-                    let most = if first.rng.chance(50) { 30 } else { 1500 };
-                    tokio::time::sleep(first.rng.ms(0, most)).await;
-                    first.execute(set, again).await;
+                    let max_ms = if network.rng.chance(50) { 30 } else { 1500 };
+                    tokio::time::sleep(network.rng.ms(0, max_ms)).await;
+                    network.execute(set, duplicate).await;
                 });
             }
             response
@@ -345,8 +343,9 @@ impl SetRouter for SimRouter {
     }
 
     fn set_replacements(&self) -> Vec<SetReplacement> {
-        let ((first, late), all) = (self.replacement_lag, self.network.set_replacements.lock());
-        let known = all.iter().enumerate().take_while(|(number, (at, _))| *number < first || at.elapsed() >= late);
+        let ((known_at_start, lag), all) = (self.replacement_lag, self.network.set_replacements.lock());
+        let known =
+            all.iter().enumerate().take_while(|(number, (at, _))| *number < known_at_start || at.elapsed() >= lag);
         known.map(|(_, (_, ended))| *ended).collect()
     }
 
@@ -354,13 +353,13 @@ impl SetRouter for SimRouter {
         let set = self.network.set(set)?;
         let process = set.process(self.local_replica? % set.replicas());
         let committed = if self.false_leases { 0 } else { set.committed() };
-        Some(Arc::new(SimLocalElement { process, ignore_index: self.ignore_index, committed }))
+        Some(Arc::new(SimLocalElement { process, skip_index_wait: self.skip_index_wait, committed }))
     }
 }
 
 struct SimLocalElement {
     process: Process,
-    ignore_index: bool,
+    skip_index_wait: bool,
     /// The commit index that a lease would guarantee.
     committed: LogIndex,
 }
@@ -368,7 +367,7 @@ struct SimLocalElement {
 #[async_trait]
 impl LocalReads for SimLocalElement {
     fn applied(&self) -> LogIndex {
-        if self.ignore_index { LogIndex::MAX } else { LocalReads::applied(&*self.process.element) }
+        if self.skip_index_wait { LogIndex::MAX } else { LocalReads::applied(&*self.process.element) }
     }
 
     fn newest_snapshot(&self) -> (Timestamp, LogIndex) {

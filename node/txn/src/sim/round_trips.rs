@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, SimRouter};
 use super::script::{REPLICAS, drive};
-use super::world::{Disk, Offset, SimFaults, SimTime};
+use super::world::{Disk, SimClock, SimFaults, SimTime};
 use crate::clock::Clock;
 use crate::coordinator::{
     Config, Coordinator, IfHeld, KeyCheck, Options, ReadView, ScanRange, SetReads, Transaction, TxnError,
@@ -31,13 +31,12 @@ const ROUND_TRIP: Duration = Duration::from_millis(40);
 struct MeteredRouter {
     router: SimRouter,
     messages: AtomicUsize,
-    /// The requests that ask for a leadership check.
-    checks: AtomicUsize,
+    quorum_checks: AtomicUsize,
 }
 
 impl MeteredRouter {
-    async fn delayed<T>(&self, counts: bool, call: impl Future<Output = T>) -> T {
-        self.messages.fetch_add(counts.into(), Ordering::Relaxed);
+    async fn delayed<T>(&self, is_counted: bool, call: impl Future<Output = T>) -> T {
+        self.messages.fetch_add(is_counted.into(), Ordering::Relaxed);
         sleep(ROUND_TRIP / 2).await;
         let response = call.await;
         sleep(ROUND_TRIP / 2).await;
@@ -49,7 +48,7 @@ impl MeteredRouter {
 impl SetRouter for MeteredRouter {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let is_background = matches!(request.operation, Operation::Heartbeat | Operation::Resolve { .. });
-        self.checks.fetch_add(request.operation.needs_quorum_check().into(), Ordering::Relaxed);
+        self.quorum_checks.fetch_add(request.operation.needs_quorum_check().into(), Ordering::Relaxed);
         self.delayed(!is_background, self.router.call(set, request)).await
     }
 
@@ -88,17 +87,19 @@ impl Grid {
         let (rng, time) = (Arc::new(Rng::new(1)), SimTime::now());
         let all: Vec<_> = (1..=sets).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), false)).collect();
         let network = Network::new(rng, NetworkFaults { clocks: true, ..NetworkFaults::default() }, &all);
-        network.directed();
+        network.disable_random_delays();
+        let options = SimFaults::default().element_options();
         for set in &all {
             for replica in 0..REPLICAS {
-                Disk::new(Offset::new(&time, 0)).start(set, replica, &network, &SimFaults::default().element_options());
+                Disk::new(SimClock::new(&time, 0)).start(set, replica, &network, &options);
             }
             set.change_leader(0, 0);
             tokio::spawn(drive(Arc::clone(set), Arc::new(AtomicBool::new(true))));
         }
         let router = SimRouter { local_replica, ..SimRouter::new(&network) };
-        let network = Arc::new(MeteredRouter { router, messages: AtomicUsize::new(0), checks: AtomicUsize::new(0) });
-        let clock = Arc::new(Clock::new(Arc::new(Offset::new(&time, 0))));
+        let network =
+            Arc::new(MeteredRouter { router, messages: AtomicUsize::new(0), quorum_checks: AtomicUsize::new(0) });
+        let clock = Arc::new(Clock::new(Arc::new(SimClock::new(&time, 0))));
         let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, network.clone(), clock, Config::default());
         sleep(ROUND_TRIP).await;
         Grid { sets: (1..=sets).collect(), network, coordinator, batches }
@@ -163,7 +164,7 @@ async fn write(txn: &mut Transaction, sets: &[SetId]) -> Result<(), TxnError> {
 }
 
 #[test]
-fn statements_by_key() {
+fn statements_by_key_take_few_round_trips() {
     super::runtime().block_on(async {
         let grid = Grid::start(3, true).await;
         assert_eq!(grid.cost(async |txn| txn.get(1, &[key()]).await.map(drop)).await, (1, 1), "read");
@@ -242,7 +243,7 @@ fn a_gateway_without_an_element_has_leadership_checked_once_for_each_view() {
             }
             Ok(())
         });
-        assert_eq!((two_index_reads.await, grid.network.checks.load(Ordering::Relaxed)), ((4, 4), 2));
+        assert_eq!((two_index_reads.await, grid.network.quorum_checks.load(Ordering::Relaxed)), ((4, 4), 2));
     });
 }
 
@@ -346,7 +347,7 @@ fn lock_ahead_releases_rows_after_a_miss_and_keeps_earlier_locks() {
 
 /// The cost of a transaction that stays in one or two sets must not grow with the grid.
 #[test]
-fn requests_with_3_12_and_48_sets() {
+fn only_grid_wide_reads_cost_more_with_more_sets() {
     let costs = [3, 12, 48].map(|sets| {
         super::runtime().block_on(async {
             let grid = Grid::start(sets, true).await;

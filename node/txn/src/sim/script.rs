@@ -1,7 +1,7 @@
 //! Scripted schedules, as golden scripts in `scripts/`. There are two sets, A and B, with three replicas each, and
 //! gateways 1 and 2. Nothing is random, so a script determines the order of all events.
 //!
-//! In the commands, `T` is any transaction's name, keys are `A1`, `B2` and so on, and a seat is a replica's number.
+//! In the commands, `T` is any transaction's name, keys are `A1`, `B2` and so on, and SEAT is a replica's number.
 //!
 //! ```text
 //! T: begin [gateway=2] [locks|queues|weak]
@@ -28,7 +28,7 @@
 //! lose A commit request|answer  lose the next request of a kind, or its response
 //! repeat                        deliver the last commit or prepare again
 //! log A stop|go                 stop or resume committing entries
-//! majority A lost|back          the same, and quorum checks fail meanwhile
+//! majority A lost|back          like `log`, and quorum checks fail meanwhile
 //! leader A to=SEAT keep=N       change the leader, keeping N proposals; the old leader does not notice
 //! transfer A to=SEAT            transfer leadership, which passes the locks on after `upgrade`
 //! deposed A on|off              send the messages for A to its deposed leader
@@ -36,7 +36,7 @@
 //! flush A seat=SEAT             flush a replica's store
 //! restart A seat=SEAT           restart a follower, which loses its unflushed state
 //! upgrade A                     raise the feature level at the leader's next tick
-//! beside SEAT                   let gateways that start from now on read at these replicas
+//! beside SEAT                   gateways that start later read at this replica of each set
 //! crash N                       kill and restart gateway N
 //! pass ms=N                     advance time
 //! prepared                      print the numbers of prepared, staging and locking transactions
@@ -60,8 +60,8 @@ use tokio::task::JoinHandle;
 
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, Rule, SimRouter};
-use super::step::{Step, StepResult, number_of};
-use super::world::{Disk, Offset, SimFaults, SimTime};
+use super::step::{Step, StepResult, parse_set};
+use super::world::{Disk, SimClock, SimFaults, SimTime};
 use crate::clock::{Clock, Timestamp};
 use crate::coordinator::{Config, Coordinator, Options, Transaction};
 use crate::element;
@@ -70,9 +70,8 @@ use crate::rng::Rng;
 
 pub(super) const REPLICAS: usize = 3;
 
-type Running = JoinHandle<StepResult>;
+type RunningStep = JoinHandle<StepResult>;
 
-/// A client's transaction at a gateway.
 struct Session {
     gateway: usize,
     state: SessionState,
@@ -80,7 +79,7 @@ struct Session {
 
 enum SessionState {
     Idle(Box<Transaction>),
-    Step(Running),
+    Step(RunningStep),
 }
 
 /// The sets and gateways that a script controls.
@@ -112,11 +111,11 @@ impl Script {
         let sets: Vec<_> =
             (1..=2).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), faults.false_quorum_checks)).collect();
         let network = Network::new(rng, NetworkFaults::default(), &sets);
-        network.directed();
+        network.disable_random_delays();
         let options = element::Options { freeze_max: Duration::from_secs(2), ..faults.element_options() };
         let mut replica_disks = Vec::new();
         for set in &sets {
-            let disks: Vec<Disk> = (0..REPLICAS).map(|_| Disk::new(Offset::new(&time, 0))).collect();
+            let disks: Vec<Disk> = (0..REPLICAS).map(|_| Disk::new(SimClock::new(&time, 0))).collect();
             for (replica, disk) in disks.iter().enumerate() {
                 disk.start(set, replica, &network, &options);
             }
@@ -163,7 +162,7 @@ impl Script {
         let _guard = self.runtime.enter();
         let mut router = SimRouter::new(&self.network);
         router.local_replica = self.local_replica;
-        let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, 0))));
+        let clock = Arc::new(Clock::new(Arc::new(SimClock::new(&self.time, 0))));
         let gateway = GatewayId::new(number, incarnation);
         let coordinator = Coordinator::new(gateway, 1, Arc::new(router), clock, self.config.clone());
         coordinator.register_sets(&[1, 2]);
@@ -171,7 +170,7 @@ impl Script {
     }
 
     fn set(&self, name: &str) -> Result<&Arc<SimSet>, Box<dyn Error>> {
-        self.sets.get(number_of(name)? as usize - 1).ok_or_else(|| format!("no set {name}").into())
+        self.sets.get(parse_set(name)? as usize - 1).ok_or_else(|| format!("no set {name}").into())
     }
 
     fn transaction(&mut self, name: &str, command: &Command) -> Result<String, Box<dyn Error>> {
@@ -233,7 +232,7 @@ impl Script {
         &mut self,
         name: &str,
         gateway: usize,
-        mut running: Running,
+        mut running: RunningStep,
         ms: u64,
     ) -> Result<String, Box<dyn Error>> {
         let response =
@@ -263,24 +262,24 @@ impl Script {
         let mut next = || args.next_pos().map(|arg| arg.value.clone()).ok_or("an argument is missing");
         match command.name.as_str() {
             "ahead" => {
-                let set = number_of(&next()?)? as usize - 1;
+                let set = parse_set(&next()?)? as usize - 1;
                 let only: Option<usize> = args.lookup_parse("seat")?;
                 let disks = self.disks[set].iter().enumerate();
                 let chosen = disks.filter(|(replica, _)| only.is_none_or(|only| only == *replica));
-                chosen.for_each(|(_, disk)| disk.offset.set(100_000));
+                chosen.for_each(|(_, disk)| disk.clock.set_offset(100_000));
             }
-            "hold" => self.network.rule(Rule::hold(number_of(&next()?)?, &next()?)),
-            "release" => self.network.release(number_of(&next()?)?),
+            "hold" => self.network.add_rule(Rule::hold(parse_set(&next()?)?, &next()?)),
+            "release" => self.network.release(parse_set(&next()?)?),
             "lose" => {
-                let (set, kind, what) = (number_of(&next()?)?, next()?, next()?);
-                self.network.rule(Rule::lose(set, &kind, what == "answer"));
+                let (set, kind, what) = (parse_set(&next()?)?, next()?, next()?);
+                self.network.add_rule(Rule::lose(set, &kind, what == "answer"));
             }
             "repeat" => {
                 let network = Arc::clone(&self.network);
                 self.runtime.block_on(async { network.redeliver_last().await });
             }
             "log" => {
-                let set = number_of(&next()?)? as usize - 1;
+                let set = parse_set(&next()?)? as usize - 1;
                 self.is_committing[set].store(next()? == "go", Ordering::Relaxed);
             }
             "leader" => {
@@ -301,8 +300,8 @@ impl Script {
                 set.step_down(from);
             }
             "deposed" => {
-                let set = number_of(&next()?)?;
-                self.network.to_deposed(set, next()? == "on");
+                let set = parse_set(&next()?)?;
+                self.network.route_to_deposed(set, next()? == "on");
             }
             "step-down" => {
                 let set = Arc::clone(self.set(&next()?)?);
@@ -310,16 +309,16 @@ impl Script {
                 set.deposed().into_iter().for_each(|replica| set.step_down(replica));
             }
             "crash" => {
-                let at: usize = next()?.parse()?;
-                let incarnation = self.gateways[at - 1].0 + 1;
-                let fresh = (incarnation, self.coordinator(at as u32, incarnation));
-                let (_, old) = std::mem::replace(&mut self.gateways[at - 1], fresh);
+                let number: usize = next()?.parse()?;
+                let incarnation = self.gateways[number - 1].0 + 1;
+                let fresh = (incarnation, self.coordinator(number as u32, incarnation));
+                let (_, old) = std::mem::replace(&mut self.gateways[number - 1], fresh);
                 old.crash();
                 self.sessions.retain(|_, session| {
-                    if let (true, SessionState::Step(running)) = (session.gateway == at, &session.state) {
+                    if let (true, SessionState::Step(running)) = (session.gateway == number, &session.state) {
                         running.abort();
                     }
-                    session.gateway != at
+                    session.gateway != number
                 });
             }
             "beside" => self.local_replica = Some(next()?.parse()?),
@@ -343,7 +342,7 @@ impl Script {
                 self.advance_time(ms);
             }
             "ask" => {
-                let (set, name) = (number_of(&next()?)?, next()?);
+                let (set, name) = (parse_set(&next()?)?, next()?);
                 let txn = *self.ids.get(&name).ok_or("its id is not known")?;
                 let gateway = &self.gateways[1].1;
                 let status = self.runtime.block_on(gateway.inquire(set, txn, false))?;
@@ -454,7 +453,7 @@ fn path(script: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn directed_schedules() {
+fn scripts_match_their_expected_output() {
     let mut paths: Vec<_> = std::fs::read_dir(path(""))
         .expect("scripts are part of the source")
         .map(|entry| entry.expect("a readable directory").path())
@@ -484,52 +483,52 @@ fn script_output_changes_when_its_rule_is_disabled() {
         set(&mut faults.coordinator);
         faults
     };
-    let without = [
-        ("rule01_safe_time", element(|b| b.unsafe_snapshots = true)),
-        ("rule02_outcome_clock", element(|b| b.skip_outcome_clock = true)),
-        ("rule03_uncertain", element(|b| b.ignore_uncertainty = true)),
-        ("rule03_uncertain", coordinator(|b| b.advance_unvalidated = true)),
-        ("rule04_horizon", element(|b| b.ignore_horizon = true)),
-        ("rule05_foreign_snapshot", element(|b| b.ignore_foreign_snapshots = true)),
-        ("rule05_unsettled", element(|b| b.ignore_in_flight_writes = true)),
-        ("unavailable", coordinator(|b| b.unknown_as_failed = true)),
+    let cases = [
+        ("rule01_safe_time", element(|f| f.unsafe_snapshots = true)),
+        ("rule02_outcome_clock", element(|f| f.skip_outcome_clock = true)),
+        ("rule03_uncertain", element(|f| f.ignore_uncertainty = true)),
+        ("rule03_uncertain", coordinator(|f| f.advance_unvalidated = true)),
+        ("rule04_horizon", element(|f| f.ignore_horizon = true)),
+        ("rule05_foreign_snapshot", element(|f| f.ignore_foreign_snapshots = true)),
+        ("rule05_unsettled", element(|f| f.ignore_in_flight_writes = true)),
+        ("unavailable", coordinator(|f| f.unknown_as_failed = true)),
         ("rule07_proof", SimFaults { false_quorum_checks: true, ..SimFaults::default() }),
-        ("rule07_proof", element(|b| b.skip_quorum_check = true)),
-        ("rule22_view_without_cut", coordinator(|b| b.skip_view_validation = true)),
-        ("rule08_duplicates", element(|b| b.execute_duplicates = true)),
-        ("rule09_terms", element(|b| b.skip_term_fencing = true)),
-        ("rule10_forgetting", coordinator(|b| b.early_watermark = true)),
-        ("rule11_errors_are_answers", coordinator(|b| b.skip_validation = true)),
-        ("rule11_two_duplicates", coordinator(|b| b.skip_validation = true)),
-        ("rule12_garbage", element(|b| b.ignore_gc_threshold = true)),
-        ("rule13_waiting", element(|b| b.skip_intent_wait = true)),
-        ("rule13_lock_order", coordinator(|b| b.ignore_lock_order = true)),
-        ("rule17_cut", element(|b| b.ignore_freeze = true)),
-        ("rule17_cut", coordinator(|b| b.skip_freeze = true)),
-        ("rule17_in_flight", element(|b| b.skip_freeze_drain = true)),
-        ("rule17_leader", element(|b| b.ignore_lost_freeze = true)),
-        ("rule17_leader", element(|b| b.ignore_horizon = true)),
+        ("rule07_proof", element(|f| f.skip_quorum_check = true)),
+        ("rule22_view_without_cut", coordinator(|f| f.skip_view_validation = true)),
+        ("rule08_duplicates", element(|f| f.execute_duplicates = true)),
+        ("rule09_terms", element(|f| f.skip_term_fencing = true)),
+        ("rule10_forgetting", coordinator(|f| f.early_watermark = true)),
+        ("rule11_errors_are_answers", coordinator(|f| f.skip_validation = true)),
+        ("rule11_two_duplicates", coordinator(|f| f.skip_validation = true)),
+        ("rule12_garbage", element(|f| f.ignore_gc_threshold = true)),
+        ("rule13_waiting", element(|f| f.skip_intent_wait = true)),
+        ("rule13_lock_order", coordinator(|f| f.ignore_lock_order = true)),
+        ("rule17_cut", element(|f| f.ignore_freeze = true)),
+        ("rule17_cut", coordinator(|f| f.skip_freeze = true)),
+        ("rule17_in_flight", element(|f| f.skip_freeze_drain = true)),
+        ("rule17_leader", element(|f| f.ignore_lost_freeze = true)),
+        ("rule17_leader", element(|f| f.ignore_horizon = true)),
         ("rule17_leader", SimFaults { false_quorum_checks: true, ..SimFaults::default() }),
-        ("rule17_late", element(|b| b.ignore_lost_freeze = true)),
-        ("rule17_partial", coordinator(|b| b.skip_participant_freeze = true)),
-        ("rule17_partial_late", element(|b| b.ignore_late_outcomes = true)),
-        ("rule17_prepared", element(|b| b.skip_intent_wait = true)),
-        ("rule31_guards", element(|b| b.ignore_lock_session = true)),
-        ("rule33_explicit_locks", coordinator(|b| b.ignore_explicit_locks = true)),
-        ("rule33_explicit_locks", element(|b| b.ignore_lock_session = true)),
-        ("rule33_prepared", element(|b| b.ignore_lost_locks = true)),
-        ("doubt_gateway", element(|b| b.unlogged_refusal = true)),
-        ("doubt_gateway", coordinator(|b| b.early_ack = true)),
+        ("rule17_late", element(|f| f.ignore_lost_freeze = true)),
+        ("rule17_partial", coordinator(|f| f.skip_participant_freeze = true)),
+        ("rule17_partial_late", element(|f| f.ignore_late_outcomes = true)),
+        ("rule17_prepared", element(|f| f.skip_intent_wait = true)),
+        ("rule31_guards", element(|f| f.ignore_lock_session = true)),
+        ("rule33_explicit_locks", coordinator(|f| f.ignore_explicit_locks = true)),
+        ("rule33_explicit_locks", element(|f| f.ignore_lock_session = true)),
+        ("rule33_prepared", element(|f| f.ignore_lost_locks = true)),
+        ("doubt_gateway", element(|f| f.unlogged_refusal = true)),
+        ("doubt_gateway", coordinator(|f| f.early_ack = true)),
     ];
-    let mut shown_nothing = Vec::new();
-    for (script, faults) in without {
+    let mut unchanged = Vec::new();
+    for (script, faults) in cases {
         let text = std::fs::read_to_string(path(script)).expect("a readable script");
         let run = || goldenscript::generate(&mut Script::new(&faults), &text);
         // An assertion in the product may fail, or a command may become invalid. Both count as a change.
         let same = std::panic::catch_unwind(run).is_ok_and(|output| output.is_ok_and(|output| output == text));
         if same {
-            shown_nothing.push((script, faults));
+            unchanged.push((script, faults));
         }
     }
-    assert!(shown_nothing.is_empty(), "the same without the rule: {shown_nothing:#?}");
+    assert!(unchanged.is_empty(), "the same without the rule: {unchanged:#?}");
 }

@@ -17,7 +17,6 @@ pub(super) struct StepResult {
     pub(super) committed: Option<Timestamp>,
 }
 
-/// One step of a transaction.
 pub(super) enum Step {
     Get(Vec<String>),
     Lock(Vec<String>),
@@ -52,7 +51,7 @@ pub(super) enum Step {
     Savepoint(u64),
     Release(u64),
     RollBackTo(u64),
-    /// A partial snapshot of these sets, or of all if the list is empty.
+    /// A partial snapshot of these sets, or a global one if the list is empty.
     GlobalSnapshot(Vec<SetId>),
     Validate,
     Commit,
@@ -74,12 +73,12 @@ impl Step {
             "for-key-share" => Step::LockRows { keys: words, mode: LockMode::KeyShare },
             "check" => Step::Check(words.try_into().map_err(|_| "which row and which entry?")?),
             "for-share" => Step::LockRows { keys: words, mode: LockMode::Shared },
-            "lock-table" => Step::LockRange(number_of(words.first().ok_or("which set?")?)?),
+            "lock-table" => Step::LockRange(parse_set(words.first().ok_or("which set?")?)?),
             "guard" => Step::Guard(words.first().ok_or("which key?")?.clone()),
             "back-and-unlock" => Step::Unlock(words.first().ok_or("which number?")?.parse()?),
             "view-then-lock" => Step::ViewThenLock(words.try_into().map_err(|_| "which two keys?")?),
             "scan" => Step::Scan {
-                set: number_of(words.first().ok_or("which set?")?)?,
+                set: parse_set(words.first().ok_or("which set?")?)?,
                 reverse: words.contains(&"reverse".to_owned()),
                 rows: command.consume_args().lookup_parse("rows")?.unwrap_or(100),
             },
@@ -95,7 +94,7 @@ impl Step {
             "savepoint" => Step::Savepoint(words.first().ok_or("which number?")?.parse()?),
             "release" => Step::Release(words.first().ok_or("which number?")?.parse()?),
             "back" => Step::RollBackTo(words.first().ok_or("which number?")?.parse()?),
-            "cut" => Step::GlobalSnapshot(words.iter().map(|set| number_of(set)).collect::<Result<_, _>>()?),
+            "cut" => Step::GlobalSnapshot(words.iter().map(|set| parse_set(set)).collect::<Result<_, _>>()?),
             "validate" => Step::Validate,
             "commit" => Step::Commit,
             "rollback" => Step::Rollback,
@@ -254,7 +253,7 @@ impl Step {
 }
 
 fn set_of(key: &str) -> SetId {
-    number_of(key).expect("scripts name keys of A and B")
+    parse_set(key).expect("scripts name keys of A and B")
 }
 
 fn row(key: &str, value: Option<&Bytes>) -> String {
@@ -282,8 +281,7 @@ fn describe(error: &TxnError) -> String {
     }
 }
 
-/// The set that a name or a key belongs to.
-pub(super) fn number_of(name: &str) -> Result<SetId, Box<dyn Error>> {
+pub(super) fn parse_set(name: &str) -> Result<SetId, Box<dyn Error>> {
     match name.as_bytes() {
         [letter @ b'A'..=b'B', ..] => Ok(SetId::from(letter - b'A') + 1),
         _ => Err(format!("{name} is in no set").into()),

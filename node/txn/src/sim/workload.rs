@@ -38,7 +38,7 @@ impl PushdownRunner for OddWriterPredicate {
 }
 
 /// The set and the bytes of a key. The first key of each set is a system key.
-pub(crate) fn place(key: Key) -> (SetId, Bytes) {
+pub(crate) fn locate(key: Key) -> (SetId, Bytes) {
     let (set, number) = (key / KEYS_PER_SET, key % KEYS_PER_SET);
     let bytes = if number == 0 { vec![0, 0, 0, set as u8] } else { vec![b'k', set as u8, number as u8] };
     (set as SetId + 1, bytes.into())
@@ -51,13 +51,12 @@ fn value(txn: u32) -> Bytes {
 /// A transaction, and its record in the history.
 pub(super) struct Session {
     pub(super) world: Arc<World>,
-    at: usize,
+    history_index: usize,
     number: u32,
     pub(super) txn: Transaction,
     /// The transaction's writes so far, except those that were rolled back.
     pub(super) writes: Vec<(Key, Value)>,
-    /// The number of its next savepoint.
-    savepoint: u64,
+    next_savepoint: u64,
     /// Set if no single database state explains the transaction's reads. The transaction must then not commit.
     inconsistency: Option<String>,
     /// The transaction reads at a global snapshot, so no writer may make it fail.
@@ -67,8 +66,8 @@ pub(super) struct Session {
 pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usize) {
     // Run more transactions with these features, because bugs that involve old row versions show only after several
     // writes.
-    let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Gc));
-    for _ in 0..transactions + more {
+    let extra = usize::from(world.has(Feature::CrossSetSkew)) + 2 * usize::from(world.has(Feature::Gc));
+    for _ in 0..transactions + extra {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
         if world.has(Feature::Mutexes) {
             mutexes::transaction(&world, gateway).await;
@@ -107,12 +106,12 @@ pub(crate) async fn read_everything(world: Arc<World>) {
 
 async fn transaction(world: &Arc<World>, gateway: usize) {
     let rng = &world.rng;
-    let straddle = world.has(Feature::Straddle);
+    let has_skew = world.has(Feature::CrossSetSkew);
     let read_only = rng.chance(40);
     let mut reads = rng.sample(&world.keys(), rng.within(1, 3));
     let mut writes = if read_only { Vec::new() } else { rng.sample(&world.keys(), rng.within(1, 2)) };
     let mut blind = !read_only && rng.chance(30);
-    if straddle {
+    if has_skew {
         reads = if rng.chance(80) { vec![1, 0] } else { vec![0, 1] };
         blind = !read_only && rng.chance(80);
         if !read_only {
@@ -139,7 +138,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
     // Sometimes also read sets that the partial snapshot does not cover. Batch reads can always do so, since they
     // choose their own keys.
     let leaves_snapshot = is_partial && (world.has(Feature::Batches) || rng.chance(10));
-    reads.retain(|key| leaves_snapshot || sets.contains(&place(*key).0));
+    reads.retain(|key| leaves_snapshot || sets.contains(&locate(*key).0));
     let locks = world.has(Feature::Locks);
     let predicate_reads = world.has(Feature::PredicateReads);
     let detects_deadlocks = predicate_reads || (world.has(Feature::IsolationLevels) && rng.chance(50));
@@ -148,7 +147,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
     let mut session = Session::begin(world, gateway, options);
     let mut ended = if is_global { session.take_global_snapshot(&sets, is_partial).await } else { Ok(()) };
     session.has_global_snapshot &= !leaves_snapshot;
-    if let Some((set, _)) = reads.first().copied().map(place).filter(|_| world.has(Feature::Local)) {
+    if let Some((set, _)) = reads.first().copied().map(locate).filter(|_| world.has(Feature::Local)) {
         let _ = if rng.chance(60) { session.txn.begin_by_lease(set) } else { session.txn.begin_optimistically(set) };
     }
     for key in reads {
@@ -199,16 +198,16 @@ impl Session {
         let txn = world.coordinator_of(gateway).begin(options);
         let mut history = world.history.lock();
         let number = history.len() as u32 + 1;
-        history.push(new_record(number, world.event()));
+        history.push(new_record(number, world.next_event()));
         world.last_ids.lock().insert(number, id);
         super::trace(|| format!("transaction {number} begins at gateway {gateway}"));
         Session {
             world: Arc::clone(world),
-            at: number as usize - 1,
+            history_index: number as usize - 1,
             number,
             txn,
             writes: Vec::new(),
-            savepoint: 1,
+            next_savepoint: 1,
             inconsistency: None,
             has_global_snapshot: false,
         }
@@ -222,14 +221,14 @@ impl Session {
             }
             return;
         }
-        let before = *self.world.history.lock()[self.at].reads.entry(key).or_insert(value);
+        let before = *self.world.history.lock()[self.history_index].reads.entry(key).or_insert(value);
         if before != value {
             self.inconsistency = Some(format!("transaction {} reads {before:?}, then {value:?} at {key}", self.number));
         }
     }
 
     pub(super) async fn read(&mut self, key: Key) -> Result<(), TxnError> {
-        let (set, bytes) = place(key);
+        let (set, bytes) = locate(key);
         let values = self.txn.get(set, &[bytes]).await?;
         self.record_read(key, writer_of(values[0].as_ref()));
         Ok(())
@@ -252,7 +251,7 @@ impl Session {
     }
 
     async fn lock(&mut self, key: Key) -> Result<(), TxnError> {
-        let (set, bytes) = place(key);
+        let (set, bytes) = locate(key);
         let values = self.txn.lock_get(set, &[bytes]).await?;
         self.record_read(key, writer_of(values[0].as_ref()));
         Ok(())
@@ -260,9 +259,9 @@ impl Session {
 
     /// Scans the whole set of a key, in small pages.
     async fn scan(&mut self, key: Key) -> Result<(), TxnError> {
-        let (set, _) = place(key);
+        let (set, _) = locate(key);
         let first = (set as usize - 1) * KEYS_PER_SET;
-        let (start, end) = (place(first).1, Bytes::from(vec![b'k', set as u8]));
+        let (start, end) = (locate(first).1, Bytes::from(vec![b'k', set as u8]));
         let reverse = self.world.rng.chance(50);
         let rows_max = self.world.rng.within(1, 3) as u32;
         let predicate = (self.world.has(Feature::PredicateReads) && self.world.rng.chance(90)).then(Bytes::new);
@@ -278,9 +277,9 @@ impl Session {
             }
         }
         for key in first..first + KEYS_PER_SET {
-            let found = writer_of(rows.iter().find(|(k, _)| *k == place(key).1).map(|(_, v)| v));
+            let found = writer_of(rows.iter().find(|(k, _)| *k == locate(key).1).map(|(_, v)| v));
             if range.predicate.is_some() && !matches_predicate(found) {
-                self.world.history.lock()[self.at].non_matching.insert(key);
+                self.world.history.lock()[self.history_index].non_matching.insert(key);
             } else {
                 self.record_read(key, found);
             }
@@ -290,7 +289,7 @@ impl Session {
 
     pub(super) async fn write(&mut self, key: Key, insert: bool) -> Result<(), TxnError> {
         let world = Arc::clone(&self.world);
-        let (set, bytes) = place(key);
+        let (set, bytes) = locate(key);
         if world.rng.chance(10) {
             self.write_and_roll_back(set, &bytes).await?;
         }
@@ -309,8 +308,8 @@ impl Session {
 
     /// Writes a value that must never be seen, and rolls it back to a savepoint.
     async fn write_and_roll_back(&mut self, set: SetId, key: &Bytes) -> Result<(), TxnError> {
-        let savepoint = self.savepoint;
-        self.savepoint += 2;
+        let savepoint = self.next_savepoint;
+        self.next_savepoint += 2;
         self.txn.savepoint(savepoint);
         for inner in [false, true] {
             if inner && self.world.rng.chance(50) {
@@ -340,12 +339,12 @@ impl Session {
         };
         if let (Ok(()), Some((key, _))) = (&ended, self.writes.first().filter(|_| world.has(Feature::Epochs))) {
             ended =
-                self.txn.put(place(*key).0, unstamped_key(&value(self.number)), Some(value(self.number)), false).await;
+                self.txn.put(locate(*key).0, unstamped_key(&value(self.number)), Some(value(self.number)), false).await;
         }
         if ended.is_ok() {
             let id = (!self.writes.is_empty()).then(|| self.txn.id());
             world.ids.lock().extend(id.map(|id| (id, self.number)));
-            world.history.lock()[self.at].writes = self.writes.iter().copied().collect();
+            world.history.lock()[self.history_index].writes = self.writes.iter().copied().collect();
             ended = self.txn.commit().await.map(drop);
         }
         super::trace(|| format!("transaction {} ends: {ended:?}", self.number));
@@ -358,14 +357,14 @@ impl Session {
             ));
         }
         let mut history = world.history.lock();
-        let record = &mut history[self.at];
-        record.respond = world.event();
+        let record = &mut history[self.history_index];
+        record.respond = world.next_event();
         record.result = match &ended {
             Ok(()) => ClientResult::Committed,
             Err(TxnError::Unknown { .. }) => ClientResult::Unknown,
             Err(TxnError::Duplicate { key }) => {
                 // A duplicate key counts as a committed read: the row existed, and all other reads were valid.
-                let key = world.keys().into_iter().find(|k| place(*k).1 == *key).expect("it is one of the keys");
+                let key = world.keys().into_iter().find(|k| locate(*k).1 == *key).expect("it is one of the keys");
                 record.writes.clear();
                 record.exists.insert(key);
                 ClientResult::Committed

@@ -24,7 +24,6 @@ use crate::rng::Rng;
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
 
-/// The number of keys in each set.
 pub(crate) const KEYS_PER_SET: usize = 2;
 
 /// A fault or workload that a world may have. The seed selects them.
@@ -45,7 +44,7 @@ pub(crate) enum Feature {
     /// Garbage is collected at once, and rows are deleted.
     Gc,
     /// Single-set readers run among multi-set blind writers, and one set's clock is far ahead.
-    Straddle,
+    CrossSetSkew,
     /// Writes are staged before the commit.
     Staged,
     /// Rows are locked before they are written.
@@ -91,7 +90,7 @@ impl Feature {
         Feature::Deposed,
         Feature::Crash,
         Feature::Gc,
-        Feature::Straddle,
+        Feature::CrossSetSkew,
         Feature::Staged,
         Feature::Locks,
         Feature::Clocks,
@@ -117,14 +116,14 @@ pub(crate) struct SimFaults {
     /// A deposed leader's quorum checks succeed.
     pub(crate) false_quorum_checks: bool,
     /// A follower serves reads before it has applied the leader's log index.
-    pub(crate) ignore_index: bool,
+    pub(crate) skip_index_wait: bool,
     /// A request carries a vote that was read before the request began.
-    pub(crate) early_vouchers: bool,
+    pub(crate) stale_votes: bool,
     /// A replica considers itself current, although commits do not wait for it.
     pub(crate) false_leases: bool,
     pub(crate) mover: crate::distribution::InjectedFaults,
     /// Writers leave out the set that a slot moves to.
-    pub(crate) single_writes: bool,
+    pub(crate) skip_target_writes: bool,
     /// Scans return the rows of slots that a set does not own.
     pub(crate) return_moved_rows: bool,
     /// Global snapshots leave out the sets that are being filled.
@@ -148,8 +147,8 @@ impl SimFaults {
 #[derive(Clone, Debug)]
 pub(crate) struct Rates {
     commit: usize,
-    follow: usize,
-    change: usize,
+    catch_up: usize,
+    change_leader: usize,
     step_down: usize,
 }
 
@@ -193,24 +192,24 @@ impl SimTime {
 
 /// The clock of one instance.
 #[derive(Clone)]
-pub(crate) struct Offset {
+pub(crate) struct SimClock {
     time: Arc<SimTime>,
-    ms: Arc<AtomicU64>,
+    offset_ms: Arc<AtomicU64>,
 }
 
-impl Offset {
-    pub(crate) fn new(time: &Arc<SimTime>, ms: u64) -> Self {
-        Offset { time: Arc::clone(time), ms: Arc::new(AtomicU64::new(ms)) }
+impl SimClock {
+    pub(crate) fn new(time: &Arc<SimTime>, offset_ms: u64) -> Self {
+        SimClock { time: Arc::clone(time), offset_ms: Arc::new(AtomicU64::new(offset_ms)) }
     }
 
-    pub(crate) fn set(&self, ms: u64) {
-        self.ms.store(ms, Ordering::Relaxed);
+    pub(crate) fn set_offset(&self, offset_ms: u64) {
+        self.offset_ms.store(offset_ms, Ordering::Relaxed);
     }
 }
 
-impl TimeSource for Offset {
+impl TimeSource for SimClock {
     fn physical_ms(&self) -> u64 {
-        crate::clock::PHYSICAL_MS_MIN + self.ms.load(Ordering::Relaxed) + self.monotonic().as_millis() as u64
+        crate::clock::PHYSICAL_MS_MIN + self.offset_ms.load(Ordering::Relaxed) + self.monotonic().as_millis() as u64
     }
 
     fn monotonic(&self) -> Duration {
@@ -220,18 +219,18 @@ impl TimeSource for Offset {
 
 /// The parts of a replica that outlive its process.
 pub(crate) struct Disk {
-    pub(crate) offset: Offset,
+    pub(crate) clock: SimClock,
     disk: MemoryDisk,
 }
 
 impl Disk {
-    pub(crate) fn new(offset: Offset) -> Disk {
-        Disk { offset, disk: MemoryDisk::new() }
+    pub(crate) fn new(clock: SimClock) -> Disk {
+        Disk { clock, disk: MemoryDisk::new() }
     }
 
     pub(crate) fn start(&self, set: &Arc<SimSet>, replica: usize, network: &Arc<Network>, options: &element::Options) {
         set.start(replica, |log| {
-            let clock = Arc::new(Clock::new(Arc::new(self.offset.clone())));
+            let clock = Arc::new(Clock::new(Arc::new(self.clock.clone())));
             let location = StoreLocation::Memory(self.disk.clone());
             let element =
                 ReplicaSet::open(set.set, &location, clock, options.clone()).expect("a store in memory opens");
@@ -253,15 +252,15 @@ impl World {
         // Guards are rare, because their clients replace all others.
         let chance = |feature| if feature == Feature::Guards { 15 } else { 40 };
         let periodic = [(Feature::PartialSnapshots, 2, 1), (Feature::Mutexes, 8, 4), (Feature::SilentGateways, 16, 4)];
-        let periodic = periodic.into_iter().filter_map(|(feature, every, at)| (seed % every == at).then_some(feature));
+        let periodic = periodic.into_iter().filter_map(|(feature, every, n)| (seed % every == n).then_some(feature));
         let drawn = |rng: &Rng| {
             Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).chain(periodic).collect()
         };
-        let on: BTreeSet<Feature> = features.map_or_else(|| drawn(&rng), |f| f.iter().copied().collect());
-        let has = |feature| on.contains(&feature);
+        let enabled: BTreeSet<Feature> = features.map_or_else(|| drawn(&rng), |f| f.iter().copied().collect());
+        let has = |feature| enabled.contains(&feature);
         let time = SimTime::now();
-        let straddle = has(Feature::Straddle);
-        let set_count = if straddle || rng.chance(60) { 2 } else { 3 };
+        let has_skew = has(Feature::CrossSetSkew);
+        let set_count = if has_skew || rng.chance(60) { 2 } else { 3 };
         let replicas = rng.within(2, 3);
         let mut sets: Vec<_> = (1..=(set_count + spares) as SetId)
             .map(|set| SimSet::new(set, replicas, Arc::clone(&rng), faults.false_quorum_checks))
@@ -298,8 +297,8 @@ impl World {
         options.install_delay = Duration::from_millis(seed % 2 * 20);
         let mut replica_disks = Vec::new();
         for (number, set) in sets.iter().enumerate() {
-            let ahead = if straddle && number == 0 && rng.chance(70) { 100_000 } else { 0 };
-            let replica = |_| Disk::new(Offset::new(&time, ahead + rng.below(*rng.pick(&[1, 50, 20_000])) as u64));
+            let ahead = if has_skew && number == 0 && rng.chance(70) { 100_000 } else { 0 };
+            let replica = |_| Disk::new(SimClock::new(&time, ahead + rng.below(*rng.pick(&[1, 50, 20_000])) as u64));
             replica_disks.push((0..replicas).map(replica).collect::<Vec<_>>());
             if number >= set_count {
                 continue;
@@ -316,7 +315,7 @@ impl World {
             options,
             incarnations: (0..4).map(|_| AtomicU64::new(0)).collect(),
             rng,
-            features: on,
+            features: enabled,
             sets,
             network,
             faults,
@@ -330,7 +329,7 @@ impl World {
             failures: Mutex::new(Vec::new()),
             healed_early: AtomicBool::new(false),
         });
-        let gateways = (0..2).map(|at| Mutex::new(world.coordinator(at))).collect();
+        let gateways = (0..2).map(|index| Mutex::new(world.new_coordinator(index))).collect();
         let mut world = world;
         Arc::get_mut(&mut world).expect("nobody else has it yet").gateways = gateways;
         world
@@ -349,8 +348,8 @@ impl World {
         self.features.contains(&feature)
     }
 
-    /// The next event number. These numbers order what clients observe in real time.
-    pub(crate) fn event(&self) -> u64 {
+    /// Event numbers give the real-time order of the clients' requests and responses.
+    pub(crate) fn next_event(&self) -> u64 {
         self.events.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -366,20 +365,20 @@ impl World {
         Arc::clone(&self.gateways[gateway].lock())
     }
 
-    /// A new process of a gateway.
-    pub(crate) fn coordinator(&self, at: usize) -> Arc<Coordinator> {
-        let incarnation = self.incarnations[at].fetch_add(1, Ordering::Relaxed) as u32 + 1;
-        let local_replica = (self.has(Feature::Follower) || self.has(Feature::Local)).then_some(at);
+    /// Starts a new process of a gateway, with the next incarnation.
+    pub(crate) fn new_coordinator(&self, index: usize) -> Arc<Coordinator> {
+        let incarnation = self.incarnations[index].fetch_add(1, Ordering::Relaxed) as u32 + 1;
+        let local_replica = (self.has(Feature::Follower) || self.has(Feature::Local)).then_some(index);
         let router = SimRouter {
             local_replica,
-            delays_outcomes: at < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
-            ignore_index: self.faults.ignore_index,
+            delays_outcomes: index < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
+            skip_index_wait: self.faults.skip_index_wait,
             false_leases: self.faults.false_leases,
-            early_vouchers: self.faults.early_vouchers.then(Mutex::default),
+            stale_votes: self.faults.stale_votes.then(Mutex::default),
             ..SimRouter::new(&self.network)
         };
         let ms = self.rng.below(20_000) as u64;
-        let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, ms))));
+        let clock = Arc::new(Clock::new(Arc::new(SimClock::new(&self.time, ms))));
         let mut config = coordinator::Config {
             follower_lag: Duration::from_millis(*self.rng.pick(&[0, 10, 1000])),
             lock_timeout: Duration::from_secs(2),
@@ -394,22 +393,22 @@ impl World {
             config.transaction_memory = *self.rng.pick(&[0, 400]);
             config.staged_batch = 1;
         }
-        let gateway = GatewayId::new(at as u32 + 1, incarnation);
+        let gateway = GatewayId::new(index as u32 + 1, incarnation);
         let coordinator = Coordinator::new(gateway, 1, Arc::new(router), clock, config);
         coordinator.register_sets(&self.sets.iter().map(|set| set.set).collect::<Vec<_>>());
         Arc::new(coordinator)
     }
 
     /// Kills a gateway's process with all its sessions, and starts a new one.
-    pub(crate) fn crash(&self, at: usize, clients: &mut Vec<(usize, tokio::task::JoinHandle<()>)>) {
+    pub(crate) fn crash(&self, index: usize, clients: &mut Vec<(usize, tokio::task::JoinHandle<()>)>) {
         clients.retain(|(gateway, client)| {
-            if *gateway == at {
+            if *gateway == index {
                 client.abort();
             }
-            *gateway != at
+            *gateway != index
         });
-        let fresh = self.coordinator(at);
-        let old = std::mem::replace(&mut *self.gateways[at].lock(), fresh);
+        let fresh = self.new_coordinator(index);
+        let old = std::mem::replace(&mut *self.gateways[index].lock(), fresh);
         self.check_violations(&old);
         old.crash();
     }
@@ -424,8 +423,8 @@ impl World {
         let rng = &self.rng;
         Rates {
             commit: *rng.pick(&[150, 400, 900]),
-            follow: *rng.pick(&[50, 300, 900]),
-            change: if self.has(Feature::Deposed) { *rng.pick(&[5, 20, 60]) } else { *rng.pick(&[0, 0, 5]) },
+            catch_up: *rng.pick(&[50, 300, 900]),
+            change_leader: if self.has(Feature::Deposed) { *rng.pick(&[5, 20, 60]) } else { *rng.pick(&[0, 0, 5]) },
             step_down: *rng.pick(&[5, 50]),
         }
     }
@@ -465,10 +464,10 @@ impl World {
         if self.has(Feature::Crash) {
             for _ in 0..rng.within(1, 2) {
                 tokio::time::sleep(rng.ms(1, 80)).await;
-                let at = rng.below(2);
-                self.crash(at, &mut clients);
+                let index = rng.below(2);
+                self.crash(index, &mut clients);
                 if rng.chance(50) {
-                    clients.push(spawn(at));
+                    clients.push(spawn(index));
                 }
             }
         }
@@ -533,6 +532,7 @@ impl World {
         sets.iter().any(|(set, term)| set.term() >= term + 60)
     }
 
+    /// Turns all random faults off.
     pub(crate) fn heal(&self) {
         self.network.healed.store(true, Ordering::Relaxed);
         for set in self.sets.iter().chain(&self.spares) {
@@ -555,16 +555,15 @@ impl World {
             }
             for replica in 0..set.replicas() {
                 let follows = replica != set.leader() && !set.deposed().contains(&replica);
-                if follows && (healed || per_mille(rates.follow)) {
+                if follows && (healed || per_mille(rates.catch_up)) {
                     set.catch_up(replica, rng.within(1, 4));
                 }
-                // The feature level is raised during the run. The request is repeated at every step, for replicas that
-                // have restarted.
+                // Raise the feature level during the run. Request it at every step, since a replica may have restarted.
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
-                let is_new = wants_backlog
+                let needs_new_level = wants_backlog
                     || self.has(Feature::Transfers)
                     || (self.has(Feature::Locks) && self.has(Feature::Follower));
-                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || is_new {
+                if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || needs_new_level {
                     set.element(replica).raise_level(NEWEST_LEVEL);
                 }
                 set.element(replica).tick();
@@ -572,7 +571,7 @@ impl World {
             if healed {
                 continue;
             }
-            if !set.stalled() && per_mille(rates.change) {
+            if !set.stalled() && per_mille(rates.change_leader) {
                 set.change_leader(rng.below(set.replicas()), rng.below(set.in_flight() + 1));
             }
             for replica in set.deposed() {
@@ -601,7 +600,7 @@ impl World {
     /// Checks that all replicas of each set hold the same rows.
     async fn compare_replicas(&self) -> Result<(), String> {
         for set in &self.sets {
-            let nonce = self.event();
+            let nonce = self.next_event();
             let clock = crate::clock::Timestamp::ZERO;
             let operation = Operation::Checkpoint { nonce };
             let request = Request::new(Sender::Set(set.set), clock, operation);
@@ -671,7 +670,6 @@ impl World {
             .map(|result| history.iter().filter(|r| r.result == result).count())
     }
 
-    /// The history, for the report of a failure.
     pub(crate) fn failure_report(&self) -> String {
         let mut lines: Vec<String> = self.history.lock().iter().map(|record| format!("{record:?}")).collect();
         lines.insert(0, format!("features {:?}", self.features));
@@ -679,12 +677,11 @@ impl World {
     }
 }
 
-/// The transaction that has written a value.
+/// Decodes a stored value, which is the number of its writer.
 pub(crate) fn writer_of(value: Option<&bytes::Bytes>) -> Value {
     value.map(|v| u32::from_be_bytes(v.as_ref().try_into().expect("values are transaction numbers")))
 }
 
-/// A new record of a transaction.
 pub(crate) fn new_record(txn: u32, invoke: u64) -> Record {
     Record {
         txn,

@@ -48,7 +48,6 @@ impl BacklogEntry {
         self.start < end && start < self.end
     }
 
-    /// Whether the entry may hold a version of the key.
     fn may_contain(&self, key: &[u8]) -> bool {
         self.committed.is_some() && self.start <= key && key < self.end
     }
@@ -103,7 +102,7 @@ impl Store {
     pub(crate) fn backlog_version(&self, backlog: &Backlog, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let mut version = Ok(None);
         if backlog.values().any(|backlog_entry| backlog_entry.may_contain(key)) {
-            self.kv.get(Family::Staged, key, &mut |entry| version = self.version_of(backlog, entry))?;
+            self.kv.get(Family::Staged, key, &mut |entry| version = self.to_version(backlog, entry))?;
         }
         version
     }
@@ -117,14 +116,15 @@ impl Store {
         let mut versions = Vec::new();
         let may_contain = |key: &&[u8]| backlog.values().any(|backlog_entry| backlog_entry.may_contain(key));
         if let Some(first) = keys.iter().position(may_contain) {
-            self.kv.get_many(Family::Staged, &keys[first..], &mut |at, entry| {
-                versions.extend(self.version_of(backlog, entry).transpose().map(|version| Ok((first + at, version?))));
+            self.kv.get_many(Family::Staged, &keys[first..], &mut |index, entry| {
+                versions
+                    .extend(self.to_version(backlog, entry).transpose().map(|version| Ok((first + index, version?))));
             })?;
         }
         versions.into_iter().collect()
     }
 
-    fn version_of(&self, backlog: &Backlog, entry: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn to_version(&self, backlog: &Backlog, entry: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let (txn, value) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
         Ok(backlog
             .get(&txn)
@@ -147,11 +147,11 @@ impl Store {
             let rest = from.as_deref().map_or(range, |from| range.split(from).1);
             let PrefetchedVersions { bytes, offsets, resume } = self.read_ahead(backlog, rest, limit)?;
             let versions = offsets.iter().map(|[key, version, end]| (&bytes[*key..*version], &bytes[*version..*end]));
-            let (mut ahead, mut flow) = (versions.peekable(), ControlFlow::Continue(()));
+            let (mut prefetched, mut flow) = (versions.peekable(), ControlFlow::Continue(()));
             let segment = resume.as_deref().map_or(rest, |resume| rest.split(resume).0);
             self.gaps.scan(&*self.kv, segment, snapshot, &mut |key, installed| {
-                let is_due = |other: &[u8]| if reverse { other >= key } else { other <= key };
-                while let Some((other, version)) = ahead.next_if(|(other, _)| is_due(other)) {
+                let is_reached = |other: &[u8]| if reverse { other >= key } else { other <= key };
+                while let Some((other, version)) = prefetched.next_if(|(other, _)| is_reached(other)) {
                     flow = visit(other, version)?;
                     if flow.is_break() || other == key {
                         return Ok(flow);
@@ -160,7 +160,7 @@ impl Store {
                 flow = visit(key, installed)?;
                 Ok(flow)
             })?;
-            while let (ControlFlow::Continue(()), Some((key, version))) = (flow, ahead.next()) {
+            while let (ControlFlow::Continue(()), Some((key, version))) = (flow, prefetched.next()) {
                 flow = visit(key, version)?;
             }
             if flow.is_break() || resume.is_none_or(|resume| range.split(from.insert(resume)).1.is_empty()) {
@@ -177,31 +177,31 @@ impl Store {
         range: KeyRange<'_>,
         limit: usize,
     ) -> Result<PrefetchedVersions, StoreError> {
-        let mut ahead = PrefetchedVersions::default();
+        let mut prefetched = PrefetchedVersions::default();
         let clipped =
             backlog.values().filter(|backlog_entry| backlog_entry.committed.is_some()).filter_map(|backlog_entry| {
                 let start = range.start.map_or(&*backlog_entry.start, |start| start.max(&backlog_entry.start));
                 let end = range.end.map_or(&*backlog_entry.end, |end| end.min(&backlog_entry.end));
                 (start < end).then_some((start, end))
             });
-        let Some((start, end)) = clipped.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else { return Ok(ahead) };
+        let Some((start, end)) = clipped.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else { return Ok(prefetched) };
         let (mut visited, mut bytes) = (0, 0);
         self.kv.scan(Family::Staged, KeyRange { start: Some(start), end: Some(end), ..range }, &mut |key, entry| {
             let (txn, value) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
             if let Some(head) = backlog.get(&txn).and_then(|backlog_entry| backlog_entry.head(txn, value.is_none())) {
-                let start = ahead.bytes.len();
-                ahead.bytes.extend_from_slice(key);
-                head.encode_to(value, &mut ahead.bytes);
-                ahead.offsets.push([start, start + key.len(), ahead.bytes.len()]);
+                let start = prefetched.bytes.len();
+                prefetched.bytes.extend_from_slice(key);
+                head.encode_to(value, &mut prefetched.bytes);
+                prefetched.offsets.push([start, start + key.len(), prefetched.bytes.len()]);
             }
             (visited, bytes) = (visited + 1, bytes + entry.len());
             if visited < limit && bytes < PREFETCH_BYTES {
                 return Ok(ControlFlow::Continue(()));
             }
-            ahead.resume = Some(resume_after(key, range.reverse));
+            prefetched.resume = Some(resume_after(key, range.reverse));
             Ok(ControlFlow::Break(()))
         })?;
-        Ok(ahead)
+        Ok(prefetched)
     }
 }
 

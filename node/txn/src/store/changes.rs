@@ -19,11 +19,11 @@ const PAGE_WORK: usize = 1 << 16;
 /// The work of looking up a row's older versions.
 const LOOKUP_COST: usize = 32;
 
-/// A page while it is being filled.
+/// Builds one page of the changes between two epochs.
 pub(crate) struct EpochDiff<'a> {
     store: &'a Store,
     since: Option<Timestamp>,
-    at: Timestamp,
+    until: Timestamp,
     page: ChangePage,
     bytes: usize,
     work: usize,
@@ -37,9 +37,9 @@ pub fn compared_rows() -> u64 {
 }
 
 impl<'a> EpochDiff<'a> {
-    /// Compares the epoch `at` with the earlier epoch `since`, or with an empty database.
-    pub(crate) fn new(store: &'a Store, since: Option<Timestamp>, at: Timestamp) -> Self {
-        EpochDiff { store, since, at, page: ChangePage::default(), bytes: 0, work: 0 }
+    /// Compares the epoch `until` with the earlier epoch `since`, or with an empty database.
+    pub(crate) fn new(store: &'a Store, since: Option<Timestamp>, until: Timestamp) -> Self {
+        EpochDiff { store, since, until, page: ChangePage::default(), bytes: 0, work: 0 }
     }
 
     /// Compares all rows of `[start, end)`.
@@ -50,8 +50,8 @@ impl<'a> EpochDiff<'a> {
             let (head, value) = VersionHead::split(version).ok_or_else(|| store.malformed(Family::Rows))?;
             match self.since {
                 Some(since) if head.commit <= since => {}
-                None if head.commit <= self.at && head.deleted => {}
-                None if head.commit <= self.at => self.push(key, Bytes::copy_from_slice(value), false),
+                None if head.commit <= self.until && head.deleted => {}
+                None if head.commit <= self.until => self.push(key, Bytes::copy_from_slice(value), false),
                 _ => self.compare_key(key)?,
             }
             Ok(self.count_row(key))
@@ -76,7 +76,7 @@ impl<'a> EpochDiff<'a> {
             RowAt::Value(value) => Ok(Some(value)),
             RowAt::Absent | RowAt::Uncertain(_) => Ok(None),
         };
-        match (self.since.map_or(Ok(None), value_at)?, value_at(self.at)?) {
+        match (self.since.map_or(Ok(None), value_at)?, value_at(self.until)?) {
             (before, Some(after)) if before.as_ref() != Some(&after) => self.push(key, after, false),
             (Some(before), None) => self.push(key, before, true),
             _ => {}

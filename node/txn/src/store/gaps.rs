@@ -25,8 +25,7 @@ use crate::protocol::next_key;
 
 /// Walking fewer deletions than this is as fast as skipping them.
 const DELETIONS_MIN: usize = 64;
-/// Looking up a row costs about as much as walking this many deletions. A new gap needs twice as many deletions for
-/// each live row.
+/// A row lookup costs about as much as walking this many deletions. A new gap needs twice as many per live row.
 const LOOKUP_COST: usize = 8;
 /// The most deletions that one scan verifies. The next scan continues from there.
 const VERIFIED_MAX: usize = 1 << 16;
@@ -68,7 +67,7 @@ enum GapState {
 
 /// The next part of a scan.
 struct ScanSegment {
-    /// Where it ends. `None` if it extends to the end of the scan.
+    /// The key where the segment ends. `None` if it extends to the end of the scan.
     boundary: Option<Bytes>,
     access: Access,
 }
@@ -80,7 +79,7 @@ enum Access {
     LookUp(Vec<Bytes>),
 }
 
-/// Consecutive entries of a walk. Deletions raise the score, and other entries lower it.
+/// A candidate for a gap: consecutive entries whose score rises with each deletion and falls with any other entry.
 #[derive(Default)]
 struct TombstoneRun {
     first: Vec<u8>,
@@ -275,7 +274,7 @@ impl Exceptions {
     fn insert(&mut self, key: &[u8], deleted: Option<Timestamp>) {
         self.live += usize::from(deleted.is_none());
         match self.keys.get_mut(key) {
-            Some(index) => self.live -= usize::from(std::mem::replace(index, deleted).is_none()),
+            Some(previous) => self.live -= usize::from(std::mem::replace(previous, deleted).is_none()),
             None => {
                 self.keys.insert(Bytes::copy_from_slice(key), deleted);
                 self.bytes += key.len() + EXCEPTION_OVERHEAD;
@@ -292,15 +291,15 @@ impl Exceptions {
 
 impl Gap {
     /// Returns the range's first exceptions that may be live rows at `snapshot`. On the way, removes the exceptions
-    /// that were deleted at or before both `snapshot` and `old`.
-    fn exceptions_in(&mut self, keys: Range<&[u8]>, reverse: bool, [snapshot, old]: [Timestamp; 2]) -> Vec<Bytes> {
+    /// that were deleted at or before both `snapshot` and `cutoff`.
+    fn exceptions_in(&mut self, keys: Range<&[u8]>, reverse: bool, [snapshot, cutoff]: [Timestamp; 2]) -> Vec<Bytes> {
         let (mut found, mut absorbed) = (Vec::new(), Vec::new());
         let mut range = self.exceptions.keys.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));
         while found.len() < EXCEPTIONS_PER_FETCH
             && let Some((key, deleted)) = if reverse { range.next_back() } else { range.next() }
         {
             match deleted.filter(|at| *at <= snapshot) {
-                Some(at) if at <= old => absorbed.push((key.clone(), at)),
+                Some(at) if at <= cutoff => absorbed.push((key.clone(), at)),
                 Some(_) => {}
                 None => found.push(key.clone()),
             }
@@ -318,14 +317,14 @@ impl Gap {
 
 impl GapIndex {
     /// The last gap that starts within the bound.
-    fn last(&self, bound: Bound<&[u8]>) -> Option<(&Bytes, &Gap)> {
+    fn last_gap(&self, bound: Bound<&[u8]>) -> Option<(&Bytes, &Gap)> {
         self.gaps.range::<[u8], _>((Bound::Unbounded, bound)).next_back()
     }
 
     fn first_segment(&mut self, keys: Range<&[u8]>, reverse: bool, snapshot: Timestamp) -> ScanSegment {
         let inside = |boundary: &Bytes| (*keys.start < **boundary && **boundary < *keys.end).then(|| boundary.clone());
         let bound = if reverse { Bound::Excluded(keys.end) } else { Bound::Included(keys.start) };
-        let old = self.newest_deletion.minus(MERGE_AGE);
+        let cutoff = self.newest_deletion.minus(MERGE_AGE);
         let before = self.gaps.range_mut::<[u8], _>((Bound::Unbounded, bound)).next_back();
         let covers = |gap: &Gap| if reverse { *gap.end >= *keys.end } else { *gap.end > *keys.start };
         let end_before = match before {
@@ -335,7 +334,7 @@ impl GapIndex {
                     return ScanSegment { boundary, access: Access::Walk { is_between_gaps: false } };
                 }
                 let bytes = gap.exceptions.bytes;
-                let found = gap.exceptions_in(keys.clone(), reverse, [snapshot, old]);
+                let found = gap.exceptions_in(keys.clone(), reverse, [snapshot, cutoff]);
                 self.exception_bytes -= bytes - gap.exceptions.bytes;
                 let boundary = found.get(EXCEPTIONS_PER_FETCH - 1).map(|last| resume_after(last, reverse)).or(boundary);
                 return ScanSegment { boundary, access: Access::LookUp(found) };
@@ -353,7 +352,7 @@ impl GapIndex {
 
     /// Reserves a range for verification. `None` if it overlaps a gap or another reservation.
     fn reserve(&mut self, keys: &Range<Bytes>) -> Option<GapState> {
-        if self.last(Bound::Excluded(&keys.end)).is_some_and(|(_, gap)| gap.end > keys.start) {
+        if self.last_gap(Bound::Excluded(&keys.end)).is_some_and(|(_, gap)| gap.end > keys.start) {
             return None;
         }
         self.reservations += 1;
@@ -383,12 +382,12 @@ impl GapIndex {
 
     /// Merges adjacent old gaps, and enforces [`GAPS_MAX`].
     fn merge_and_trim(&mut self) {
-        let old = self.newest_deletion.minus(MERGE_AGE);
+        let cutoff = self.newest_deletion.minus(MERGE_AGE);
         let mut kept: Vec<(Bytes, Gap)> = Vec::with_capacity(self.gaps.len());
         for (start, gap) in std::mem::take(&mut self.gaps) {
             if let Some((_, before)) = kept.last_mut().filter(|(_, before)| before.end == start)
                 && let (GapState::Verified(one), GapState::Verified(other)) = (before.state, gap.state)
-                && one.max(other) <= old
+                && one.max(other) <= cutoff
             {
                 (before.end, before.state) = (gap.end, GapState::Verified(one.max(other)));
                 before.deletions += gap.deletions;
@@ -398,7 +397,7 @@ impl GapIndex {
             }
         }
         if kept.len() > GAPS_MAX
-            && let Some(smallest) = (0..kept.len()).min_by_key(|at| kept[*at].1.deletions)
+            && let Some(smallest) = (0..kept.len()).min_by_key(|index| kept[*index].1.deletions)
         {
             self.exception_bytes -= kept.remove(smallest).1.exceptions.bytes;
         }

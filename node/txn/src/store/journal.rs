@@ -29,12 +29,10 @@ const TRIM_BYTES: u64 = 1 << 20;
 /// The memory for the keys that one pass over the journal sorts, and the overhead of each key.
 const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
 const KEY_OVERHEAD: usize = 48;
-/// This many backups can page through a store at once, each with a cached [`Window`]. With more, they must scan the
-/// journal again.
+/// The most cached [`Window`]s, one per running backup. A backup whose window is evicted scans the journal again.
 const WINDOWS_MAX: usize = 3;
 const KEYS_PER_PAGE: usize = if cfg!(test) { 32 } else { 2048 };
 
-/// The state of a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Journal {
     /// The journal has every version that was committed after this timestamp.
@@ -115,12 +113,12 @@ impl Store {
         range: Range<Bytes>,
         compare: impl FnOnce(&[Bytes], Option<Bytes>) -> Result<ChangePage, StoreError>,
     ) -> Result<Option<ChangePage>, StoreError> {
-        let kept = {
+        let cached = {
             let mut windows = self.windows.0.lock();
-            let at = windows.iter().position(|window| window.epochs == epochs && window.range.contains(&range.start));
-            at.and_then(|at| windows.remove(at))
+            let hit = windows.iter().position(|window| window.epochs == epochs && window.range.contains(&range.start));
+            hit.and_then(|index| windows.remove(index))
         };
-        let window = match kept {
+        let window = match cached {
             Some(window) => Some(window),
             None => quorate_budget::run_blocking(|| self.read_window(epochs, range.clone()))?,
         };
@@ -158,7 +156,7 @@ impl Store {
         batch.map_or(Ok(()), |batch| self.kv.write(batch))
     }
 
-    fn read_window(&self, [since, at]: [Timestamp; 2], range: Range<Bytes>) -> Result<Option<Window>, StoreError> {
+    fn read_window(&self, [since, until]: [Timestamp; 2], range: Range<Bytes>) -> Result<Option<Window>, StoreError> {
         let is_complete = || -> Result<bool, StoreError> {
             let mut stored = ReplicatedState::default();
             self.load_position(&mut stored)?;
@@ -167,11 +165,11 @@ impl Store {
         if !is_complete()? {
             return Ok(None);
         }
-        let mut window = Window { epochs: [since, at], range, keys: BTreeSet::new(), bytes: 0 };
+        let mut window = Window { epochs: [since, until], range, keys: BTreeSet::new(), bytes: 0 };
         // Read the backlog first, because a write moves from there to the journal.
         for backlog_entry in self.backlog().iter().flat_map(|backlog| backlog.values()) {
             let (start, end) = ((&backlog_entry.start).max(&window.range.start).clone(), &backlog_entry.end);
-            if start < end && backlog_entry.committed.is_some_and(|[_, commit, _]| since < commit && commit <= at) {
+            if start < end && backlog_entry.committed.is_some_and(|[_, commit, _]| since < commit && commit <= until) {
                 let staged = KeyRange { start: Some(&start), end: Some(end), reverse: false };
                 self.kv.scan(Family::Staged, staged, &mut |key, _| {
                     window.add(key);
@@ -179,8 +177,8 @@ impl Store {
                 })?;
             }
         }
-        if since < at {
-            let (start, end) = (entry_prefix(since.next()), entry_prefix(at.next()));
+        if since < until {
+            let (start, end) = (entry_prefix(since.next()), entry_prefix(until.next()));
             let entries = KeyRange { start: Some(&start), end: Some(&end), reverse: false };
             self.kv.scan(Family::Meta, entries, &mut |entry, _| {
                 window.add(entry.get(KEY_OFFSET..).ok_or_else(|| self.malformed(Family::Meta))?);

@@ -48,12 +48,9 @@ impl Family {
     }
 }
 
-/// One change of a [`Batch`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
-    /// Sets a key's value.
     Put,
-    /// Deletes a key.
     Delete,
     /// Deletes all keys of `[start, end)`.
     DeleteRange,
@@ -179,7 +176,7 @@ pub(crate) trait Cursor {
     fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
 }
 
-/// A cursor that shares nothing between its scans.
+/// A cursor that runs an independent `Kv::scan` for each range.
 pub(crate) struct SeparateScans<'a, K: ?Sized>(pub(crate) &'a K, pub(crate) Family);
 
 impl<K: Kv + ?Sized> Cursor for SeparateScans<'_, K> {
@@ -198,7 +195,7 @@ pub(crate) trait Kv: Send + Sync {
     /// keys ascend and lie close together.
     fn get_many(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> Result<(), StoreError> {
         let mut numbered = keys.iter().enumerate();
-        numbered.try_for_each(|(at, key)| self.get(family, key, &mut |value| found(at, value)).map(drop))
+        numbered.try_for_each(|(index, key)| self.get(family, key, &mut |value| found(index, value)).map(drop))
     }
 
     /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen. In
@@ -216,7 +213,7 @@ pub(crate) trait Kv: Send + Sync {
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Whether a flush would make the store faster. The caller must start it.
+    /// Whether the caller should flush now, because that would speed up the store.
     fn is_flush_due(&self) -> bool {
         false
     }
@@ -226,7 +223,7 @@ pub(crate) trait Kv: Send + Sync {
     fn compact(&self) -> Result<(), StoreError>;
 
     /// Like [`Kv::compact`] for the flushed data, in steps that need little disk space.
-    fn reclaim(&self, _what: ReclaimRequest<'_>) -> Result<(), StoreError> {
+    fn reclaim(&self, _request: ReclaimRequest<'_>) -> Result<(), StoreError> {
         self.compact()
     }
 
@@ -294,19 +291,19 @@ pub(crate) struct MemoryKv {
 }
 
 impl MemoryKv {
-    /// Opens what was flushed to a disk.
+    /// Opens a copy of the data that was flushed to `disk`.
     pub(crate) fn open(disk: &MemoryDisk, thresholds: &Arc<DurableThresholds>) -> Self {
-        let mut now = disk.0.lock().clone();
+        let mut families = disk.0.lock().clone();
         for family in Family::ALL {
-            now.entry(family).or_default();
+            families.entry(family).or_default();
         }
-        MemoryKv { disk: disk.clone(), current: RwLock::new(now), thresholds: thresholds.clone() }
+        MemoryKv { disk: disk.clone(), current: RwLock::new(families), thresholds: thresholds.clone() }
     }
 
-    /// The first entry beyond a position, in the direction of the range.
-    fn step(&self, family: Family, range: &KeyRange<'_>, last: Option<&Bytes>) -> Option<(Bytes, Bytes)> {
-        let now = self.current.read();
-        let map = now.get(&family).expect("all families are there from the start");
+    /// The first entry after `last`, in the direction of the range.
+    fn next_entry(&self, family: Family, range: &KeyRange<'_>, last: Option<&Bytes>) -> Option<(Bytes, Bytes)> {
+        let families = self.current.read();
+        let map = families.get(&family).expect("all families are there from the start");
         let start = range.start.map_or(Bound::Unbounded, Bound::Included);
         let end = range.end.map_or(Bound::Unbounded, Bound::Excluded);
         let (start, end) = match (last, range.reverse) {
@@ -327,8 +324,8 @@ impl MemoryKv {
 
 impl Kv for MemoryKv {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
-        let now = self.current.read();
-        let value = now.get(&family).expect("all families are there from the start").get(key);
+        let families = self.current.read();
+        let value = families.get(&family).expect("all families are there from the start").get(key);
         if let Some(value) = value {
             found(value);
         }
@@ -337,7 +334,7 @@ impl Kv for MemoryKv {
 
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
         let mut last = None;
-        while let Some((key, value)) = self.step(family, &range, last.as_ref()) {
+        while let Some((key, value)) = self.next_entry(family, &range, last.as_ref()) {
             if visit(&key, &value)?.is_break() {
                 break;
             }
@@ -347,9 +344,9 @@ impl Kv for MemoryKv {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut now = self.current.write();
+        let mut families = self.current.write();
         for (change, family, key, rest) in batch.changes() {
-            let entries = now.entry(family).or_default();
+            let entries = families.entry(family).or_default();
             match change {
                 Change::Put => drop(entries.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(rest))),
                 Change::Delete => drop(entries.remove(key)),

@@ -4,7 +4,7 @@
 //!
 //! - the last two complete ones, and all that were marked after the earlier of the two;
 //! - the newest complete one at or below the threshold, which serves historical reads up to the next epoch;
-//! - those that a hold names.
+//! - the epochs of a *hold*, which keeps them readable until it expires.
 //!
 //! Only a readable epoch can become pinned, so its versions have never been dropped. Each complete epoch above the
 //! threshold has its own entry in `meta`. Everything else is in one record, the [`EpochLedger`].
@@ -90,7 +90,6 @@ impl EpochLedger {
         self.complete().filter(|epoch| epoch.at >= since).count() >= KEPT_EPOCHS
     }
 
-    /// The oldest epoch that is held.
     pub(crate) fn oldest_held(&self) -> Option<Timestamp> {
         self.holds.values().flat_map(|hold| &hold.epochs).min().copied()
     }
@@ -98,8 +97,8 @@ impl EpochLedger {
     /// The GC threshold that would unpin as many epochs as possible at `now`. It is at or above the last complete
     /// epoch, which becomes the new `floor`, and above the expiry time of every expired hold.
     pub(crate) fn unpin_threshold(&self, now: Timestamp) -> Timestamp {
-        let over = self.holds.values().filter(|hold| hold.until < now).map(|hold| hold.until.next());
-        over.chain(self.complete().next_back().map(|epoch| epoch.at)).max().unwrap_or(Timestamp::ZERO)
+        let expired = self.holds.values().filter(|hold| hold.until < now).map(|hold| hold.until.next());
+        expired.chain(self.complete().next_back().map(|epoch| epoch.at)).max().unwrap_or(Timestamp::ZERO)
     }
 
     /// Marks an epoch, and returns whether it is marked now. Numbers and timestamps must increase together, so that
@@ -187,8 +186,8 @@ impl Batch {
         self.put(Family::Meta, KEY_LEDGER, encode(ledger));
     }
 
-    pub(crate) fn put_epoch_record(&mut self, listed: &EpochRecord) {
-        self.put(Family::Meta, epoch_key(listed.epoch.at), encode(listed));
+    pub(crate) fn put_epoch_record(&mut self, record: &EpochRecord) {
+        self.put(Family::Meta, epoch_key(record.epoch.at), encode(record));
     }
 
     pub(crate) fn delete_epoch_records(&mut self, up_to: Timestamp) {

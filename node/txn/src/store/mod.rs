@@ -63,7 +63,7 @@ const PREFIX_WATERMARK: u8 = b'F';
 const PREFIX_INCARNATION: u8 = b'S';
 const PREFIX_STAGED: u8 = b'T';
 
-/// Where a store lives.
+/// The location of a store.
 #[derive(Clone)]
 pub enum StoreLocation {
     /// In a directory, with its share of the process's memory.
@@ -113,7 +113,6 @@ pub(crate) struct ReplicatedState {
     /// The timestamp of the last abort of a transaction that involved a lost replica set. That transaction's writes may
     /// have been read at any lower snapshot (rule 28, early lock release).
     pub(crate) last_orphan_abort: Timestamp,
-    /// The pinned epochs and holds.
     pub(crate) ledger: EpochLedger,
     /// The approximate bytes of rows that were replaced or deleted since the first epoch was marked. It only guides the
     /// leader's retention, because it can differ between elements after a crash within a large transaction.
@@ -129,7 +128,7 @@ impl ReplicatedState {
         self.applied + u64::from(self.partial_commands > 0)
     }
 
-    /// Whether the outcome may be forgotten here.
+    /// Whether the transaction is below its gateway's watermark, so that its outcome may have been dropped.
     pub(crate) fn is_forgotten(&self, txn: TxnId) -> bool {
         self.watermarks.get(&txn.gateway()).is_some_and(|below| txn < *below)
     }
@@ -149,7 +148,6 @@ impl ReplicatedState {
     }
 }
 
-/// The store of one element.
 pub(crate) struct Store {
     kv: Arc<dyn Kv>,
     path: PathBuf,
@@ -161,7 +159,6 @@ pub(crate) struct Store {
     windows: Windows,
 }
 
-/// A store, and the state that was loaded from it.
 pub(crate) struct OpenedStore {
     pub(crate) store: Store,
     pub(crate) replicated: ReplicatedState,
@@ -174,14 +171,14 @@ impl Store {
         let durable = Arc::new(DurableThresholds::default());
         let (kv, path): (Arc<dyn Kv>, PathBuf) = match location {
             StoreLocation::Directory { path, memory, create } => {
-                let fill: Option<InitStore<'_>> = if *create { Some(&|kv| kv.write(new_store())) } else { None };
-                (Arc::new(RocksKv::open(path, memory, &durable, fill)?), path.clone())
+                let init: Option<InitStore<'_>> = if *create { Some(&|kv| kv.write(initial_batch())) } else { None };
+                (Arc::new(RocksKv::open(path, memory, &durable, init)?), path.clone())
             }
             StoreLocation::Memory(disk) => {
-                let fresh = disk.is_empty();
+                let is_new = disk.is_empty();
                 let kv = MemoryKv::open(disk, &durable);
-                if fresh {
-                    kv.write(new_store())?;
+                if is_new {
+                    kv.write(initial_batch())?;
                     kv.flush()?;
                 }
                 (Arc::new(kv), PathBuf::from("(memory)"))
@@ -360,7 +357,7 @@ impl Store {
     }
 }
 
-fn new_store() -> Batch {
+fn initial_batch() -> Batch {
     let mut batch = Batch::default();
     batch.put_format(FIRST_LEVEL);
     batch

@@ -1,5 +1,5 @@
-//! A filter that tells which transactions certainly have no outcome in a store. Every replica looks up the outcome of
-//! each commit, and nearly always finds none.
+//! A filter that avoids lookups of absent outcomes. Every replica looks up the outcome of each commit, and nearly
+//! always finds none.
 //!
 //! A gateway's ids ascend, and its transactions end in roughly that order. The filter hashes ids into buckets, and
 //! keeps each bucket's highest id that has an outcome. A higher id has none. An outcome is recorded before it is
@@ -46,14 +46,14 @@ impl Store {
     /// Fills the filter of a store that was just opened, with one seek for each gateway.
     pub(super) fn load_outcome_filter(&self) -> Result<(), StoreError> {
         let mut below = None;
-        while let Some(last) = self.last_with_outcome(below)? {
+        while let Some(last) = self.last_txn_with_outcome(below)? {
             self.outcome_filter.0.write().insert(last.gateway(), Box::new([last; BUCKETS]));
             below = Some(TxnId::new(last.gateway(), 0));
         }
         Ok(())
     }
 
-    fn last_with_outcome(&self, below: Option<TxnId>) -> Result<Option<TxnId>, StoreError> {
+    fn last_txn_with_outcome(&self, below: Option<TxnId>) -> Result<Option<TxnId>, StoreError> {
         let (end, mut last) = (below.map(record::txn_key), None);
         let range = KeyRange { start: None, end: end.as_ref().map(|key| &key[..]), reverse: true };
         self.kv.scan(Family::Outcomes, range, &mut |key, _| {

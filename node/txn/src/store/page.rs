@@ -18,9 +18,9 @@ use crate::traits::PushdownRunner;
 /// How long a pushdown plan may run on one page.
 const PUSHDOWN_TIME_MAX: Duration = Duration::from_millis(10);
 /// The short and the long interval between two clock reads, in entries. Reading the clock costs as much as processing a
-/// cheap row, so the long interval applies while the entries between two reads take less than [`FAST_ENTRIES`].
+/// cheap row, so the long interval applies as long as each interval takes less than [`FAST_INTERVAL_MAX`].
 const CLOCK_EVERY: (u32, u32) = (4, 32);
-const FAST_ENTRIES: Duration = Duration::from_micros(50);
+const FAST_INTERVAL_MAX: Duration = Duration::from_micros(50);
 /// A plan yields the CPU this often. Otherwise the scheduler may delay a woken thread until its next tick, for
 /// milliseconds, regardless of priority.
 const YIELD_EVERY: Duration = Duration::from_micros(250);
@@ -39,7 +39,6 @@ fn resume_before(key: &[u8], reverse: bool) -> Bytes {
     resume_after(key, !reverse)
 }
 
-/// A page that is being filled.
 pub(super) struct Page {
     pub(super) reverse: bool,
     pub(super) rows_max: usize,
@@ -51,7 +50,6 @@ pub(super) struct Page {
     pushdown: Option<RunningPushdown>,
 }
 
-/// The pushdown plan of a page.
 struct RunningPushdown {
     runner: Box<dyn PushdownRunner>,
     /// The number of input rows so far.
@@ -85,7 +83,7 @@ impl Timer {
     #[cold]
     fn read_clock(&mut self) -> Duration {
         let elapsed = self.began.elapsed();
-        self.countdown = if elapsed < self.read_at + FAST_ENTRIES { CLOCK_EVERY.1 } else { CLOCK_EVERY.0 };
+        self.countdown = if elapsed < self.read_at + FAST_INTERVAL_MAX { CLOCK_EVERY.1 } else { CLOCK_EVERY.0 };
         self.read_at = elapsed;
         if elapsed >= self.yielded_at + YIELD_EVERY {
             std::thread::yield_now();
@@ -102,12 +100,10 @@ impl Page {
         pushdown: Option<Box<dyn PushdownRunner>>,
     ) -> Self {
         let (rows_max, bytes_max) = (rows_max.max(1) as usize, bytes_max.max(1) as usize);
-        let pushdown =
-            pushdown.map(|pushdown| RunningPushdown { runner: pushdown, rows: 0, timer: Timer::start(), error: None });
+        let pushdown = pushdown.map(|runner| RunningPushdown { runner, rows: 0, timer: Timer::start(), error: None });
         Page { reverse, rows_max, bytes_max, bytes: 0, rows: Vec::new(), resume: None, pushdown }
     }
 
-    /// Whether nothing more may be added.
     pub(super) fn is_full(&self) -> bool {
         self.resume.is_some()
     }
@@ -161,13 +157,13 @@ impl Page {
         ControlFlow::Continue(())
     }
 
-    /// Returns the result. `beyond` is the resume key if the caller has stopped the scan before the page was full.
-    pub(super) fn finish(self, beyond: Option<Bytes>) -> ReadResult {
-        let resume = self.resume.or(beyond);
-        let Some(RunningPushdown { runner: pushdown, rows, error, .. }) = self.pushdown else {
+    /// Returns the result. `stopped_at` is the resume key if the caller has stopped the scan before the page was full.
+    pub(super) fn finish(self, stopped_at: Option<Bytes>) -> ReadResult {
+        let resume = self.resume.or(stopped_at);
+        let Some(RunningPushdown { runner, rows, error, .. }) = self.pushdown else {
             return ReadResult::Page { rows: self.rows, resume };
         };
-        let result = error.map_or_else(|| pushdown.finish(), Err);
+        let result = error.map_or_else(|| runner.finish(), Err);
         ReadResult::Output { result, resume, examined: u32::try_from(rows).unwrap_or(u32::MAX) }
     }
 }

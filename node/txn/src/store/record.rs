@@ -14,7 +14,7 @@
 //! | meta | `raft_state` | opaque: applied log id and membership of the consensus layer |
 //! | meta | `position` | how far the log is applied (see below) |
 //! | meta | `thresholds` | horizon, garbage-collection threshold |
-//! | meta | `successions` | the sets that have ended, each with its replacement or 0 |
+//! | meta | `successions` | the removed or lost sets, each with its replacement or 0 |
 //! | meta | `released` | the timestamp up to which multi-set commits may be forgotten |
 //! | meta | `revoked` | when a transaction that had lost a participant was last aborted |
 //! | meta | `ledger` | the pinned epochs, and the holds that keep epochs readable beyond the retention |
@@ -67,18 +67,17 @@ impl VersionHead {
         Some(Self::split(version)?.0)
     }
 
-    /// Splits an encoded version into head and value.
     #[inline]
     pub(crate) fn split(version: &[u8]) -> Option<(Self, &[u8])> {
         let flags = *version.first()?;
         if flags & !(DELETED | THREE_TIMESTAMPS) != 0 {
             return None;
         }
-        let number = |at: usize| -> Option<u64> { Some(u64::from_be_bytes(version.get(at..at + 8)?.try_into().ok()?)) };
-        let commit = Timestamp(number(1)?);
-        let txn = TxnId(number(9)?);
+        let u64_at = |at: usize| -> Option<u64> { Some(u64::from_be_bytes(version.get(at..at + 8)?.try_into().ok()?)) };
+        let commit = Timestamp(u64_at(1)?);
+        let txn = TxnId(u64_at(9)?);
         let (prepare, outcome, length) = if flags & THREE_TIMESTAMPS != 0 {
-            (Timestamp(number(17)?), Timestamp(number(25)?), 33)
+            (Timestamp(u64_at(17)?), Timestamp(u64_at(25)?), 33)
         } else {
             (commit, commit, 17)
         };
@@ -151,7 +150,6 @@ pub(crate) fn history_version(value: &[u8]) -> Option<&[u8]> {
     value.get(8..)
 }
 
-/// The key under which a transaction is recorded.
 pub(crate) fn txn_key(txn: TxnId) -> [u8; 8] {
     txn.0.to_be_bytes()
 }
@@ -161,7 +159,6 @@ pub(crate) fn decode_txn(key: &[u8]) -> Option<TxnId> {
     Some(TxnId(u64::from_be_bytes(key.try_into().ok()?)))
 }
 
-/// Encodes an outcome.
 pub(crate) fn encode_outcome(outcome: Outcome) -> Vec<u8> {
     match outcome {
         Outcome::Aborted => vec![0],
@@ -173,7 +170,6 @@ pub(crate) fn encode_outcome(outcome: Outcome) -> Vec<u8> {
     }
 }
 
-/// Decodes an outcome.
 pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, DecodeError> {
     decode_stored_outcome(value).map(|(outcome, _)| outcome)
 }
@@ -191,14 +187,12 @@ pub(crate) enum OutcomeKind {
     Orphan = 4,
 }
 
-/// Encodes an outcome for the store.
 pub(crate) fn encode_stored_outcome(outcome: Outcome, kind: OutcomeKind) -> Vec<u8> {
     let mut out = encode_outcome(outcome);
     out[0] |= kind as u8;
     out
 }
 
-/// Decodes a stored outcome.
 pub(crate) fn decode_stored_outcome(value: &[u8]) -> Result<(Outcome, OutcomeKind), DecodeError> {
     let (first, at) = value.split_first().ok_or(DecodeError)?;
     let all = [OutcomeKind::Local, OutcomeKind::Distributed, OutcomeKind::Orphan];
@@ -276,14 +270,12 @@ impl PrepareRecord {
     }
 }
 
-/// Appends a staged write.
 pub(crate) fn put_staged(out: &mut Vec<u8>, txn: TxnId, value: Option<&[u8]>) {
     out.extend_from_slice(&txn_key(txn));
     out.push(u8::from(value.is_some()));
     out.extend_from_slice(value.unwrap_or_default());
 }
 
-/// Decodes a staged write.
 pub(crate) fn decode_staged(entry: &[u8]) -> Result<(TxnId, Option<&[u8]>), DecodeError> {
     let (txn, rest) = entry.split_at_checked(8).ok_or(DecodeError)?;
     let txn = decode_txn(txn).ok_or(DecodeError)?;

@@ -56,7 +56,7 @@ const FLUSH_THREADS: i32 = 4;
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
 /// The `staged` family is compacted once it has this many level-0 files. RocksDB slows writes down at 20.
-const STAGED_FILES: i32 = 10;
+const STAGED_L0_FILES: i32 = 10;
 
 /// Most lookups in these families are for absent keys: inserts, and unknown transactions. Their write buffers therefore
 /// have Bloom filters, which take `FILTER_SHARE` of a full buffer.
@@ -81,7 +81,7 @@ const HISTORY_BUCKETS: usize = 16 << 10;
 const ARENA_BLOCK_BYTES: usize = 32 << 10;
 
 /// Removes all cached blocks of a file when it is deleted. Otherwise a small, busy store fills the cache with them.
-const UNCACHE: &str = "uncache_aggressiveness=10000";
+const UNCACHE_OPTION: &str = "uncache_aggressiveness=10000";
 
 /// `get_many` uses an iterator from this many keys on. The iterator may pass this many unrequested entries, plus
 /// [`WALK_SKIPS_PER_KEY`] for each requested key.
@@ -149,7 +149,6 @@ impl Default for StoreMemory {
     }
 }
 
-/// An open RocksDB.
 pub(crate) struct RocksKv {
     db: DB,
     memory: StoreMemory,
@@ -176,20 +175,20 @@ impl RocksKv {
         create: Option<InitStore<'_>>,
     ) -> Result<Self, StoreError> {
         let current = path.join("CURRENT");
-        let there = current.try_exists().map_err(io_error(&current))?;
-        if !there {
+        let exists = current.try_exists().map_err(io_error(&current))?;
+        if !exists {
             let empty = match fs::read_dir(path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => true,
                 entries => entries.map_err(io_error(path))?.next().is_none(),
             };
-            let Some(fill) = create else { return Err(StoreError::Missing(path.to_owned())) };
+            let Some(init) = create else { return Err(StoreError::Missing(path.to_owned())) };
             if !empty {
                 return Err(StoreError::Damaged {
                     path: current,
                     cause: "the file is missing in a directory that is not empty".to_owned(),
                 });
             }
-            Self::create(path, memory, thresholds, fill)?;
+            Self::create(path, memory, thresholds, init)?;
         }
         Self::check_families(path)?;
         Self::open_existing(path, memory, thresholds, false)
@@ -199,7 +198,7 @@ impl RocksKv {
         path: &Path,
         memory: &StoreMemory,
         thresholds: &Arc<DurableThresholds>,
-        fill: InitStore<'_>,
+        init: InitStore<'_>,
     ) -> Result<(), StoreError> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(".new");
@@ -209,7 +208,7 @@ impl RocksKv {
             fs::create_dir_all(parent).map_err(io_error(parent))?;
         }
         let kv = Self::open_existing(&new, memory, thresholds, true)?;
-        fill(&kv)?;
+        init(&kv)?;
         kv.flush()?;
         drop(kv);
         ignore_not_found(fs::remove_dir(path)).map_err(io_error(path))?;
@@ -276,13 +275,13 @@ impl RocksKv {
             ColumnFamilyDescriptor::new(family.name(), options)
         }));
         let db = DB::open_cf_descriptors(&options, path, families).map_err(|e| damaged(path, &e))?;
-        let (cached, read_options, mut write_options) =
+        let (row_cache, read_options, mut write_options) =
             (CachedRows::new(&memory.rows), ReadOptions::default(), WriteOptions::default());
         write_options.disable_wal(true);
         Ok(RocksKv {
             db,
             memory: memory.clone(),
-            row_cache: cached,
+            row_cache,
             read_options,
             write_options,
             path: path.to_owned(),
@@ -343,7 +342,6 @@ fn logger(path: &Path) -> InfoLogger {
     })
 }
 
-/// Converts a file system error.
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |error| StoreError::Damaged { path, cause: error.to_string() }
@@ -374,7 +372,7 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         table.set_whole_key_filtering(true);
         table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
     }
-    let mut options = Options::default().get_options_from_string(UNCACHE).expect("RocksDB knows this option");
+    let mut options = Options::default().get_options_from_string(UNCACHE_OPTION).expect("RocksDB knows this option");
     options.set_block_based_table_factory(&table);
     // Automatic compactions run on other threads, at times that a simulation's seed does not determine.
     options.set_disable_auto_compactions(quorate_platform::is_simulated());
@@ -404,7 +402,7 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     }
     if family == Family::Staged {
         // Staged writes are deleted soon, so it is best to merge them only once, with their deletion.
-        options.set_level_zero_file_num_compaction_trigger(STAGED_FILES);
+        options.set_level_zero_file_num_compaction_trigger(STAGED_L0_FILES);
     }
     if matches!(family, Family::Outcomes | Family::Prepared) {
         // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its
@@ -412,7 +410,7 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         options.set_compaction_style(DBCompactionStyle::Universal);
     }
     if let Some(name) = filter_name(family) {
-        options.set_compaction_filter_factory(Factory { family, name, thresholds: thresholds.clone() });
+        options.set_compaction_filter_factory(GcFilterFactory { family, name, thresholds: thresholds.clone() });
     }
     options
 }
@@ -426,17 +424,17 @@ fn filter_name(family: Family) -> Option<CString> {
     }
 }
 
-struct Factory {
+struct GcFilterFactory {
     family: Family,
     name: CString,
     thresholds: Arc<DurableThresholds>,
 }
 
-impl CompactionFilterFactory for Factory {
-    type Filter = Filter;
+impl CompactionFilterFactory for GcFilterFactory {
+    type Filter = GcFilter;
 
-    fn create(&mut self, _context: CompactionFilterContext) -> Filter {
-        Filter { family: self.family, name: self.name.clone(), thresholds: self.thresholds.get() }
+    fn create(&mut self, _context: CompactionFilterContext) -> GcFilter {
+        GcFilter { family: self.family, name: self.name.clone(), thresholds: self.thresholds.get() }
     }
 
     fn name(&self) -> &CStr {
@@ -444,13 +442,13 @@ impl CompactionFilterFactory for Factory {
     }
 }
 
-struct Filter {
+struct GcFilter {
     family: Family,
     name: CString,
     thresholds: Arc<Thresholds>,
 }
 
-impl CompactionFilter for Filter {
+impl CompactionFilter for GcFilter {
     fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> Decision {
         if self.thresholds.is_garbage(self.family, key, value) { Decision::Remove } else { Decision::Keep }
     }
@@ -533,8 +531,8 @@ impl Kv for RocksKv {
         Ok(())
     }
 
-    fn reclaim(&self, what: ReclaimRequest<'_>) -> Result<(), StoreError> {
-        self.compact_in_steps(what)
+    fn reclaim(&self, request: ReclaimRequest<'_>) -> Result<(), StoreError> {
+        self.compact_in_steps(request)
     }
 
     fn sweep(&self, may_write: &dyn Fn(u64) -> bool) -> Result<bool, StoreError> {
@@ -562,9 +560,9 @@ impl Kv for RocksKv {
         checkpoint.create_checkpoint(target).map_err(|error| {
             // A checkpoint links the store's files into the target. Only the kind of error shows whether the store or
             // the target is at fault.
-            let gone = error.to_string().contains("No such file") && target.parent().is_some_and(Path::exists);
-            let own = error.kind() == rocksdb::ErrorKind::Corruption || gone;
-            damaged(if own { &self.path } else { target }, &error)
+            let is_missing = error.to_string().contains("No such file") && target.parent().is_some_and(Path::exists);
+            let is_store_at_fault = error.kind() == rocksdb::ErrorKind::Corruption || is_missing;
+            damaged(if is_store_at_fault { &self.path } else { target }, &error)
         })
     }
 
@@ -604,7 +602,7 @@ mod tests {
 
     const FLUSHES: u8 = 40;
 
-    /// A store that was flushed after each of some ascending keys.
+    /// A store with `FLUSHES` ascending keys, flushed after each one.
     fn store_with_many_files(folder: &Path, family: Family) -> RocksKv {
         let memory = StoreMemory::default().with_open_files(64);
         let kv = RocksKv::open(&folder.join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
@@ -666,24 +664,24 @@ mod tests {
     fn get_many_agrees_with_get() {
         let (folder, random) = (tempfile::tempdir().unwrap(), crate::rng::Rng::new(5));
         let kv = store_with_many_files(folder.path(), Family::Staged);
-        let some = |limit: usize| {
+        let random_keys = |limit: usize| {
             let (first, step) = (random.below(20_000), *random.pick(&[1, 1, 3, 50]));
             Vec::from_iter((first..).step_by(step).take(random.below(limit)).map(usize::to_be_bytes))
         };
         for round in 0..200 {
             let mut batch = Batch::default();
-            some(3000).iter().for_each(|key| batch.put(Family::Staged, key, key));
-            some(3000).iter().for_each(|key| batch.delete(Family::Staged, key));
+            random_keys(3000).iter().for_each(|key| batch.put(Family::Staged, key, key));
+            random_keys(3000).iter().for_each(|key| batch.delete(Family::Staged, key));
             kv.write(batch).unwrap();
-            let mut keys = some(400);
+            let mut keys = random_keys(400);
             if round % 20 == 0 {
                 kv.flush().unwrap();
                 keys.reverse();
             }
             let (keys, mut found) = (Vec::from_iter(keys.iter().map(|key| &key[..])), Vec::new());
             kv.get_many(Family::Staged, &keys, &mut |at, value| found.push((at, value == keys[at]))).unwrap();
-            let there = (0..keys.len()).filter(|at| kv.get(Family::Staged, keys[*at], &mut |_| {}).unwrap());
-            assert_eq!(found, Vec::from_iter(there.map(|at| (at, true))));
+            let existing = (0..keys.len()).filter(|at| kv.get(Family::Staged, keys[*at], &mut |_| {}).unwrap());
+            assert_eq!(found, Vec::from_iter(existing.map(|at| (at, true))));
         }
     }
 

@@ -53,9 +53,9 @@ impl SystemRowCache {
         Ok(exists)
     }
 
-    fn insert(&self, read_in: u64, key: &[u8], version: Option<Bytes>) {
+    fn insert(&self, seq_at_read: u64, key: &[u8], version: Option<Bytes>) {
         let mut cache = self.0.write();
-        if cache.write_seq != read_in || !read_in.is_multiple_of(2) {
+        if cache.write_seq != seq_at_read || !seq_at_read.is_multiple_of(2) {
             return;
         }
         if cache.bytes > BYTES_MAX {
@@ -76,9 +76,9 @@ impl SystemRowCache {
                 cache.get_or_insert_with(|| self.0.write()).versions.remove(key);
             }
         }
-        let is_touched = cache.map(|mut cache| cache.write_seq += 1).is_some();
+        let has_system_keys = cache.map(|mut cache| cache.write_seq += 1).is_some();
         let written = write(batch);
-        if is_touched {
+        if has_system_keys {
             self.0.write().write_seq += 1;
         }
         written
@@ -130,11 +130,11 @@ mod tests {
             kv.write(batch)
         };
         rows.wrap_write(put("one"), write_after_a_read).unwrap();
-        let mut overtaken = |version: &[u8]| {
+        let mut write_during_read = |version: &[u8]| {
             assert_eq!(version, b"one");
             rows.wrap_write(put("two"), |batch| kv.write(batch)).unwrap();
         };
-        assert!(rows.get(&kv, KEY, &mut overtaken).unwrap());
+        assert!(rows.get(&kv, KEY, &mut write_during_read).unwrap());
         assert_eq!(read(&rows, &kv).as_deref(), Some("two"));
     }
 

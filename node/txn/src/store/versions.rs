@@ -32,7 +32,7 @@ const SHARED_CURSOR_SCANS: usize = 2;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAt {
     pub(crate) snapshot: Timestamp,
-    /// Merge staged writes of this transaction.
+    /// The reading transaction, whose own staged writes are included.
     pub(crate) own_txn: Option<TxnId>,
     /// This is a global snapshot (rule 17, global read snapshots). A version is visible if its commit is at or below
     /// it, and nothing is uncertain.
@@ -47,7 +47,6 @@ pub(crate) enum RowAt {
     Uncertain(Timestamp),
 }
 
-/// What a snapshot sees in a version.
 enum Visibility<'v> {
     Absent,
     Value(&'v [u8]),
@@ -57,7 +56,7 @@ enum Visibility<'v> {
 }
 
 impl Visibility<'_> {
-    /// The row, unless older versions have to be looked at.
+    /// The row, or `None` if an older version applies.
     fn row(&self) -> Option<RowAt> {
         match self {
             Visibility::Absent => Some(RowAt::Absent),
@@ -115,7 +114,6 @@ impl Store {
         Ok(ReadResponse::Rows(results))
     }
 
-    /// One row at a snapshot.
     pub(crate) fn row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
         if let Some(own) = at.own_txn
             && let Some((txn, value)) = self.staged(key)?
@@ -197,7 +195,7 @@ impl Store {
             let backlog = self.backlog();
             let cursor = cursor.filter(|_| backlog.is_none());
             // If the newest version is in the backlog, the previous one is still in `rows`.
-            let older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
+            let read_older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
             let mut visit = |key: &[u8], version: &[u8]| {
                 while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.precedes(k, key)) {
                     if page.push(&own_key, value.as_deref()).is_break() {
@@ -217,7 +215,7 @@ impl Store {
                         uncertain = Some(outcome);
                         Ok(ControlFlow::Break(()))
                     }
-                    Visibility::TooNew => match older(self, at, key)? {
+                    Visibility::TooNew => match read_older(self, at, key)? {
                         RowAt::Absent => Ok(ControlFlow::Continue(())),
                         RowAt::Value(value) => Ok(page.push(key, Some(&value))),
                         RowAt::Uncertain(outcome) => {
@@ -296,9 +294,9 @@ impl Store {
     pub(crate) fn exist(&self, keys: &[&[u8]]) -> Result<Vec<bool>, StoreError> {
         let uninstalled = self.backlog().map_or(Ok(Vec::new()), |backlog| self.backlog_versions(&backlog, keys))?;
         let mut exist = vec![Some(false); keys.len()];
-        let mut note = |at: usize, version: &[u8]| exist[at] = VersionHead::decode(version).map(|head| !head.deleted);
+        let mut note = |i: usize, version: &[u8]| exist[i] = VersionHead::decode(version).map(|head| !head.deleted);
         self.kv.get_many(Family::Rows, keys, &mut note)?;
-        uninstalled.iter().for_each(|(at, version)| note(*at, version));
+        uninstalled.iter().for_each(|(i, version)| note(*i, version));
         exist.into_iter().map(|exists| exists.ok_or_else(|| self.malformed(Family::Rows))).collect()
     }
 
@@ -337,9 +335,9 @@ impl Store {
     /// a value.
     pub(crate) fn staged_among(&self, keys: &[&[u8]]) -> Result<Vec<(usize, TxnId, bool)>, StoreError> {
         let (backlog, mut found) = (self.backlog(), Vec::new());
-        self.kv.get_many(Family::Staged, keys, &mut |at, entry| match record::decode_staged(entry) {
+        self.kv.get_many(Family::Staged, keys, &mut |index, entry| match record::decode_staged(entry) {
             Ok((txn, _)) if backlog.as_ref().is_some_and(|backlog| backlog.contains_key(&txn)) => {}
-            staged => found.push(staged.map(|(txn, value)| (at, txn, value.is_some()))),
+            staged => found.push(staged.map(|(txn, value)| (index, txn, value.is_some()))),
         })?;
         found.into_iter().map(|staged| staged.map_err(|_| self.malformed(Family::Staged))).collect()
     }
@@ -370,7 +368,7 @@ impl Store {
     }
 }
 
-/// What a snapshot sees in an encoded version; `None` if that is malformed.
+/// The visibility of an encoded version at a snapshot. `None` if the version is malformed.
 #[inline]
 fn visibility(at: ReadAt, version: &[u8]) -> Option<Visibility<'_>> {
     let (head, value) = VersionHead::split(version)?;

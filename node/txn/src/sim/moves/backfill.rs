@@ -18,7 +18,7 @@ use crate::coordinator::{Options, ScanRange, Transaction, TxnError};
 use crate::distribution::Slot;
 use crate::protocol::{SetId, Write};
 use crate::sim::world::{Feature, SimFaults};
-use crate::sim::{TRACE, number, runtime, trace};
+use crate::sim::{TRACE, env_number, runtime, trace};
 
 const ROWS: u8 = 12;
 /// A catalog row that stays the same when the distribution map changes.
@@ -45,8 +45,8 @@ struct Counts {
     loaded: AtomicUsize,
     skipped: AtomicUsize,
     failed_passes: AtomicUsize,
-    /// Passes during which the map changed.
-    overtaken: AtomicUsize,
+    /// Failed passes during which the map changed.
+    map_changes: AtomicUsize,
     verified: AtomicUsize,
 }
 
@@ -142,8 +142,9 @@ impl Table {
             session.put(row_key(row), Some(if self.is_unique { row } else { row / 3 }), false).await?;
         }
         session.txn.commit().await?;
-        let known = Arc::new(CatalogSnapshot { version: 1, table: Some(version), map: self.grid.initial_map.clone() });
-        self.grid.catalogs.iter().for_each(|cached| *cached.lock() = known.clone());
+        let catalog =
+            Arc::new(CatalogSnapshot { version: 1, table: Some(version), map: self.grid.initial_map.clone() });
+        self.grid.catalogs.iter().for_each(|cached| *cached.lock() = catalog.clone());
         Ok(())
     }
 
@@ -202,29 +203,29 @@ impl Table {
     /// Reads all rows at one snapshot, and loads their entries in ascending chunks.
     async fn pass(&self, gateway: usize) -> Result<bool, TxnError> {
         let (rng, mut session, mut entries) = (&self.grid.world.rng, self.begin(gateway), Vec::new());
-        let known = session.catalog.clone();
-        if known.map.slots().any(|(slot, _)| known.map.target(slot).is_some()) {
+        let catalog = session.catalog.clone();
+        if catalog.map.slots().any(|(slot, _)| catalog.map.target(slot).is_some()) {
             return Err(TxnError::conflict());
         }
         if rng.chance(70) {
-            session.txn.take_global_snapshot(&known.map.participants()).await?;
+            session.txn.take_global_snapshot(&catalog.map.participants()).await?;
         }
         session.check_catalog(0).await?;
         for row in 0..ROWS {
             entries.extend(session.get(row_key(row), false).await?.map(|value| (self.entry_key(row, value), row)));
         }
         entries.sort();
-        trace(|| format!("builder: {entries:?} at {:?} with {:?}", session.txn.snapshot(), known.map));
+        trace(|| format!("builder: {entries:?} at {:?} with {:?}", session.txn.snapshot(), catalog.map));
         let guard = match self.fault {
             Some(BackfillFault::Guard) => (UNRELATED, Bytes::copy_from_slice(&1_u64.to_be_bytes())),
-            _ => (TABLE, known.table.clone().expect("the table was created")),
+            _ => (TABLE, catalog.table.clone().expect("the table was created")),
         };
         let pause = *rng.pick(&[0, 50, 500]);
         for chunk in entries.chunks(rng.within(2, ROWS.into())) {
             sleep(rng.ms(0, pause)).await;
             let (mut by_set, mut to_reread) = (BTreeMap::<SetId, Vec<Write>>::new(), Vec::new());
             for (key, row) in chunk {
-                let writes = by_set.entry(known.map.owner(slot_of(key))).or_default();
+                let writes = by_set.entry(catalog.map.owner(slot_of(key))).or_default();
                 if writes.last().is_some_and(|last| last.key == key) {
                     to_reread.push(*row);
                 } else {
@@ -233,8 +234,8 @@ impl Table {
             }
             let skipped = session.txn.backfill(guard.clone(), by_set).await.inspect_err(|_| {
                 self.counts.failed_passes.fetch_add(1, Relaxed);
-                let is_overtaken = self.grid.catalogs.iter().any(|newest| newest.lock().table != known.table);
-                self.counts.overtaken.fetch_add(is_overtaken.into(), Relaxed);
+                let has_map_changed = self.grid.catalogs.iter().any(|newest| newest.lock().table != catalog.table);
+                self.counts.map_changes.fetch_add(has_map_changed.into(), Relaxed);
             })?;
             trace(|| format!("builder: of {chunk:?}, {skipped:?} are left out"));
             self.counts.loaded.fetch_add(chunk.len() - skipped.len(), Relaxed);
@@ -367,16 +368,16 @@ fn run(seed: u64, fault: Option<BackfillFault>, counts: &Arc<Counts>) -> Result<
 
 #[test]
 fn an_index_built_in_bulk_equals_its_rows() {
-    let (only, counts) = (number("QUORATE_BACKFILL_SEED"), Arc::<Counts>::default());
+    let (only, counts) = (env_number("QUORATE_BACKFILL_SEED"), Arc::<Counts>::default());
     TRACE.store(only.is_some(), Relaxed);
     let (first, runs) =
-        (number("QUORATE_FIRST").unwrap_or(1), number("QUORATE_RUNS").map_or(100, |runs| runs.div_ceil(4)));
+        (env_number("QUORATE_FIRST").unwrap_or(1), env_number("QUORATE_RUNS").map_or(100, |runs| runs.div_ceil(4)));
     for seed in only.map_or(first..first + runs, |seed| seed..seed + 1) {
         run(seed, None, &counts).unwrap_or_else(|why| panic!("QUORATE_BACKFILL_SEED={seed}: {why}"));
     }
     println!("{counts:?}");
-    let Counts { writes, loaded, skipped, failed_passes, overtaken, verified } = &*counts;
-    let paths = [writes, loaded, skipped, failed_passes, overtaken, verified];
+    let Counts { writes, loaded, skipped, failed_passes, map_changes, verified } = &*counts;
+    let paths = [writes, loaded, skipped, failed_passes, map_changes, verified];
     let is_covered = paths.iter().all(|count| count.load(Relaxed) as u64 >= runs / 20);
     assert!(is_covered || only.is_some(), "a path was hardly taken: {counts:?}");
 }
@@ -384,8 +385,10 @@ fn an_index_built_in_bulk_equals_its_rows() {
 /// For each fault, tries a seed that is known to expose it, and then up to 2,000 others.
 #[test]
 fn every_injected_backfill_fault_is_detected() {
-    for (fault, known) in [(BackfillFault::Tombstones, 1), (BackfillFault::Guard, 146), (BackfillFault::Rereading, 6)] {
-        let mut seeds = std::iter::once(known).chain(1..=2000);
+    for (fault, known_seed) in
+        [(BackfillFault::Tombstones, 1), (BackfillFault::Guard, 146), (BackfillFault::Rereading, 6)]
+    {
+        let mut seeds = std::iter::once(known_seed).chain(1..=2000);
         let noticed = seeds.find_map(|seed| Some((seed, run(seed, Some(fault), &Arc::default()).err()?)));
         let (seed, why) = noticed.unwrap_or_else(|| panic!("not noticed: {fault:?}"));
         println!("{fault:?}: seed {seed}: {why}");

@@ -59,9 +59,9 @@ impl Grid {
     fn resolved_orphans(&self) -> Result<BTreeSet<TxnId>, String> {
         let (model, mut outcomes, mut orphans) = (self.model.lock(), BTreeMap::new(), BTreeSet::new());
         for set in self.world.sets.iter().chain(&self.world.spares[..model.spares_used]) {
-            let (is_left, inherited) =
+            let (survives, inherited) =
                 (!model.lost.contains_key(&set.set), model.inherited.get(&set.set).copied().unwrap_or(0));
-            if is_left && model.live_sets.contains(&set.set) && set.violations() > 0 {
+            if survives && model.live_sets.contains(&set.set) && set.violations() > 0 {
                 return Err(format!("set {} was told another outcome than it has", set.set));
             }
             for (number, (command, applied)) in set.applied().into_iter().enumerate() {
@@ -69,8 +69,8 @@ impl Grid {
                 let (Command::Resolve { txn, .. } | Command::ResolveOrphan { txn, .. }) = command else { continue };
                 let Ok(ApplyResult::Ended(outcome)) = ApplyResult::decode(applied) else { continue };
                 // A replacement set may inherit a refusal that its predecessor never committed.
-                let counts = is_left && (number >= inherited || outcome != Outcome::Aborted);
-                if counts
+                let is_checked = survives && (number >= inherited || outcome != Outcome::Aborted);
+                if is_checked
                     && (model.live_sets.contains(&set.set) || model.lost.is_empty())
                     && *outcomes.entry(txn).or_insert(outcome) != outcome
                 {
@@ -92,15 +92,15 @@ impl Grid {
         let mut checked: Vec<Record> = self.world.history.lock().clone();
         for record in &mut checked {
             let access_trace = &traces[&record.txn];
-            let counts = |key: &Key| match *key {
+            let is_checked = |key: &Key| match *key {
                 DUPLICATED_KEY => model.lost.is_empty() || !model.stable_sets.is_empty(),
                 key => model
                     .repaired
                     .get(&(key as Slot))
                     .is_none_or(|(since, _)| generation(access_trace.version) >= *since),
             };
-            record.reads.retain(|key, _| counts(key) && !model.lost.contains_key(&access_trace.read_at[key]));
-            record.writes.retain(|key, _| counts(key));
+            record.reads.retain(|key, _| is_checked(key) && !model.lost.contains_key(&access_trace.read_at[key]));
+            record.writes.retain(|key, _| is_checked(key));
             let failed_at = access_trace.sets.iter().filter_map(|set| model.lost.get(set)).min();
             if failed_at.is_some_and(|at| record.respond > *at || orphans.contains(&record.txn)) {
                 record.result = ClientResult::Unknown;

@@ -54,7 +54,7 @@ pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
         // A snapshot is most likely to miss a commit before the sets have learned its outcome.
         if session.end(done).await && grid.world.has(Feature::GlobalSnapshots) && rng.chance(40) {
             let mut session = Session::begin(&grid, gateway).await;
-            let done = session.only_scan().await;
+            let done = session.run_read_only_scan().await;
             session.end(done).await;
         }
     }
@@ -96,7 +96,7 @@ impl Session {
         }
         let (catalog, mut history) = (grid.catalogs[gateway].lock().clone(), world.history.lock());
         let number = history.len() as u32 + 1;
-        history.push(new_record(number, world.event()));
+        history.push(new_record(number, world.next_event()));
         grid.traces.lock().insert(number, AccessTrace { version: catalog.version, ..AccessTrace::default() });
         trace(|| format!("transaction {number} begins at gateway {gateway} with {:?}", catalog.map));
         let txn = world
@@ -113,9 +113,9 @@ impl Session {
         }
         let mut session = Session::begin(grid, 0).await;
         let map = session.catalog.map.clone();
-        let is_plain =
+        let is_settled =
             map.members.values().all(|member| !member.has_moved_rows && !member.filling) && map.closed.is_empty();
-        if !is_plain || !map.slots().map(|(_, set)| set).eq(slots) {
+        if !is_settled || !map.slots().map(|(_, set)| set).eq(slots) {
             session.inconsistency = Some(format!("the map ends as {map:?}"));
         }
         let mut done = session.scan().await;
@@ -129,7 +129,7 @@ impl Session {
         let world = self.grid.world.clone();
         let (rng, keys) = (&world.rng, (0..=DUPLICATED_KEY).collect::<Vec<_>>());
         if rng.chance(20) {
-            return self.only_scan().await;
+            return self.run_read_only_scan().await;
         }
         for key in rng.sample(&keys, rng.within(0, 2)) {
             let set = self.owner(key)?;
@@ -181,7 +181,7 @@ impl Session {
         session.end(done).await.then_some((number, records))
     }
 
-    async fn only_scan(&mut self) -> Result<(), TxnError> {
+    async fn run_read_only_scan(&mut self) -> Result<(), TxnError> {
         let (world, map) = (&self.grid.world, &self.catalog.map);
         if world.has(Feature::GlobalSnapshots) {
             let sets = if world.faults.snapshots_skip_filling_sets {
@@ -255,7 +255,7 @@ impl Session {
             DUPLICATED_KEY => map.participants(),
             _ => [self.owner(key)?]
                 .into_iter()
-                .chain(map.target(key as Slot).filter(|_| !self.grid.world.faults.single_writes))
+                .chain(map.target(key as Slot).filter(|_| !self.grid.world.faults.skip_target_writes))
                 .collect(),
         };
         for set in sets {
@@ -293,7 +293,7 @@ impl Session {
         }
         trace(|| format!("transaction {} ends: {ended:?}", self.number));
         let record = &mut world.history.lock()[self.number as usize - 1];
-        record.respond = world.event();
+        record.respond = world.next_event();
         record.result = match &ended {
             Ok(()) => ClientResult::Committed,
             Err(TxnError::Unknown { .. }) => ClientResult::Unknown,

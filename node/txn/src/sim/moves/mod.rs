@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::history::Value;
 use super::log::SimSet;
 use super::world::{Feature, SimFaults, World};
-use super::{number, runtime, trace};
+use super::{env_number, runtime, trace};
 use crate::coordinator::{Coordinator, TxnError};
 use crate::distribution::{CatalogRows, Extent, Goal, Map, MoveObserver, Mover, Phase, Schema, Slot, VersionBump};
 use crate::protocol::{SetId, SetReplacement};
@@ -48,7 +48,6 @@ fn number_in(row: Option<&Bytes>) -> u64 {
     row.map_or(0, |row| u64::from_be_bytes(row[..].try_into().expect("a number")))
 }
 
-/// What an operator may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperatorAction {
     Resize,
@@ -151,9 +150,9 @@ impl Grid {
         let world = World::with_spares(seed, faults.clone(), features, 6);
         let live_sets: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
         let slots: Vec<SetId> = live_sets.iter().copied().cycle().take(SLOTS).collect();
-        let first = Map::initial(slots.clone());
-        let (assigned, stable_sets) = (first.slots().collect(), live_sets.iter().copied().collect());
-        let catalog = Arc::new(CatalogSnapshot { version: 0, table: None, map: first.clone() });
+        let initial_map = Map::initial(slots.clone());
+        let (assigned, stable_sets) = (initial_map.slots().collect(), live_sets.iter().copied().collect());
+        let catalog = Arc::new(CatalogSnapshot { version: 0, table: None, map: initial_map.clone() });
         Arc::new(Grid {
             retention: Duration::from_secs(*world.rng.pick(&[0, 3600, 3600])),
             model: Mutex::new(Model { slots, version: 1, live_sets, assigned, stable_sets, ..Model::default() }),
@@ -161,7 +160,7 @@ impl Grid {
             traces: Mutex::default(),
             drivers: Mutex::default(),
             feed: Mutex::default(),
-            initial_map: first,
+            initial_map,
             world,
         })
     }
@@ -183,7 +182,7 @@ impl Grid {
         set.set
     }
 
-    fn end(&self, model: &mut Model, set: SetId, replacement: Option<SetId>) {
+    fn end_set(&self, model: &mut Model, set: SetId, replacement: Option<SetId>) {
         model.live_sets.retain(|other| *other != set);
         model.stable_sets.remove(&set);
         self.world.network.set_replacements.lock().push((Instant::now(), SetReplacement { set, replacement }));
@@ -194,7 +193,7 @@ impl Grid {
         model.assigned.extend((0..).zip(slots.iter().copied()));
         model.stable_sets.retain(|set| slots.contains(set));
         let from = if why.starts_with("lose") { model.live_sets.clone() } else { model.slots.clone() };
-        model.event_log.push(format!("event {}: {why}: {slots:?}", self.world.event()));
+        model.event_log.push(format!("event {}: {why}: {slots:?}", self.world.next_event()));
         trace(|| format!("operator: {why}: {slots:?}"));
         model.goal = Some(Goal { version: model.version, slots, from });
     }
@@ -220,7 +219,7 @@ impl Grid {
         let rng = &self.world.rng;
         let set = *rng.pick(&self.model.lock().live_sets);
         self.set(set).stall(true);
-        let failed_at = self.world.event();
+        let failed_at = self.world.next_event();
         sleep(*rng.pick(&[rng.ms(0, 10), rng.ms(0, 1500)])).await;
         let model = &mut *self.model.lock();
         let others: Vec<SetId> = model.slots.iter().copied().filter(|other| *other != set).collect();
@@ -229,10 +228,10 @@ impl Grid {
         }
         model.lost.insert(set, failed_at);
         let replacement = revives.then(|| self.world.spares[model.spares_used].set);
-        self.end(model, set, replacement);
+        self.end_set(model, set, replacement);
         let new_owner = if revives {
             let behind = if self.retention.is_zero() { 0 } else { *rng.pick(&[0, 1, 2, 3, rng.below(30)]) };
-            let log = self.set(set).copy(behind, rng.below(3));
+            let log = self.set(set).log_copy(behind, rng.below(3));
             model.inherited.extend(replacement.map(|set| (set, log.iter().map(|entry| entry.commands.len()).sum())));
             Some(self.bootstrap_set(model, log))
         } else {
@@ -248,40 +247,40 @@ impl Grid {
     }
 
     /// Runs one manager process after the other. Each works on the newest goal until it is killed.
-    async fn manage(self: Arc<Self>, replica: usize) {
+    async fn manage(self: Arc<Self>, instance: usize) {
         let world = &self.world;
         loop {
             sleep(world.rng.ms(1, 30)).await;
             let healed = world.network.healed.load(Ordering::Relaxed);
-            if healed && replica > 2 {
+            if healed && instance > 2 {
                 return;
             }
             let Some(goal) = self.model.lock().goal.clone() else { continue };
-            let manager = Manager(self.clone(), world.coordinator(replica));
+            let manager = Manager(self.clone(), world.new_coordinator(instance));
             let mover = Mover {
                 coordinator: &manager.1,
                 schema: &manager,
                 observer: &manager,
                 faults: world.faults.mover.clone(),
             };
-            let life = if healed || world.rng.chance(60) { Duration::from_secs(20) } else { world.rng.ms(1, 800) };
-            let reached = timeout(life, mover.run_to_goal(&goal)).await;
+            let lifetime = if healed || world.rng.chance(60) { Duration::from_secs(20) } else { world.rng.ms(1, 800) };
+            let reached = timeout(lifetime, mover.run_to_goal(&goal)).await;
             trace(|| format!("mover for {goal:?}: {reached:?}"));
             match reached {
-                Ok(Ok(Some(_))) => self.reached(&goal),
+                Ok(Ok(Some(_))) => self.finish_goal(&goal),
                 Ok(Err(TxnError::Fatal(why))) => world.report_failure(why),
                 _ => {}
             }
         }
     }
 
-    fn reached(&self, goal: &Goal) {
+    fn finish_goal(&self, goal: &Goal) {
         let model = &mut *self.model.lock();
         if model.goal.take_if(|newest| newest == goal).is_some() {
-            model.event_log.push(format!("event {}: reached", self.world.event()));
+            model.event_log.push(format!("event {}: reached", self.world.next_event()));
             model.slots.clone_from(&goal.slots);
             for set in model.live_sets.clone().into_iter().filter(|set| !goal.slots.contains(set)) {
-                self.end(model, set, None);
+                self.end_set(model, set, None);
                 self.set(set).stall(true);
             }
         }
@@ -305,7 +304,7 @@ impl Grid {
             while world.coordinator_of(0).oldest_prepared(set.set).await.is_err() {}
         }
         let mut others = JoinSet::new();
-        (2..rng.within(3, 4)).for_each(|replica| drop(others.spawn(self.clone().manage(replica))));
+        (2..rng.within(3, 4)).for_each(|instance| drop(others.spawn(self.clone().manage(instance))));
         others.spawn(self.clone().release_outcomes());
         let consumer = tokio::spawn(self.clone().consume());
         let spawn = |gateway| (gateway, tokio::spawn(client::work(self.clone(), gateway)));
@@ -368,13 +367,13 @@ fn run(
 }
 
 #[test]
-fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() {
+fn nothing_but_lost_data_shows_an_anomaly_while_replica_sets_change() {
     use OperatorAction::*;
     let actions = |seed: u64| [&[Resize][..], &[Resize, Resize, Evict, Revive], &[Evict, Revive]][seed as usize % 3];
-    let only = number("QUORATE_MOVES_SEED");
+    let only = env_number("QUORATE_MOVES_SEED");
     super::TRACE.store(only.is_some(), Ordering::Relaxed);
     let (first, runs) =
-        (number("QUORATE_FIRST").unwrap_or(1), number("QUORATE_RUNS").map_or(150, |runs| runs.div_ceil(4)));
+        (env_number("QUORATE_FIRST").unwrap_or(1), env_number("QUORATE_RUNS").map_or(150, |runs| runs.div_ceil(4)));
     let (first, runs) = only.map_or((first, runs), |seed| (seed, 1));
     let run_seed = |seed| {
         run(seed, &SimFaults::default(), None, actions(seed))
@@ -387,7 +386,7 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 
 /// In this run both sets that own slots are lost while a third set is being filled, and other sets replace them.
 #[test]
-fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
+fn a_filling_set_without_slots_is_removed_after_all_owners_are_lost() {
     use OperatorAction::*;
     runtime().block_on(async {
         // The seed reaches this case only if a new leader grants locks without waiting for the transactions that were
@@ -412,29 +411,29 @@ fn every_disabled_resharding_and_loss_rule_is_detected() {
     use {Feature::*, OperatorAction::*};
     type Canary = (&'static str, u64, &'static [Feature], &'static [OperatorAction], fn(&mut SimFaults));
     let canaries: [Canary; 12] = [
-        ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
-        ("16: scans skip moved rows", 1, &[], &[Resize], |b| b.return_moved_rows = true),
-        ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.skip_version_bump = true),
-        ("16: what is copied is read again", 20, &[], &[Resize], |b| b.mover.copy_without_rereading = true),
-        ("16: old rows are purged before slots arrive", 4, &[], &[Resize, Evict], |b| b.mover.skip_purge = true),
-        ("16: a mover reads the map too", 91, &[Slow], &[Resize], |b| b.mover.skip_map_check = true),
-        ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |b| {
-            b.mover.skip_outcome_wait = true
+        ("16: writes go to the target too", 5, &[], &[Resize], |f| f.skip_target_writes = true),
+        ("16: scans skip moved rows", 1, &[], &[Resize], |f| f.return_moved_rows = true),
+        ("16: every transaction notices a change", 1, &[], &[Resize], |f| f.mover.skip_version_bump = true),
+        ("16: copied rows are read again", 20, &[], &[Resize], |f| f.mover.copy_without_rereading = true),
+        ("16: old rows are purged before slots arrive", 4, &[], &[Resize, Evict], |f| f.mover.skip_purge = true),
+        ("16: a mover reads the map too", 91, &[Slow], &[Resize], |f| f.mover.skip_map_check = true),
+        ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |f| {
+            f.mover.skip_outcome_wait = true
         }),
-        ("17: a snapshot covers the filling sets", 337, &[GlobalSnapshots, Slow], &[Resize], |b| {
-            b.snapshots_skip_filling_sets = true
+        ("17: a snapshot covers the filling sets", 337, &[GlobalSnapshots, Slow], &[Resize], |f| {
+            f.snapshots_skip_filling_sets = true
         }),
-        ("18: an orphan's state is fixed", 342, &[Lossy], &[Evict, Revive], |b| b.element.ignore_orphans = true),
-        ("18: all survivors respond", 366, &[Lossy], &[Evict], |b| b.element.resolve_orphans_early = true),
-        ("19: commits are kept for copies that lag", 35, &[], &[Revive], |b| b.element.forget_outcomes_early = true),
-        ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |b| {
-            b.element.skip_stamped_wait = true
+        ("18: an orphan's state is fixed", 342, &[Lossy], &[Evict, Revive], |f| f.element.ignore_orphans = true),
+        ("18: all survivors respond", 366, &[Lossy], &[Evict], |f| f.element.resolve_orphans_early = true),
+        ("19: commits are kept for copies that lag", 35, &[], &[Revive], |f| f.element.forget_outcomes_early = true),
+        ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |f| {
+            f.element.skip_stamped_wait = true
         }),
     ];
     let mut missed = Vec::new();
-    for (rule, seed, features, actions, leave_out) in canaries {
+    for (rule, seed, features, actions, disable_rule) in canaries {
         let mut faults = SimFaults::default();
-        leave_out(&mut faults);
+        disable_rule(&mut faults);
         let detects = |seed| {
             std::panic::catch_unwind(|| run(seed, &faults, Some(features), actions).err())
                 .unwrap_or(Some("a panic".into()))

@@ -12,7 +12,7 @@ use crate::rng::Rng;
 #[derive(Clone, Default)]
 struct State {
     rows: BTreeMap<Bytes, Bytes>,
-    log: Vec<Bytes>,
+    written_keys: Vec<Bytes>,
 }
 
 /// The key of a row in table 0 or 1. The test's marks cover only table 0.
@@ -36,7 +36,7 @@ async fn scan(txn: &mut Transaction, reverse: bool) -> Result<Vec<(Bytes, Bytes)
     Ok(rows)
 }
 
-/// Compares reads as of a mark with the model. Returns false if the mark is lost.
+/// Compares reads as of a mark with the model. Returns false if the mark is no longer usable.
 async fn compare(txn: &mut Transaction, (number, then): &(u64, State), now: &State, rng: &Rng) -> bool {
     txn.read_as_of(Some(*number));
     let rows = match scan(txn, rng.chance(50)).await {
@@ -47,7 +47,10 @@ async fn compare(txn: &mut Transaction, (number, then): &(u64, State), now: &Sta
     let keys = [key(0, rng.below(12)), key(1, rng.below(12))];
     let expected = [then.rows.get(&keys[0]).cloned(), now.rows.get(&keys[1]).cloned()];
     assert_eq!(txn.get(1, &keys).await.unwrap(), expected);
-    assert_eq!(txn.written_since(*number, &keys[0]).unwrap(), now.log[then.log.len()..].contains(&keys[0]));
+    assert_eq!(
+        txn.written_since(*number, &keys[0]).unwrap(),
+        now.written_keys[then.written_keys.len()..].contains(&keys[0])
+    );
     true
 }
 
@@ -59,7 +62,7 @@ fn reads_as_of_marks_agree_with_copies() {
     script.runtime.block_on(async {
         for seed in 0..100 {
             let (rng, mut txn) = (Rng::new(seed), script.gateways[0].1.begin(Options::default()));
-            let mut now = State { rows: committed.clone(), log: Vec::new() };
+            let mut now = State { rows: committed.clone(), written_keys: Vec::new() };
             let (mut marks, mut savepoints) = (Vec::<(u64, State)>::new(), Vec::<(u64, State)>::new());
             for number in 1..120 {
                 match rng.below(100) {
@@ -69,7 +72,7 @@ fn reads_as_of_marks_agree_with_copies() {
                         txn.put(1, key.clone(), value.clone(), false).await.unwrap();
                         now.rows.remove(&key);
                         now.rows.extend(value.map(|value| (key.clone(), value)));
-                        now.log.push(key);
+                        now.written_keys.push(key);
                     }
                     50..56 => {
                         txn.mark(number, vec![key(0, 0).slice(..4)]);

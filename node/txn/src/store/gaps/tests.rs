@@ -73,12 +73,12 @@ fn scan_of_a_queue_head_skips_its_tombstones() {
 
 #[test]
 fn inserts_among_tombstones_do_not_lengthen_scans() {
-    const PLACES: usize = 10_000_000;
+    const KEY_SPACE: usize = 10_000_000;
     for reverse in [false, true] {
         let (random, table, mut costs) = (Rng::new(7), Table::new(), Vec::new());
         for _ in 0..200 {
-            (0..50).map(|_| random.below(PLACES)).for_each(|job| table.write(job..job + 1, false));
-            let (jobs, visited) = table.scan(&table.gaps, 0..PLACES, reverse, table.ago(0), usize::MAX);
+            (0..50).map(|_| random.below(KEY_SPACE)).for_each(|job| table.write(job..job + 1, false));
+            let (jobs, visited) = table.scan(&table.gaps, 0..KEY_SPACE, reverse, table.ago(0), usize::MAX);
             assert!(jobs.len() >= 49 && jobs.len() <= 50, "{}", jobs.len());
             costs.push(visited);
             for job in jobs.into_iter().map(|key| usize::from_be_bytes(key.try_into().unwrap())) {
@@ -103,7 +103,7 @@ fn a_gap_that_fills_with_rows_is_forgotten() {
 
 #[test]
 fn scan_skips_only_tombstones_visible_at_its_snapshot() {
-    let (random, table, mut spared) = (Rng::new(3), Table::new(), 0);
+    let (random, table, mut skipped) = (Rng::new(3), Table::new(), 0);
     let rows = |limit| {
         let start = random.below(2000);
         start..start + random.within(1, limit)
@@ -119,11 +119,11 @@ fn scan_skips_only_tombstones_visible_at_its_snapshot() {
         let (plain, all) = table.scan(&Gaps::default(), rows.clone(), reverse, at, limit);
         let (found, visited) = table.scan(&table.gaps, rows, reverse, at, limit);
         assert_eq!(found, plain);
-        spared += all - visited;
+        skipped += all - visited;
         let index = table.gaps.index.lock();
         assert_eq!(index.exception_bytes, index.gaps.values().map(|gap| gap.exceptions.bytes).sum::<usize>());
     }
-    assert!(spared > 100_000, "{spared}");
+    assert!(skipped > 100_000, "{skipped}");
 }
 
 #[test]

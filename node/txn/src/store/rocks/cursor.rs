@@ -17,7 +17,7 @@ const SKIPPED_MAX: u64 = 128;
 /// The most steps that are tried in place of a seek.
 const STEPS_MAX: usize = 8;
 /// After stepping has failed, this many ranges seek without trying it.
-const STEPS_PAUSE: usize = 16;
+const SEEKS_AFTER_MISS: usize = 16;
 
 pub(super) struct RocksCursor<'a> {
     kv: &'a RocksKv,
@@ -28,7 +28,7 @@ pub(super) struct RocksCursor<'a> {
     /// The end key of the previous range, if the iterator is on the first entry at or after that key. Otherwise empty.
     previous_end: Vec<u8>,
     /// The number of further ranges that seek without stepping.
-    pause: usize,
+    seeks_left: usize,
 }
 
 impl<'a> RocksCursor<'a> {
@@ -37,7 +37,7 @@ impl<'a> RocksCursor<'a> {
         options.set_total_order_seek(true);
         options.set_max_skippable_internal_keys(SKIPPED_MAX);
         let iterator = kv.db.raw_iterator_cf_opt(kv.family(family), options);
-        RocksCursor { kv, family, iterator, last: Vec::new(), previous_end: Vec::new(), pause: 0 }
+        RocksCursor { kv, family, iterator, last: Vec::new(), previous_end: Vec::new(), seeks_left: 0 }
     }
 
     /// Tries to reach the first entry from `start` on without a seek.
@@ -50,8 +50,8 @@ impl<'a> RocksCursor<'a> {
             if key >= start {
                 return true;
             }
-            if self.pause > 0 || steps == STEPS_MAX {
-                self.pause = self.pause.checked_sub(1).unwrap_or(STEPS_PAUSE);
+            if self.seeks_left > 0 || steps == STEPS_MAX {
+                self.seeks_left = self.seeks_left.checked_sub(1).unwrap_or(SEEKS_AFTER_MISS);
                 break;
             }
             self.iterator.next();
@@ -118,11 +118,11 @@ mod tests {
         let (folder, rng) = (tempfile::tempdir().unwrap(), Rng::new(7));
         let path = folder.path().join("store");
         let kv = RocksKv::open(&path, &StoreMemory::default(), &Arc::default(), Some(&|_| Ok(()))).unwrap();
-        let run = |limit: usize| (rng.below(3000)..).take(rng.below(limit)).map(usize::to_be_bytes);
+        let key_run = |limit: usize| (rng.below(3000)..).take(rng.below(limit)).map(usize::to_be_bytes);
         for round in 0..40 {
             let mut batch = Batch::default();
-            run(900).for_each(|key| batch.put(Family::Staged, key, key));
-            run(600).for_each(|key| batch.delete(Family::Staged, key));
+            key_run(900).for_each(|key| batch.put(Family::Staged, key, key));
+            key_run(600).for_each(|key| batch.delete(Family::Staged, key));
             kv.write(batch).unwrap();
             if round % 10 == 9 {
                 kv.flush().unwrap();

@@ -35,12 +35,12 @@ pub(super) fn disk_space_needed<'a>(
 ) -> u64 {
     // Files of level 0 pull in all files that they overlap in the next non-empty level.
     let base = files.iter().map(|file| file.level).filter(|level| *level > 0).min().unwrap_or(0);
-    let newest = files.iter().filter(|file| file.level == 0 && file.overlaps(first, last));
-    let wide = newest.fold((first, last), |(first, last), file| (first.min(&file.first), last.max(&file.last)));
-    let is_drawn_in =
-        |file: &File| if file.level <= base { file.overlaps(wide.0, wide.1) } else { file.overlaps(first, last) };
+    let level_0 = files.iter().filter(|file| file.level == 0 && file.overlaps(first, last));
+    let widened = level_0.fold((first, last), |(first, last), file| (first.min(&file.first), last.max(&file.last)));
+    let is_input =
+        |file: &File| if file.level <= base { file.overlaps(widened.0, widened.1) } else { file.overlaps(first, last) };
     let is_dead = |file: &File| dead.is_some_and(|(start, end)| start <= &*file.first && &*file.last <= end);
-    files.iter().filter(|file| is_drawn_in(file) && !is_dead(file)).map(|file| file.bytes).sum()
+    files.iter().filter(|file| is_input(file) && !is_dead(file)).map(|file| file.bytes).sum()
 }
 
 impl RocksKv {
@@ -67,9 +67,9 @@ impl RocksKv {
         let mut first = dead.map_or_else(Vec::new, |(start, _)| start.to_vec());
         while dead.is_none_or(|(_, end)| &*first < end) {
             let files = self.files(family)?;
-            let ahead =
+            let remaining =
                 files.iter().filter(|file| file.last >= first && dead.is_none_or(|(_, end)| &*file.first < end));
-            let Some(lowest) = ahead.min_by_key(|file| (-file.level, &file.last)) else { break };
+            let Some(lowest) = remaining.min_by_key(|file| (-file.level, &file.last)) else { break };
             let last = dead.map_or(&*lowest.last, |(_, end)| end.min(&lowest.last));
             if may_write(disk_space_needed(&files, (&first, last), dead)) {
                 self.db.compact_range_cf_opt(self.family(family), Some(&first), Some(last), &options);

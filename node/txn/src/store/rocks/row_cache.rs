@@ -30,7 +30,7 @@ pub(super) struct RowCache {
     generations: AtomicU64,
 }
 
-/// Entries from the most to the least recently used, followed by the empty places.
+/// Entries from the most to the least recently used, followed by `None`s.
 type Bucket = [Option<Entry>; WAYS];
 
 struct Entry {
@@ -42,7 +42,6 @@ struct Entry {
     bytes: Box<[u8]>,
 }
 
-/// The lookup key of an entry.
 struct CacheKey<'a> {
     generation: u64,
     family: Family,
@@ -56,18 +55,18 @@ impl CacheKey<'_> {
     }
 
     fn position_in(&self, bucket: &Bucket) -> Option<usize> {
-        let is_named = |entry: &Entry| {
+        let is_match = |entry: &Entry| {
             (entry.tag, entry.generation, entry.family) == (self.tag(), self.generation, self.family)
                 && entry.bytes[..entry.key_length.into()] == *self.key
         };
-        bucket.iter().map_while(Option::as_ref).position(is_named)
+        bucket.iter().map_while(Option::as_ref).position(is_match)
     }
 
     /// Returns whether the bucket had the entry.
     fn remove_from(&self, bucket: &mut Bucket) -> bool {
-        let Some(at) = self.position_in(bucket) else { return false };
-        bucket[at] = None;
-        bucket[at..].rotate_left(1);
+        let Some(index) = self.position_in(bucket) else { return false };
+        bucket[index] = None;
+        bucket[index..].rotate_left(1);
         true
     }
 
@@ -82,10 +81,10 @@ impl CacheKey<'_> {
         bucket.rotate_right(1);
         let bytes = [key, value].concat().into();
         bucket[0] = Some(Entry { generation, tag: self.tag(), family, key_length: key.len() as u16, bytes });
-        let mut held = 0;
-        for place in bucket {
-            held += place.as_ref().map_or(0, |entry| entry.bytes.len());
-            place.take_if(|_| held > BUCKET_BYTES);
+        let mut bytes_so_far = 0;
+        for way in bucket {
+            bytes_so_far += way.as_ref().map_or(0, |entry| entry.bytes.len());
+            way.take_if(|_| bytes_so_far > BUCKET_BYTES);
         }
     }
 }
@@ -151,8 +150,8 @@ impl CachedRows {
         let name = is_cached(family).then(|| self.cache_key(family, key));
         if let Some(name) = &name {
             let mut bucket = self.cache.bucket(name).lock();
-            if let Some(at) = name.position_in(&bucket) {
-                bucket[..=at].rotate_right(1);
+            if let Some(index) = name.position_in(&bucket) {
+                bucket[..=index].rotate_right(1);
                 bucket[0].iter().for_each(|entry| found(&entry.bytes[key.len()..]));
                 return Ok(true);
             }
@@ -176,28 +175,29 @@ impl CachedRows {
         write: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let changes = || batch.changes().filter(|(_, family, ..)| is_cached(*family));
-        let named = || changes().map(|(change, family, key, value)| (change, self.cache_key(family, key), value));
+        let keyed_changes =
+            || changes().map(|(change, family, key, value)| (change, self.cache_key(family, key), value));
         assert!(self.write_seq.fetch_add(1, Ordering::SeqCst).is_multiple_of(2), "a store has one writer");
-        let mut wanted = HashSet::with_hasher(self.cache.hasher.clone());
+        let mut recache = HashSet::with_hasher(self.cache.hasher.clone());
         if changes().any(|(change, ..)| matches!(change, Change::DeleteRange)) {
             self.generation.store(self.cache.new_generation(), Ordering::SeqCst);
         } else {
-            let mut ahead = named().skip(PREFETCH_DISTANCE);
-            for (at, (_, name, _)) in named().enumerate() {
-                if at > 0 && at % PREFETCH_DISTANCE == 0 {
+            let mut ahead = keyed_changes().skip(PREFETCH_DISTANCE);
+            for (index, (_, name, _)) in keyed_changes().enumerate() {
+                if index > 0 && index % PREFETCH_DISTANCE == 0 {
                     ahead.by_ref().take(PREFETCH_DISTANCE).for_each(|(_, name, _)| self.cache.prefetch(&name));
                 }
                 if name.remove_from(&mut self.cache.bucket(&name).lock()) || name.family == Family::Prepared {
-                    wanted.insert(name.hash);
+                    recache.insert(name.hash);
                 }
             }
         }
         let written = write();
-        if written.is_ok() && !wanted.is_empty() {
+        if written.is_ok() && !recache.is_empty() {
             // Cache only the last change of each key, since no reader may see an earlier one.
-            let kept: Vec<_> = named().filter(|(_, name, _)| wanted.contains(&name.hash)).collect();
+            let kept: Vec<_> = keyed_changes().filter(|(_, name, _)| recache.contains(&name.hash)).collect();
             for (change, name, value) in kept.into_iter().rev() {
-                if wanted.remove(&name.hash) && matches!(change, Change::Put) {
+                if recache.remove(&name.hash) && matches!(change, Change::Put) {
                     name.put_into(&mut self.cache.bucket(&name).lock(), value);
                 }
             }

@@ -24,7 +24,7 @@ const MERGED_FILES_MIN: usize = 4;
 /// When files are chosen for a merge, a smaller file counts as having this size.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 /// A range is compacted when at least one in this many bytes is garbage.
-const DEAD_SHARE: u64 = 3;
+const GARBAGE_ONE_IN: u64 = 3;
 /// One call examines this many ranges of a family, each about as wide as a file of the lowest level.
 const RANGES_PER_CALL: usize = 8;
 /// A range is split into about this many pieces of equal size on disk, and the first entries of each are read.
@@ -33,10 +33,10 @@ const ENTRIES_SAMPLED: u64 = 32;
 /// The most times that a range is bisected to find its [`PIECES`].
 const SPLITS_MAX: usize = 4096;
 
-/// The progress of the current round.
+/// The progress of the current round over all keys.
 #[derive(Default)]
 pub(super) struct Sweep {
-    /// For each of [`FAMILIES`]: its next key, unless it is done.
+    /// The next key to examine in each of [`FAMILIES`]. `None` once the family is done.
     next: Mutex<[Option<Vec<u8>>; FAMILIES.len()]>,
     dead_in_round: AtomicU64,
     /// The garbage that the last complete round has left.
@@ -61,7 +61,7 @@ fn midpoint(low: &[u8], high: &[u8]) -> Vec<u8> {
 
 /// The first run of neighboring files in one level that is worth merging. Each merge at least doubles the size of its
 /// files, so a byte is rewritten only a few times.
-fn small_neighbours(files: &[File], bytes_max: u64) -> Option<&[File]> {
+fn mergeable_files(files: &[File], bytes_max: u64) -> Option<&[File]> {
     let weight = |file: &File| file.bytes.max(FILE_BYTES_MIN);
     (0..files.len()).filter(|start| files[*start].level > 0).find_map(|start| {
         let (mut sum, mut largest, mut found) = (0, 0, None);
@@ -113,7 +113,7 @@ impl RocksKv {
             // Consider only the lowest level. Files of higher levels would pull in everything below them, and RocksDB
             // merges them eventually.
             let lowest = files.partition_point(|file| Some(file.level) < files.last().map(|last| last.level));
-            let Some([first, .., last]) = small_neighbours(&files[lowest..], self.memory.file_bytes) else { break };
+            let Some([first, .., last]) = mergeable_files(&files[lowest..], self.memory.file_bytes) else { break };
             if !may_write(disk_space_needed(&files, (&first.first, &last.last), None)) {
                 break;
             }
@@ -130,13 +130,13 @@ impl RocksKv {
         may_write: &dyn Fn(u64) -> bool,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let files = self.files(family)?;
-        let ahead = || files.iter().filter(|file| file.last >= start);
-        let Some(lowest) = ahead().min_by_key(|file| (-file.level, &file.last)) else { return Ok(None) };
-        let first = ahead().map(|file| &file.first).min().map_or(&start, |first| first.max(&start));
+        let remaining = || files.iter().filter(|file| file.last >= start);
+        let Some(lowest) = remaining().min_by_key(|file| (-file.level, &file.last)) else { return Ok(None) };
+        let first = remaining().map(|file| &file.first).min().map_or(&start, |first| first.max(&start));
         let range = first.clone()..next_key(&lowest.last).into();
         let bytes = self.bytes_in(family, &range);
         let dead = if bytes < DEAD_BYTES_MIN { 0 } else { self.estimate_dead(family, range.clone(), bytes)? };
-        let is_due = dead >= DEAD_BYTES_MIN && dead * DEAD_SHARE >= bytes;
+        let is_due = dead >= DEAD_BYTES_MIN && dead * GARBAGE_ONE_IN >= bytes;
         if is_due && may_write(disk_space_needed(&files, (first, &lowest.last), None)) {
             self.rewrite(family, first, &lowest.last);
         } else {
