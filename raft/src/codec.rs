@@ -131,11 +131,11 @@ pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) ->
 }
 
 /// Encodes `value`, followed by the sender's [`LogMark`] (its count of durable log writes) if there is one.
-pub(crate) fn encode_with_mark<T: Serialize>(mark: Option<LogMark>, value: &T) -> Bytes {
+pub(crate) fn encode_with_log_mark<T: Serialize>(mark: Option<LogMark>, value: &T) -> Bytes {
     mark.map_or_else(|| to_bytes(value), |mark| to_bytes(&(value, mark)))
 }
 
-pub(crate) fn decode_with_mark<'a, T: Deserialize<'a>>(
+pub(crate) fn decode_with_log_mark<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
     what: &str,
 ) -> Result<(T, Option<LogMark>), io::Error> {
@@ -176,12 +176,12 @@ pub(crate) fn encode_entry(entry: &RaftEntry, out: &mut BytesMut) {
 /// arrive as slices of large network buffers, and caching them unchanged would keep those buffers alive.
 pub(crate) fn rebase_on_encoded(entry: RaftEntry, encoded: &Bytes) -> RaftEntry {
     let EntryPayload::Normal(batch) = entry.payload else { return entry };
-    let mut at = ENTRY_HEADER_BYTES;
-    let part = |command: Bytes| {
-        at += 4 + command.len();
-        encoded.slice(at - command.len()..at)
+    let mut offset = ENTRY_HEADER_BYTES;
+    let rebase = |command: Bytes| {
+        offset += 4 + command.len();
+        encoded.slice(offset - command.len()..offset)
     };
-    let commands = batch.commands.into_iter().map(part).collect();
+    let commands = batch.commands.into_iter().map(rebase).collect();
     RaftEntry { log_id: entry.log_id, payload: EntryPayload::Normal(Batch { commands }) }
 }
 
@@ -245,9 +245,9 @@ fn append_size(request: &AppendEntriesRequest<Types>) -> usize {
     64 + request.entries.iter().map(|e| entry_size(e) + 4).sum::<usize>()
 }
 
-/// The format is the length of the header (4), the header, and then each entry preceded by its length (4).
+/// Encodes an append as the length of the header (4), the header, and then each entry preceded by its length (4).
 pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, mark: Option<LogMark>, out: &mut BytesMut) {
-    let head = encode_with_mark(
+    let head = encode_with_log_mark(
         mark,
         &AppendHeader {
             vote: (&request.vote).into(),
@@ -259,17 +259,17 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, mark: Option<
     out.put_u32(head.len() as u32);
     out.put_slice(&head);
     for entry in &request.entries {
-        let at = out.len();
+        let offset = out.len();
         out.put_u32(0);
         encode_entry(entry, out);
-        let length = (out.len() - at - 4) as u32;
-        out[at..at + 4].copy_from_slice(&length.to_be_bytes());
+        let length = (out.len() - offset - 4) as u32;
+        out[offset..offset + 4].copy_from_slice(&length.to_be_bytes());
     }
 }
 
 pub(crate) fn decode_append(mut bytes: Bytes) -> Result<(AppendEntriesRequest<Types>, Option<LogMark>), io::Error> {
     let head_bytes = take_length_prefixed(&mut bytes)?;
-    let (head, mark) = decode_with_mark::<AppendHeader>(&head_bytes, "append request")?;
+    let (head, mark) = decode_with_log_mark::<AppendHeader>(&head_bytes, "append request")?;
     let mut entries = Vec::new();
     while bytes.has_remaining() {
         entries.push(decode_entry(take_length_prefixed(&mut bytes)?)?);
@@ -303,7 +303,7 @@ pub(crate) enum WireAppendResponse {
 }
 
 impl WireAppendResponse {
-    /// `last` is the last log id of the request. The wire format has no conflict hints.
+    /// `last` is the request's last log id. The wire format has no conflict hints.
     pub(crate) fn new(result: AppendResult<Types>, last: Option<RaftLogId>) -> Self {
         match result {
             Ok(matched) if matched == last => Self::Success,
@@ -351,9 +351,9 @@ impl WireVoteRequest {
     pub(crate) fn decode(bytes: &[u8], own_vote: Option<EncodedVote>) -> Result<VoteRequest<Types>, io::Error> {
         let (wire_request, rest): (WireVoteRequest, _) =
             postcard::take_from_bytes(bytes).map_err(|e| invalid(format!("decode vote request: {e}")))?;
-        let from = if rest.is_empty() { own_vote } else { Some(from_bytes(rest, "vote request")?) };
+        let old_leader_vote = if rest.is_empty() { own_vote } else { Some(from_bytes(rest, "vote request")?) };
         let mut request = VoteRequest::new(wire_request.vote.into(), wire_request.last.map(Into::into));
-        request.leadership_transfer_from = from.filter(|_| wire_request.transfer).map(Into::into);
+        request.leadership_transfer_from = old_leader_vote.filter(|_| wire_request.transfer).map(Into::into);
         Ok(request)
     }
 }

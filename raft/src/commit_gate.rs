@@ -26,7 +26,7 @@ pub(crate) struct CommitGate {
 #[derive(Default)]
 struct State {
     term: u64,
-    members: HashMap<ElementId, Member>,
+    members: HashMap<ElementId, MemberProgress>,
     /// The index of the last entry sent that begins a change of voters.
     voter_change_index: u64,
     /// No lease is granted before this time.
@@ -34,7 +34,7 @@ struct State {
 }
 
 #[derive(Default)]
-struct Member {
+struct MemberProgress {
     /// The last index that the member has acknowledged.
     matched: u64,
     grant: Option<Grant>,
@@ -44,9 +44,9 @@ struct Member {
 struct Grant {
     until: Instant,
     /// The leader's last log index at the time of the grant.
-    floor: u64,
+    grant_index: u64,
     /// The index of the membership under which the lease was granted.
-    membership: u64,
+    membership_index: u64,
 }
 
 impl State {
@@ -61,9 +61,10 @@ impl State {
 
     /// When the last lease that blocks the commit of `index` expires. `None` if no lease blocks it.
     fn blocked_until(&self, index: u64) -> Option<Instant> {
-        let blocks_until = |member: &Member| {
+        let blocks_until = |member: &MemberProgress| {
             let grant = member.grant?;
-            (member.matched < index || (grant.membership < self.voter_change_index && self.voter_change_index <= index))
+            (member.matched < index
+                || (grant.membership_index < self.voter_change_index && self.voter_change_index <= index))
                 .then_some(grant.until)
         };
         self.members.values().filter_map(blocks_until).max().filter(|until| Instant::now() < *until)
@@ -71,30 +72,33 @@ impl State {
 }
 
 impl CommitGate {
-    /// Grants `holder` a lease, and returns the last log index, which `end` supplies. While the lease lasts, no later
-    /// entry commits before the holder has it. A lagging voter is refused, because it would delay every commit.
+    /// Grants `holder` a lease, and returns the leader's last log index. While the lease lasts, no later entry commits
+    /// before the holder has it. A lagging voter is refused, because it would delay every commit.
     pub(crate) fn grant_lease(
         &self,
         holder: ElementId,
         is_leader: bool,
         term: u64,
-        membership: u64,
-        end: impl Fn() -> u64,
+        membership_index: u64,
+        last_index: impl Fn() -> u64,
     ) -> Option<u64> {
         let mut state = self.state.lock();
-        let is_open =
-            |state: &&mut State| state.voter_change_index <= membership && state.closed_until < Some(Instant::now());
+        let is_open = |state: &&mut State| {
+            state.voter_change_index <= membership_index && state.closed_until < Some(Instant::now())
+        };
         let member = state.for_term(term).filter(is_open)?.members.entry(holder).or_default();
         if is_leader {
             member.matched = u64::MAX;
         }
-        // Read under the lock, so every entry that has already passed the gate is at or below `floor`.
-        let floor = end();
-        if member.matched < floor.saturating_sub(UP_TO_DATE_LAG_MAX).max(member.grant.map_or(0, |grant| grant.floor)) {
+        // Read under the lock, so every entry that has already passed the gate is at or below `grant_index`.
+        let grant_index = last_index();
+        if member.matched
+            < grant_index.saturating_sub(UP_TO_DATE_LAG_MAX).max(member.grant.map_or(0, |grant| grant.grant_index))
+        {
             return None;
         }
-        member.grant = Some(Grant { until: Instant::now() + PROMISE_DURATION, floor, membership });
-        Some(floor)
+        member.grant = Some(Grant { until: Instant::now() + PROMISE_DURATION, grant_index, membership_index });
+        Some(grant_index)
     }
 
     /// Stops granting leases for long enough to transfer the leadership. Returns the last lease's expiry time.
@@ -104,14 +108,14 @@ impl CommitGate {
         state.members.values().filter_map(|member| Some(member.grant?.until)).max()
     }
 
-    /// Call this before sending an append. `committed` is its commit index. `change` is the index of an entry in it
-    /// that begins a change of voters, if any.
-    pub(crate) fn note_sent(&self, term: u64, committed: u64, change: Option<u64>) {
+    /// Records an append before it is sent. `committed` is its commit index. `voter_change` is the index of an entry in
+    /// it that begins a change of voters, if any.
+    pub(crate) fn note_sent(&self, term: u64, committed: u64, voter_change: Option<u64>) {
         self.announced_commit.fetch_max(committed, Ordering::SeqCst);
-        if let Some(change) = change
+        if let Some(voter_change) = voter_change
             && let Some(state) = self.state.lock().for_term(term)
         {
-            state.voter_change_index = state.voter_change_index.max(change);
+            state.voter_change_index = state.voter_change_index.max(voter_change);
         }
     }
 
@@ -120,7 +124,7 @@ impl CommitGate {
         self.announced_commit.load(Ordering::SeqCst)
     }
 
-    /// Records that `follower` has the log up to `index`, and waits until openraft may be told so.
+    /// Records that `follower` has the log up to `index`, and waits until no lease blocks the commit of `index`.
     pub(crate) async fn await_lease_holders(&self, follower: ElementId, term: u64, index: u64) {
         if let Some(state) = self.state.lock().for_term(term) {
             let member = state.members.entry(follower).or_default();

@@ -36,7 +36,7 @@ const EAGER_APPENDS: u32 = 64;
 pub(crate) struct CommitUpdateRequests(Mutex<HashMap<InstanceId, Arc<CommitUpdateRequest>>>);
 
 impl CommitUpdateRequests {
-    pub(crate) fn of(&self, instance: InstanceId) -> Arc<CommitUpdateRequest> {
+    pub(crate) fn for_instance(&self, instance: InstanceId) -> Arc<CommitUpdateRequest> {
         self.0.lock().entry(instance).or_default().clone()
     }
 }
@@ -46,20 +46,20 @@ impl CommitUpdateRequests {
 pub(crate) struct CommitUpdateRequest {
     index: AtomicU64,
     /// Whether a reader has used the follower since the last append.
-    is_used: AtomicBool,
+    has_reader: AtomicBool,
     /// Wakes the append stream that holds a deferred update.
-    sender: AtomicWaker,
+    stream_waker: AtomicWaker,
 }
 
 impl CommitUpdateRequest {
-    pub(crate) fn note_use(&self) {
-        self.is_used.store(true, Ordering::Relaxed);
+    pub(crate) fn note_reader(&self) {
+        self.has_reader.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn raise(&self, index: u64) {
-        self.note_use();
+        self.note_reader();
         if self.index.fetch_max(index, Ordering::SeqCst) < index {
-            self.sender.wake();
+            self.stream_waker.wake();
         }
     }
 }
@@ -73,8 +73,8 @@ pub(crate) struct CommitUpdates {
     /// The size of the entries sent since `sent_commit` was sent.
     bytes: usize,
     deferred: Option<AppendEntriesRequest<Types>>,
-    /// How many more appends must carry the current commit index. `None` means all of them: with read leases, readers
-    /// use the follower without telling the leader.
+    /// How many more appends must carry the current commit index. `None` means every append, because with read leases,
+    /// readers use the follower without telling the leader.
     eager_appends_left: Option<u32>,
 }
 
@@ -99,7 +99,7 @@ impl CommitUpdates {
         if let Some(last) = request.entries.last()
             && self.defers_commit(&request)
         {
-            // Keep an update ready: openraft sends no further one if these entries are already committed.
+            // Defer an update of our own, because openraft sends none if these entries are already committed.
             self.deferred =
                 Some(AppendEntriesRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request });
             return Some(AppendEntriesRequest { leader_commit: self.sent_commit, ..request });
@@ -111,26 +111,26 @@ impl CommitUpdates {
 
     /// Counts an append, and returns whether it should be sent with the old commit index.
     fn defers_commit(&mut self, request: &AppendEntriesRequest<Types>) -> bool {
-        let is_used = self.request.is_used.swap(false, Ordering::Relaxed);
+        let has_reader = self.request.has_reader.swap(false, Ordering::Relaxed);
         self.eager_appends_left =
-            self.eager_appends_left.map(|left| if is_used { EAGER_APPENDS } else { left.saturating_sub(1) });
+            self.eager_appends_left.map(|left| if has_reader { EAGER_APPENDS } else { left.saturating_sub(1) });
         self.bytes += request.entries.iter().map(entry_size).sum::<usize>();
-        let are_few = self
+        let lags_little = self
             .sent_commit
             .zip(request.leader_commit)
             .is_some_and(|(sent, now)| now.index < sent.index + BATCHED_ENTRIES_MAX);
-        self.eager_appends_left == Some(0) && are_few && self.bytes < BATCHED_BYTES_MAX && !self.is_awaited()
+        self.eager_appends_left == Some(0) && lags_little && self.bytes < BATCHED_BYTES_MAX && !self.is_reader_waiting()
     }
 
-    fn is_awaited(&self) -> bool {
+    fn is_reader_waiting(&self) -> bool {
         self.sent_commit.is_none_or(|sent| sent.index < self.request.index.load(Ordering::SeqCst))
     }
 
     /// Returns the deferred update if a reader needs it. Otherwise the task is woken when a reader does.
     pub(crate) fn poll_needed(&mut self, context: &Context<'_>) -> Option<AppendEntriesRequest<Types>> {
         self.deferred.as_ref()?;
-        self.request.sender.register(context.waker());
-        if self.is_awaited() { self.release() } else { None }
+        self.request.stream_waker.register(context.waker());
+        if self.is_reader_waiting() { self.release() } else { None }
     }
 
     /// Returns the deferred update, whether or not a reader needs it.

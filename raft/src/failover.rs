@@ -54,14 +54,13 @@ struct TrackerState {
     leader: Option<(InstanceId, u64)>,
     last_contact: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
-    vacant_since: Option<Instant>,
+    leaderless_since: Option<Instant>,
     /// The times of the first and latest election attempt in the current series (see `FailoverTracker::election_due`).
-    election_due: Option<(Instant, Instant)>,
-    /// Set while this member has been elected but does not serve yet. The instant is the time of the election.
+    election_attempts: Option<(Instant, Instant)>,
+    /// The failover and its election time, while this member is elected but does not serve yet.
     taking_over: Option<(Failover, Instant)>,
 }
 
-/// Tracks the leader changes that one member observes.
 #[derive(Default)]
 pub(crate) struct FailoverTracker(Mutex<TrackerState>);
 
@@ -86,7 +85,7 @@ impl FailoverTracker {
     /// never known a leader.
     pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
         let state = self.0.lock();
-        Some((state.leader?.0, state.last_contact.or(state.vacant_since)?.elapsed()))
+        Some((state.leader?.0, state.last_contact.or(state.leaderless_since)?.elapsed()))
     }
 
     /// Records an attempt to start an election, and returns the start time of the current series of attempts. `None` if
@@ -98,8 +97,8 @@ impl FailoverTracker {
         let (mut state, now) = (self.0.lock(), Instant::now());
         state.leader?;
         let continues = |last: Instant| state.last_contact.is_none_or(|contact| contact < last) || now - last < gap;
-        let first = state.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
-        state.election_due = Some((first, now));
+        let first = state.election_attempts.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
+        state.election_attempts = Some((first, now));
         Some(first)
     }
 
@@ -107,30 +106,30 @@ impl FailoverTracker {
         self.0.lock().taking_over.is_some()
     }
 
-    /// Records the current leader and its term. `serves` is the term in which this member serves as leader, if any.
-    /// Returns the failovers that are now complete.
+    /// Records the current leader and its term. `serving_term` is the term in which this member serves as leader, if
+    /// any. Returns the failovers that are now complete.
     pub(crate) fn observe_leader(
         &self,
         (group, own): (GroupId, InstanceId),
         leader: Option<(InstanceId, u64)>,
-        serves: Option<u64>,
+        serving_term: Option<u64>,
     ) -> Vec<Failover> {
         let (mut state, now) = (self.0.lock(), Instant::now());
         let is_deposed = |(failover, _): &mut (Failover, Instant)| leader != Some((own, failover.term));
         let mut complete = Vec::from_iter(state.taking_over.take_if(is_deposed).map(|(failover, _)| failover));
         match leader {
-            None => state.vacant_since = state.vacant_since.or(Some(now)),
-            Some(_) if leader == state.leader => state.vacant_since = None,
+            None => state.leaderless_since = state.leaderless_since.or(Some(now)),
+            Some(_) if leader == state.leader => state.leaderless_since = None,
             Some((new, term)) => {
                 let before = std::mem::replace(
                     &mut *state,
                     TrackerState { leader, last_contact: (new != own).then_some(now), ..TrackerState::default() },
                 );
                 if let Some((old, _)) = before.leader {
-                    let vacant = before.vacant_since.unwrap_or(now);
+                    let lost_at = before.leaderless_since.unwrap_or(now);
                     let cause =
-                        before.cause.filter(|(_, at)| vacant.saturating_duration_since(*at) <= TRIGGER_VALIDITY);
-                    let (trigger, detected) = cause.unwrap_or((Trigger::Silence, vacant));
+                        before.cause.filter(|(_, at)| lost_at.saturating_duration_since(*at) <= TRIGGER_VALIDITY);
+                    let (trigger, detected) = cause.unwrap_or((Trigger::Silence, lost_at));
                     let began = before
                         .last_contact
                         .filter(|_| trigger != Trigger::LeadershipTransfer)
@@ -146,7 +145,7 @@ impl FailoverTracker {
                 }
             }
         }
-        let served = state.taking_over.take_if(|(failover, _)| serves == Some(failover.term));
+        let served = state.taking_over.take_if(|(failover, _)| serving_term == Some(failover.term));
         complete.extend(served.map(|(failover, elected)| Failover { takeover: Some(now - elected), ..failover }));
         complete
     }

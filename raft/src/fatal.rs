@@ -23,7 +23,7 @@ pub fn fatal(why: &str) -> ! {
 /// Aborts the process if `work` panics. Use it for work that must not stop halfway while the process continues.
 pub fn abort_on_panic<T>(what: &'static str, work: impl Future<Output = T>) -> impl Future<Output = T> {
     // An async block would store `work` twice, and copy it.
-    AssertUnwindSafe(work).catch_unwind().map(move |ended| ended.unwrap_or_else(|_| fatal(what)))
+    AssertUnwindSafe(work).catch_unwind().map(move |result| result.unwrap_or_else(|_| fatal(what)))
 }
 
 /// A guard that aborts the process if its thread panics. The synchronous counterpart of [`abort_on_panic`].

@@ -1,7 +1,7 @@
 //! Tracks whether this element leads its group, for the state machine and the transaction layer.
 //!
-//! An element leads in a term from the moment it applies its first entry of that term until its vote changes. The
-//! answer may be out of date as soon as it is read. Reads therefore need a quorum check (see `read_index`), and
+//! An element leads in a term from the moment it applies its first entry of that term until its vote changes. That
+//! state may be out of date as soon as it is read. Reads therefore need a quorum check (see `read_index`), and
 //! proposals carry their term.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,6 @@ use crate::log::GroupLog;
 use crate::state_machine::StateMachine;
 use crate::types::ElementId;
 
-/// The leadership state of one element.
 pub(crate) struct Leadership {
     element: ElementId,
     log: GroupLog,
@@ -21,17 +20,24 @@ pub(crate) struct Leadership {
     term: AtomicU64,
     /// The term of the vote found at startup. Leadership in that term ended with the previous process.
     startup_term: u64,
-    /// Whether the element was shut down.
-    ended: AtomicBool,
+    is_shut_down: AtomicBool,
     applied: watch::Sender<u64>,
-    changing: Mutex<()>,
+    transition_lock: Mutex<()>,
 }
 
 impl Leadership {
     pub(crate) fn new(element: ElementId, log: GroupLog, applied: u64) -> Self {
         let startup_term = log.issued_vote().map_or(0, |vote| vote.term);
-        let (term, ended) = (AtomicU64::new(0), AtomicBool::new(false));
-        Self { element, log, term, startup_term, ended, applied: watch::channel(applied).0, changing: Mutex::new(()) }
+        let (term, is_shut_down) = (AtomicU64::new(0), AtomicBool::new(false));
+        Self {
+            element,
+            log,
+            term,
+            startup_term,
+            is_shut_down,
+            applied: watch::channel(applied).0,
+            transition_lock: Mutex::new(()),
+        }
     }
 
     /// The term in which this element leads, provided that its vote has not changed.
@@ -42,7 +48,7 @@ impl Leadership {
 
     /// Whether the element is still running, and its current vote is for itself in `term`, which began after startup.
     pub(crate) fn votes_for_itself(&self, term: u64) -> bool {
-        term > self.startup_term && !self.ended.load(Ordering::Acquire) && self.votes_for(self.element, term)
+        term > self.startup_term && !self.is_shut_down.load(Ordering::Acquire) && self.votes_for(self.element, term)
     }
 
     /// Whether the current vote is for `leader` in `term`.
@@ -64,11 +70,10 @@ impl Leadership {
     }
 
     /// Records that the entries up to `index` are applied. Must be called before their replies are sent.
-    pub(crate) fn applied(&self, index: u64, term: u64, machine: &dyn StateMachine) {
+    pub(crate) fn record_applied(&self, index: u64, term: u64, machine: &dyn StateMachine) {
         if term > self.term.load(Ordering::Acquire) {
-            let _changing = self.changing.lock();
-            // Checked under the lock, so if the vote changes afterwards, the next `refresh` sees the term and clears
-            // it.
+            let _guard = self.transition_lock.lock();
+            // Check the vote under the lock, so that `refresh` sees and clears the term if the vote changes later.
             if self.votes_for_itself(term) {
                 if self.term.load(Ordering::Acquire) != 0 {
                     machine.lost_leadership();
@@ -82,7 +87,7 @@ impl Leadership {
 
     /// Detects a lost leadership. Called whenever openraft reports a state change.
     pub(crate) fn refresh(&self, machine: &dyn StateMachine) {
-        let _changing = self.changing.lock();
+        let _guard = self.transition_lock.lock();
         let term = self.term.load(Ordering::Acquire);
         if term != 0 && !self.votes_for_itself(term) {
             self.term.store(0, Ordering::Release);
@@ -92,7 +97,7 @@ impl Leadership {
 
     /// Ends the leadership at shutdown, regardless of the vote.
     pub(crate) fn end(&self, machine: &dyn StateMachine) {
-        self.ended.store(true, Ordering::Release);
+        self.is_shut_down.store(true, Ordering::Release);
         self.refresh(machine);
     }
 }

@@ -52,8 +52,8 @@ impl Group {
         let Some(leases) = &self.inner.leases else { return false };
         let (lease, last) = (*leases.held.lock(), self.last_index());
         let applied = self.inner.leadership.last_applied();
-        // The order matters: checking the lease last shows that it was still valid when the log was read.
-        applied >= last && self.use_lease(leases, lease).is_some_and(|lease| applied >= lease.floor)
+        // Check the lease last, to prove that it was still valid when the log was read.
+        applied >= last && self.use_lease(leases, lease).is_some_and(|lease| applied >= lease.grant_index)
     }
 
     /// Whether a lease proves that this element leads in `term` now. Sends no messages, and returns `false` without a
@@ -68,7 +68,7 @@ impl Group {
     fn use_lease(&self, leases: &Leases, lease: Option<Lease>) -> Option<Lease> {
         let age = lease.filter(|lease| self.vote() == Some(lease.vote)).map(|lease| lease.requested_at.elapsed());
         if age.is_none_or(|age| age >= RENEWAL_INTERVAL) {
-            leases.wanted.notify_one();
+            leases.renewal_requested.notify_one();
         }
         lease.filter(|_| age.is_some_and(|age| age < LEASE_DURATION))
     }
@@ -89,7 +89,7 @@ impl Group {
     /// Requests a lease whenever a reader wants one.
     pub(crate) async fn renew_leases(self, leases: Arc<Leases>) {
         loop {
-            leases.wanted.notified().await;
+            leases.renewal_requested.notified().await;
             let requested_at = Instant::now();
             if let Ok(Some(lease)) = tokio::time::timeout(LEASE_DURATION, self.request_lease(requested_at)).await {
                 *leases.held.lock() = Some(lease);
@@ -100,8 +100,8 @@ impl Group {
 
     async fn request_lease(&self, requested_at: Instant) -> Option<Lease> {
         let (holder, vote, voters) = (self.element(), self.vote()?, self.voters());
-        let [all] = &voters.configs[..] else { return None };
-        let request = Request { holder, vote, voters: all.contains(&holder).then(|| all.clone())? };
+        let [voter_ids] = &voters.configs[..] else { return None };
+        let request = Request { holder, vote, voters: voter_ids.contains(&holder).then(|| voter_ids.clone())? };
         let (body, mut promised) = (codec::to_bytes(&request), BTreeSet::from([holder, vote.0]));
         let request_promise = |voter: ElementId, instance| {
             let message = message_to(self.id(), voter, &body);
@@ -109,7 +109,7 @@ impl Group {
             async move { Some((voter, codec::from_bytes::<Option<u64>>(&response.await.ok()?, "promise").ok()??)) }
         };
         // Ask the leader first. If it is gone, promises from the other voters would only delay the next election.
-        let floor = match vote.0 {
+        let grant_index = match vote.0 {
             leader if leader == holder => self.grant(&request)?,
             leader => request_promise(leader, *voters.instances.get(&leader)?).await?.1,
         };
@@ -119,27 +119,27 @@ impl Group {
         while !voters.is_quorum(&promised) {
             promised.extend(responses.next().await?.map(|(voter, _)| voter));
         }
-        Some(Lease { vote, floor, requested_at })
+        Some(Lease { vote, grant_index, requested_at })
     }
 
     /// Handles a holder's request. Responds with this element's last log index if it promises, and with `None`
     /// otherwise.
     pub(crate) fn handle_lease_request(&self, message: &Bytes) -> Result<Bytes, String> {
         let request: Request = codec::from_bytes(message, "request for a lease").map_err(|e| e.to_string())?;
-        let end = match request.vote.0 {
+        let promised_index = match request.vote.0 {
             leader if leader == self.element() => self.grant(&request),
             _ => self.inner.leases.as_ref().map(|_| self.last_index()),
         };
         Ok(codec::to_bytes(
-            &end.filter(|_| self.inner.log.promise_vote(request.vote, Instant::now() + PROMISE_DURATION)),
+            &promised_index.filter(|_| self.inner.log.promise_vote(request.vote, Instant::now() + PROMISE_DURATION)),
         ))
     }
 
     /// Waits until all leases have expired, so that promises do not block the election that follows a leadership
     /// transfer. Commits continue meanwhile. Returns whether any lease had been granted.
     pub(crate) async fn await_lease_expiry(&self) -> bool {
-        let Some(end) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) else { return false };
-        tokio::time::sleep_until(end).await;
+        let Some(expiry) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) else { return false };
+        tokio::time::sleep_until(expiry).await;
         true
     }
 
@@ -147,7 +147,7 @@ impl Group {
     fn grant(&self, Request { holder, vote: (_, term), voters }: &Request) -> Option<u64> {
         let (gate, membership) = (&self.inner.leases.as_ref()?.gate, self.inner.membership());
         let agrees = self.term() == Some(*term) && membership.membership().get_joint_config()[..] == [voters.clone()];
-        let since = membership.log_id().as_ref().filter(|_| agrees)?.index;
-        gate.grant_lease(*holder, *holder == self.element(), *term, since, || self.last_index())
+        let membership_index = membership.log_id().as_ref().filter(|_| agrees)?.index;
+        gate.grant_lease(*holder, *holder == self.element(), *term, membership_index, || self.last_index())
     }
 }

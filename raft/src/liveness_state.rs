@@ -22,19 +22,19 @@ pub(crate) const EPISODE: Duration = Duration::from_secs(2);
 /// Up to this many episodes within [`HISTORY_WINDOW`] do not delay elections.
 pub(crate) const EPISODES_TOLERATED: usize = 2;
 /// The instance counts as starved of CPU time after this many stalls within [`HISTORY_WINDOW`].
-const STALLS_STARVED: usize = 3;
+const STARVATION_STALLS: usize = 3;
 
 /// The recent elections and stalls of one instance, shared by all its groups. `liveness::backoff` derives a delay from
 /// them.
 pub(crate) struct ElectionBackoff {
     /// The election timeout (`election_max`).
     pub(crate) timeout: Duration,
-    state: Mutex<History>,
+    state: Mutex<BackoffHistory>,
 }
 
-pub(crate) struct History {
+pub(crate) struct BackoffHistory {
     /// When [`ElectionBackoff::watch`] last ran.
-    ticked: Instant,
+    last_tick: Instant,
     /// When recent stalls ended, oldest first.
     pub(crate) stalls: VecDeque<Instant>,
     /// When recent episodes began, oldest first.
@@ -43,17 +43,17 @@ pub(crate) struct History {
 
 impl ElectionBackoff {
     pub(crate) fn new(timeout: Duration) -> ElectionBackoff {
-        let state = History { ticked: Instant::now(), stalls: VecDeque::new(), episodes: VecDeque::new() };
+        let state = BackoffHistory { last_tick: Instant::now(), stalls: VecDeque::new(), episodes: VecDeque::new() };
         ElectionBackoff { timeout, state: Mutex::new(state) }
     }
 
-    /// Returns the up-to-date history. A *stall* is a tick that is over an election timeout late. It is detected here,
-    /// because an election timer may fire before the overdue tick does.
-    pub(crate) fn current(&self) -> parking_lot::MutexGuard<'_, History> {
+    /// Returns the up-to-date history. A *stall* is a tick that is over an election timeout late. Stalls are detected
+    /// on every read, because an election timer may fire before the overdue tick does.
+    pub(crate) fn current(&self) -> parking_lot::MutexGuard<'_, BackoffHistory> {
         let (mut state, now) = (self.state.lock(), Instant::now());
-        if now - state.ticked > IDLE_TICK + self.timeout {
+        if now - state.last_tick > IDLE_TICK + self.timeout {
             state.stalls.push_back(now);
-            state.ticked = now;
+            state.last_tick = now;
         }
         state.stalls.retain(|at| now - *at < HISTORY_WINDOW);
         state.episodes.retain(|at| now - *at < HISTORY_WINDOW);
@@ -64,7 +64,7 @@ impl ElectionBackoff {
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             aligned_tick(IDLE_TICK).await;
-            self.current().ticked = Instant::now();
+            self.current().last_tick = Instant::now();
         }
     }
 
@@ -81,14 +81,13 @@ impl ElectionBackoff {
         }
     }
 
-    /// Whether leaders keep changing.
     pub(crate) fn has_leader_churn(&self) -> bool {
         self.current().episodes.len() > EPISODES_TOLERATED
     }
 
     /// Whether this instance keeps stalling for longer than the election timeout.
     pub(crate) fn is_starved(&self) -> bool {
-        self.current().stalls.len() >= STALLS_STARVED
+        self.current().stalls.len() >= STARVATION_STALLS
     }
 }
 
@@ -106,15 +105,15 @@ pub(crate) struct ReadinessFlags {
 }
 
 /// A leader and its term.
-pub(crate) type Leader = (ElementId, u64);
+pub(crate) type LeaderAndTerm = (ElementId, u64);
 
 /// The highest log index that a follower has acknowledged, and to which leader (see `liveness::slow_disk`).
 #[derive(Default)]
-pub(crate) struct Acknowledged(pub(crate) Mutex<Option<(Leader, u64)>>);
+pub(crate) struct LastAcknowledgement(pub(crate) Mutex<Option<(LeaderAndTerm, u64)>>);
 
 /// Whether an element is awake, or quiescent as a leader or follower (see `liveness::quiescence`).
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Mode {
+pub(crate) enum QuiescenceMode {
     Awake,
     Leading {
         term: u64,
@@ -128,17 +127,17 @@ pub(crate) enum Mode {
 
 #[derive(Clone, Copy)]
 pub(crate) struct QuiescenceState {
-    pub(crate) mode: Mode,
-    /// When the leader was last woken. Until then, shared heartbeats counted as a quorum's acknowledgement.
-    woken: Option<Instant>,
+    pub(crate) mode: QuiescenceMode,
+    /// When shared heartbeats last confirmed a quorum. Set when the leader wakes.
+    quorum_confirmed_at: Option<Instant>,
 }
 
 /// The quiescence state of one element. Watchers are notified only when the mode changes.
 pub(crate) struct Quiescence {
     pub(crate) is_allowed: AtomicBool,
     /// The last term in which this element began a leadership transfer. It must not become quiescent in that term: if
-    /// the transfer fails, only its silence triggers an election.
-    pub(crate) transferred_in: AtomicU64,
+    /// the transfer fails, only its missing heartbeats trigger an election.
+    pub(crate) transfer_term: AtomicU64,
     pub(crate) state: watch::Sender<QuiescenceState>,
 }
 
@@ -146,22 +145,22 @@ impl Default for Quiescence {
     fn default() -> Self {
         Self {
             is_allowed: AtomicBool::new(false),
-            transferred_in: AtomicU64::new(0),
-            state: watch::Sender::new(QuiescenceState { mode: Mode::Awake, woken: None }),
+            transfer_term: AtomicU64::new(0),
+            state: watch::Sender::new(QuiescenceState { mode: QuiescenceMode::Awake, quorum_confirmed_at: None }),
         }
     }
 }
 
 impl Quiescence {
-    pub(crate) fn mode(&self) -> Mode {
+    pub(crate) fn mode(&self) -> QuiescenceMode {
         self.state.borrow().mode
     }
 
     /// The time since shared heartbeats last confirmed a quorum. `None` if they never did.
-    pub(crate) fn confirmed_ago(&self) -> Option<Duration> {
+    pub(crate) fn time_since_quorum(&self) -> Option<Duration> {
         match *self.state.borrow() {
-            QuiescenceState { mode: Mode::Leading { .. }, .. } => Some(Duration::ZERO),
-            QuiescenceState { woken, .. } => woken.map(|at| at.elapsed()),
+            QuiescenceState { mode: QuiescenceMode::Leading { .. }, .. } => Some(Duration::ZERO),
+            QuiescenceState { quorum_confirmed_at, .. } => quorum_confirmed_at.map(|at| at.elapsed()),
         }
     }
 
@@ -169,9 +168,9 @@ impl Quiescence {
     /// quorum.
     pub(crate) fn wake_leader(&self, confirmed: Instant) {
         self.state.send_if_modified(|state| {
-            let is_quiescent = matches!(state.mode, Mode::Leading { .. });
+            let is_quiescent = matches!(state.mode, QuiescenceMode::Leading { .. });
             if is_quiescent {
-                *state = QuiescenceState { mode: Mode::Awake, woken: Some(confirmed) };
+                *state = QuiescenceState { mode: QuiescenceMode::Awake, quorum_confirmed_at: Some(confirmed) };
             }
             is_quiescent
         });
@@ -180,6 +179,6 @@ impl Quiescence {
     /// Completes when the element is not quiescent.
     pub(crate) async fn awake(&self) {
         // The sender is `self`, so the wait cannot fail.
-        drop(self.state.subscribe().wait_for(|state| state.mode == Mode::Awake).await);
+        drop(self.state.subscribe().wait_for(|state| state.mode == QuiescenceMode::Awake).await);
     }
 }

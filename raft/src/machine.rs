@@ -37,7 +37,6 @@ pub enum SnapshotData {
 /// The last log id that a state machine has flushed, and the membership at that point.
 pub(crate) type DurableState = Arc<Mutex<Option<(Option<RaftLogId>, StoredMembership)>>>;
 
-/// Implements openraft's state machine traits for a [`StateMachine`].
 #[derive(Clone)]
 pub(crate) struct Adapter {
     machine: Arc<dyn StateMachine>,
@@ -57,15 +56,16 @@ impl Adapter {
         outgoing: Arc<OutgoingSnapshots>,
         token: TaskTrackerToken,
     ) -> Result<Self, io::Error> {
-        let (applied, membership) = decode(machine.raft_state().map_err(failed)?)?;
+        let (applied, membership) = decode(machine.raft_state().map_err(log_machine_error)?)?;
         Ok(Self { machine, leadership, outgoing, applied, membership, durable: DurableState::default(), _token: token })
     }
 
-    fn apply_some(&mut self, some: &mut Vec<EntryResponder<Types>>) -> Result<(), io::Error> {
-        let _watch = AbortOnPanic("a state machine panicked");
-        let mut entries = Vec::with_capacity(some.len());
-        let mut responders = Vec::with_capacity(some.len());
-        for (entry, responder) in some.drain(..) {
+    // `bench/instructions` finds this function by its name.
+    fn apply_some(&mut self, pending: &mut Vec<EntryResponder<Types>>) -> Result<(), io::Error> {
+        let _abort_on_panic = AbortOnPanic("a state machine panicked");
+        let mut entries = Vec::with_capacity(pending.len());
+        let mut responders = Vec::with_capacity(pending.len());
+        for (entry, responder) in pending.drain(..) {
             let term = entry.log_id.committed_leader_id().term;
             let index = entry.log_id.index;
             assert!(self.applied.is_none_or(|last| last.index + 1 == index), "entries are applied once and in order");
@@ -82,10 +82,10 @@ impl Adapter {
             responders.push(responder);
         }
         let state = codec::to_bytes(&AppliedState::new(self.applied.as_ref(), &self.membership));
-        let replies = self.machine.apply(&entries, state).map_err(failed)?;
+        let replies = self.machine.apply(&entries, state).map_err(log_machine_error)?;
         assert_eq!(replies.len(), entries.len(), "the machine answers every entry");
         if let Some(last) = entries.last() {
-            self.leadership.applied(last.index, last.term, self.machine.as_ref());
+            self.leadership.record_applied(last.index, last.term, self.machine.as_ref());
         }
         for (responder, replies) in responders.into_iter().zip(replies) {
             if let Some(responder) = responder {
@@ -98,10 +98,10 @@ impl Adapter {
 
 /// Flushes the state machine, and returns its durable state. Blocks.
 pub(crate) fn flush(machine: &dyn StateMachine) -> Result<(Option<RaftLogId>, StoredMembership), io::Error> {
-    decode(machine.flush().map_err(failed)?)
+    decode(machine.flush().map_err(log_machine_error)?)
 }
 
-fn local(state: (Option<RaftLogId>, StoredMembership)) -> SnapshotOf<Types, SnapshotData> {
+fn local_snapshot(state: (Option<RaftLogId>, StoredMembership)) -> SnapshotOf<Types, SnapshotData> {
     let (last_log_id, last_membership) = state;
     Snapshot { meta: SnapshotMetaOf::<Types> { last_log_id, last_membership }, snapshot: SnapshotData::Local }
 }
@@ -109,8 +109,8 @@ fn local(state: (Option<RaftLogId>, StoredMembership)) -> SnapshotOf<Types, Snap
 impl RaftSnapshotBuilder<Types> for Adapter {
     type SnapshotData = SnapshotData;
 
-    /// Reports the durable state, so that openraft may purge the log up to it. The caller that triggers this has
-    /// already flushed.
+    /// Reports the durable state, so that openraft may purge the log up to it. `Group::flush_and_purge` has already
+    /// flushed it.
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
         let durable = self.durable.lock().clone();
         let durable = match durable {
@@ -120,7 +120,7 @@ impl RaftSnapshotBuilder<Types> for Adapter {
                 quorate_platform::spawn_blocking(move || flush(machine.as_ref())).await??
             }
         };
-        Ok(local(durable))
+        Ok(local_snapshot(durable))
     }
 }
 
@@ -136,7 +136,7 @@ impl RaftStateMachine<Types> for Adapter {
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut some = Vec::new();
+        let mut pending = Vec::new();
         let mut bytes = 0;
         while let Some(item) = entries.next().await {
             let item = item?;
@@ -144,14 +144,14 @@ impl RaftStateMachine<Types> for Adapter {
             // So a blank or membership entry ends its batch.
             let first_of_term = !matches!(item.0.payload, EntryPayload::Normal(_));
             bytes += codec::entry_size(&item.0);
-            some.push(item);
+            pending.push(item);
             if first_of_term || bytes >= APPLY_BYTES_MAX {
-                self.apply_some(&mut some)?;
+                self.apply_some(&mut pending)?;
                 bytes = 0;
             }
         }
-        if !some.is_empty() {
-            self.apply_some(&mut some)?;
+        if !pending.is_empty() {
+            self.apply_some(&mut pending)?;
         }
         Ok(())
     }
@@ -175,15 +175,15 @@ impl RaftStateMachine<Types> for Adapter {
             true => machine.apply(&[], position).and_then(|_| machine.flush()).map(drop),
             false => machine.install(&directory),
         };
-        quorate_platform::spawn_blocking(install).await?.map_err(failed)?;
-        let (applied, membership) = decode(self.machine.raft_state().map_err(failed)?)?;
+        quorate_platform::spawn_blocking(install).await?.map_err(log_machine_error)?;
+        let (applied, membership) = decode(self.machine.raft_state().map_err(log_machine_error)?)?;
         if applied < meta.last_log_id {
             return Err(io::Error::other("the copy is older than its leader said"));
         }
         self.applied = applied;
         self.membership = membership;
         if let Some(last) = &self.applied {
-            self.leadership.applied(last.index, 0, self.machine.as_ref());
+            self.leadership.record_applied(last.index, 0, self.machine.as_ref());
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl RaftStateMachine<Types> for Adapter {
             return Ok(None);
         }
         let applied = (self.applied, self.membership.clone());
-        Ok(Some(local(self.outgoing.oldest_state().filter(|(last, _)| *last < applied.0).unwrap_or(applied))))
+        Ok(Some(local_snapshot(self.outgoing.oldest_state().filter(|(last, _)| *last < applied.0).unwrap_or(applied))))
     }
 }
 
@@ -205,7 +205,7 @@ pub(crate) fn decode(state: Option<Bytes>) -> Result<(Option<RaftLogId>, StoredM
     }
 }
 
-fn failed(error: StateMachineError) -> io::Error {
+fn log_machine_error(error: StateMachineError) -> io::Error {
     tracing::error!(%error, "a state machine failed");
     io::Error::other(error.0)
 }

@@ -34,12 +34,12 @@ impl Group {
             |e: &dyn std::fmt::Display| std::io::Error::other(format!("change members of {}: {e}", self.inner.id));
         let raft = &self.inner.raft;
         self.inner.wake_for_writes().await;
-        let joined = raft.add_learner(add, member, false).await.map_err(|e| fail(&e))?.log_id.index;
+        let join_index = raft.add_learner(add, member, false).await.map_err(|e| fail(&e))?.log_id.index;
         let caught_up = |metrics: &RaftMetrics<Types>| {
             let matched_index =
                 metrics.replication.as_ref().map(|all| all.get(&add).and_then(|id| id.as_ref()).map(|id| id.index));
             // Missing replication metrics mean that this element no longer leads. The change below is then refused.
-            matched_index.is_none_or(|index| index >= Some(joined))
+            matched_index.is_none_or(|index| index >= Some(join_index))
         };
         raft.wait(None).metrics(caught_up, "the new element has caught up").await.map_err(|e| fail(&e))?;
         let change = ChangeMembers::ReplaceAllVoters(
@@ -57,8 +57,8 @@ impl Group {
     /// Takes one step towards a membership of exactly the `wanted` voters. Returns `true` once that membership is
     /// committed.
     ///
-    /// Call it on the leader. A leader that is not in `wanted` transfers its leadership: before the voters change if it
-    /// can, and otherwise afterwards. Without a quorum the call waits. It may be cancelled at any time.
+    /// Call it on the leader. A leader that is not in `wanted` transfers its leadership: before the voters change if
+    /// possible, otherwise afterwards. Without a quorum the call waits. It may be cancelled at any time.
     ///
     /// Set `needs_all` if members are removed without replacement. The remaining voters must then be up to date too.
     pub fn step_membership<'a>(
@@ -70,13 +70,13 @@ impl Group {
             self.inner.wake_members().await;
             let metrics = self.inner.raft.metrics().borrow_watched().clone();
             let members = metrics.membership_config.membership();
-            let changed_at = metrics.membership_config.log_id().as_ref().map_or(0, |id| id.index);
-            if changed_at > *self.watch_applied().borrow() {
+            let membership_index = metrics.membership_config.log_id().as_ref().map_or(0, |id| id.index);
+            if membership_index > *self.watch_applied().borrow() {
                 return Ok(false);
             }
-            let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE_LAG_MAX));
+            let min_matched = membership_index.max(self.last_index().saturating_sub(UP_TO_DATE_LAG_MAX));
             let may_vote = |id: &ElementId| {
-                members.voter_ids().any(|voter| voter == *id) || matched(&metrics, *id) >= Some(needed)
+                members.voter_ids().any(|voter| voter == *id) || matched(&metrics, *id) >= Some(min_matched)
             };
             let own = self.element();
             let responsive = wanted.keys().filter(|id| **id == own || responded_recently(&metrics, **id)).count();

@@ -30,7 +30,6 @@ pub(crate) fn begin_message(group: GroupId, element: ElementId, body_bytes: usiz
     out
 }
 
-/// Builds a complete message to an element.
 pub(crate) fn message_to(group: GroupId, element: ElementId, body: &[u8]) -> Bytes {
     let mut out = begin_message(group, element, body.len());
     out.put_slice(body);

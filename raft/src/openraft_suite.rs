@@ -69,7 +69,10 @@ struct SnapshotCopyingAdapter {
 }
 
 impl SnapshotCopyingAdapter {
-    fn sent(&self, snapshot: SnapshotOf<Types, SnapshotData>) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
+    fn copy_snapshot(
+        &self,
+        snapshot: SnapshotOf<Types, SnapshotData>,
+    ) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
         let directory = self.directory.join(uuid::Uuid::new_v4().to_string());
         self.machine.checkpoint(&directory).map_err(|e| io::Error::other(e.0))?;
         Ok(SnapshotOf::<Types, SnapshotData> { meta: snapshot.meta, snapshot: SnapshotData::Received(directory) })
@@ -84,7 +87,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotCopyingAdapter {
         if snapshot.meta.last_log_id.is_none() {
             return Ok(snapshot);
         }
-        self.sent(snapshot)
+        self.copy_snapshot(snapshot)
     }
 }
 
@@ -122,7 +125,7 @@ impl RaftStateMachine<Types> for SnapshotCopyingAdapter {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotData>>, io::Error> {
         let snapshot = self.adapter.get_current_snapshot().await?;
-        snapshot.map(|s| self.sent(s)).transpose()
+        snapshot.map(|s| self.copy_snapshot(s)).transpose()
     }
 }
 

@@ -15,21 +15,20 @@ use openraft::vote::RaftLeaderIdExt;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::group::{BATCH_BYTES, Inner, NOT_PROPOSED, Proposal};
-use crate::proposal_window::{ProposalWindow, STUCK};
+use crate::proposal_window::{ProposalWindow, STUCK_AFTER};
 use crate::tick::aligned_tick;
 use crate::types::{Batch, LeaderId, Types};
 
 /// The limit on the commands in one entry.
 const BATCH_COMMANDS: usize = 512;
 
-/// Batches queued proposals into entries, and passes them to openraft.
 pub(crate) async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) {
     let Inner { raft, stop, .. } = &*inner;
     let mut in_flight = FuturesUnordered::new();
     let mut waiting: Vec<Proposal> = Vec::new();
     let mut window = ProposalWindow::default();
     // One timer serves many entries, because setting a timer costs a system call.
-    let mut timer = std::pin::pin!(aligned_tick(STUCK));
+    let mut timer = std::pin::pin!(aligned_tick(STUCK_AFTER));
     loop {
         while waiting.len() < BATCH_COMMANDS
             && let Ok(proposal) = queue.try_recv()
@@ -73,7 +72,7 @@ pub(crate) async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::Unbounde
             }
             Some(began) = in_flight.next() => window.end(began, Instant::now()),
             () = &mut timer, if window.size() == 1 && !in_flight.is_empty() => {
-                timer.set(aligned_tick(STUCK));
+                timer.set(aligned_tick(STUCK_AFTER));
                 window.check_stuck(Instant::now());
             }
             () = stop.cancelled() => return,

@@ -49,15 +49,14 @@ use crate::peers::{CallError, Class, Peers};
 use crate::tick::aligned_tick;
 use crate::types::{ElementId, GroupId, InstanceId};
 
-/// The checks that have no quorum after this time fail.
+/// A check fails if it has no quorum after this long.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// If the first peers have not responded within this time, the remaining peers are queried too.
-const RESPONSE_EXPECTED: Duration = Duration::from_millis(5);
+const FIRST_PEERS_WAIT: Duration = Duration::from_millis(5);
 
-/// A round that is unfinished this long after [`RESPONSE_EXPECTED`] no longer blocks the next one, because its groups
-/// may have no quorum.
-const ROUND_EXPECTED: Duration = Duration::from_millis(10);
+/// How long a round waits for the remaining peers before the next round may start. Its groups may have no quorum.
+const REMAINING_PEERS_WAIT: Duration = Duration::from_millis(10);
 
 /// How long a peer that responded late is queried last.
 const SLOW_PEER_PENALTY: Duration = Duration::from_secs(1);
@@ -87,7 +86,6 @@ impl Voters {
         !self.configs.is_empty() && self.configs.iter().all(has_majority)
     }
 
-    /// Each voter with its instance.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ElementId, InstanceId)> {
         let votes = |element: &ElementId| self.configs.iter().any(|config| config.contains(element));
         self.instances
@@ -116,7 +114,6 @@ struct QuorumCheck {
     term: u64,
     voters: Arc<Voters>,
     leadership: Arc<Leadership>,
-    /// The callers that wait for the result.
     waiters: Vec<oneshot::Sender<bool>>,
 }
 
@@ -154,7 +151,7 @@ pub(crate) struct QuorumChecker {
 impl QuorumChecker {
     pub(crate) fn start(peers: &Peers) -> Self {
         let (checks, waiting) = mpsc::unbounded_channel();
-        peers.tasks().spawn(run(peers.clone(), waiting));
+        peers.tasks().spawn(run_consensus_rounds(peers.clone(), waiting));
         let bulk = peers.bulk_runtime().map(|runtime| {
             let (bulk, waiting) = mpsc::unbounded_channel();
             peers.tasks().spawn_on(run_bulk_rounds(peers.clone(), waiting, checks.clone()), runtime);
@@ -184,10 +181,10 @@ impl QuorumChecker {
     }
 }
 
-async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<QuorumCheck>) {
+async fn run_consensus_rounds(peers: Peers, mut waiting: mpsc::UnboundedReceiver<QuorumCheck>) {
     // Holds at most one round.
     let mut round = FuturesUnordered::new();
-    let mut slow: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+    let mut overdue_rounds: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut checks = Vec::new();
     let mut slow_peers = SlowPeers::default();
     loop {
@@ -196,13 +193,13 @@ async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<QuorumCheck>) {
                 if taken == 0 {
                     return;
                 }
-                round.push(run_expected_time(Round::start(&peers, Class::Consensus, checks.drain(..), &slow_peers)));
+                round.push(run_until_overdue(Round::start(&peers, Class::Consensus, checks.drain(..), &slow_peers)));
             }
             Some((late, rest)) = round.next() => {
                 slow_peers.add(late);
-                slow.extend(rest);
+                overdue_rounds.extend(rest);
             }
-            Some(()) = slow.next() => {}
+            Some(()) = overdue_rounds.next() => {}
             () = peers.stopped() => return,
         }
     }
@@ -218,9 +215,9 @@ async fn run_bulk_rounds(
     let mut failed_at: Option<Instant> = None;
     // If the consensus task has ended, dropping the check fails it for its callers.
     let forward = |check| drop(consensus.send(check));
-    // One timer serves many rounds. Setting a timer costs a system call only if it is the runtime's earliest. While
-    // this one is pending, it expires before a round's own timeout, so that timeout costs none.
-    let mut timer = std::pin::pin!(aligned_tick(RESPONSE_EXPECTED));
+    // One timer serves many rounds. Setting a timer costs a system call only if it is the runtime's earliest. This
+    // timer expires before a round's timeout, so setting that timeout needs no system call.
+    let mut timer = std::pin::pin!(aligned_tick(FIRST_PEERS_WAIT));
     let rounds = async {
         while let Some(first) = waiting.recv().await {
             if failed_at.is_some_and(|at| at.elapsed() < BULK_ROUND_PAUSE) {
@@ -228,10 +225,9 @@ async fn run_bulk_rounds(
                 continue;
             }
             if timer.is_elapsed() {
-                timer.set(aligned_tick(RESPONSE_EXPECTED));
+                timer.set(aligned_tick(FIRST_PEERS_WAIT));
             }
-            // Yield, so that other ready sessions join this round. The timer limits the wait if one of them runs for
-            // long.
+            // Yield, so that other ready sessions join this round. The timer limits the wait for a busy session.
             tokio::select! {
                 biased;
                 () = &mut timer => {}
@@ -240,10 +236,10 @@ async fn run_bulk_rounds(
             let checks = std::iter::successors(Some(first), |_| waiting.try_recv().ok());
             let mut round = Round::start(&peers, Class::Bulk, checks, &slow_peers);
             let queried = round.awaited.clone();
-            drop(tokio::time::timeout(RESPONSE_EXPECTED, round.collect()).await);
+            drop(tokio::time::timeout(FIRST_PEERS_WAIT, round.collect()).await);
             for PendingCheck { check, confirmed_by } in round.open.into_iter().flatten() {
                 let missed =
-                    check.voters.iter().filter(|(voter, at)| queried.contains(at) && !confirmed_by.contains(voter));
+                    check.voters.iter().filter(|(voter, peer)| queried.contains(peer) && !confirmed_by.contains(voter));
                 slow_peers.add(missed.map(|(_, instance)| instance));
                 failed_at = Some(Instant::now());
                 forward(check);
@@ -256,15 +252,14 @@ async fn run_bulk_rounds(
     }
 }
 
-/// Runs a round for its expected time. Returns the peers that were late and, if the round is unfinished, a future that
-/// finishes it.
-async fn run_expected_time(mut round: Round) -> (Vec<InstanceId>, Option<BoxFuture<'static, ()>>) {
+/// Runs a round until it finishes or is overdue. Returns the late peers, and a future that finishes an overdue round.
+async fn run_until_overdue(mut round: Round) -> (Vec<InstanceId>, Option<BoxFuture<'static, ()>>) {
     let mut late = Vec::new();
-    if tokio::time::timeout(RESPONSE_EXPECTED, round.collect()).await.is_err() {
+    if tokio::time::timeout(FIRST_PEERS_WAIT, round.collect()).await.is_err() {
         late.clone_from(&round.awaited);
     }
     round.query_remaining_peers();
-    if tokio::time::timeout(ROUND_EXPECTED, round.collect()).await.is_ok() {
+    if tokio::time::timeout(REMAINING_PEERS_WAIT, round.collect()).await.is_ok() {
         return (late, None);
     }
     // Dropping the round fails the checks that still have no quorum.
@@ -300,7 +295,7 @@ impl Round {
                 None => distinct.push(check),
             }
         }
-        let (this, now) = (peers.identity().instance, Instant::now());
+        let (own_instance, now) = (peers.identity().instance, Instant::now());
         let mut open = Vec::with_capacity(distinct.len());
         let mut first: HashMap<InstanceId, (CheckPositions, Vec<VoteQuery>)> = HashMap::new();
         let mut others = first.clone();
@@ -308,13 +303,13 @@ impl Round {
             let number = open.len();
             // `resolve` checks the leader's own vote.
             let confirmed_by = BTreeSet::from([check.leader]);
-            let mut slot = Some(PendingCheck { check, confirmed_by });
-            resolve(&mut slot);
-            if let Some(PendingCheck { check, .. }) = &slot {
+            let mut pending = Some(PendingCheck { check, confirmed_by });
+            resolve(&mut pending);
+            if let Some(PendingCheck { check, .. }) = &pending {
                 let mut voters: Vec<_> = check.voters.iter().filter(|(voter, _)| *voter != check.leader).collect();
                 // Slow peers come last. Each instance first queries the peer with the next higher id, which spreads the
                 // queries evenly.
-                voters.sort_by_key(|(_, at)| (slow_peers.contains(*at, now), *at < this, *at));
+                voters.sort_by_key(|(_, peer)| (slow_peers.contains(*peer, now), *peer < own_instance, *peer));
                 let mut expected = BTreeSet::from([check.leader]);
                 for (voter, instance) in voters {
                     let queried = if check.voters.is_quorum(&expected) { &mut others } else { &mut first };
@@ -324,7 +319,7 @@ impl Round {
                     queries.push(VoteQuery { group: check.group, voter, leader: check.leader, term: check.term });
                 }
             }
-            open.push(slot);
+            open.push(pending);
         }
         let mut round =
             Self { peers: peers.clone(), class, open, others, responses: FuturesUnordered::new(), awaited: Vec::new() };
@@ -373,13 +368,13 @@ impl Round {
 
 /// Completes a check if it has a quorum, or if the leader no longer votes for itself. The leader's vote is read anew
 /// each time.
-fn resolve(slot: &mut Option<PendingCheck>) {
-    let Some(open) = slot.as_ref() else { return };
+fn resolve(pending: &mut Option<PendingCheck>) {
+    let Some(open) = pending.as_ref() else { return };
     let is_confirmed = open.check.leadership.votes_for_itself(open.check.term);
     if is_confirmed && !open.check.voters.is_quorum(&open.confirmed_by) {
         return;
     }
-    if let Some(PendingCheck { check, .. }) = slot.take() {
+    if let Some(PendingCheck { check, .. }) = pending.take() {
         for response in check.waiters {
             // The caller may have gone.
             let _ = response.send(is_confirmed);

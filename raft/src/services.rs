@@ -62,21 +62,21 @@ fn refuse(text: String) -> BoxFuture<'static, Result<Bytes, String>> {
 
 async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes, String> {
     let (request, mark) = codec::decode_append(message).map_err(|e| e.to_string())?;
-    let marks = group.inner.host.peers().marks();
+    let marks = group.inner.host.peers().log_marks();
     marks.note(from, mark);
-    if let Some(committed) = committed_by(&request) {
+    if let Some(committed) = own_term_commit(&request) {
         group.inner.record_leader_commit(committed);
     }
     let arrived = Instant::now();
     let (ack, term) = (slow_disk::acknowledged_position(&request), request.vote.leader_id.term);
     let last = request.last_log_id();
-    let writing = || group.inner.host.log().current_write_duration();
+    let write_duration = || group.inner.host.log().current_write_duration();
     // A timer costs a system call. Set it only for an empty append that arrives during a log write, because only such
     // an append can be answered by repeating an earlier acknowledgement.
-    let may_wait = request.entries.is_empty() && writing().is_some();
+    let may_wait = request.entries.is_empty() && write_duration().is_some();
     let can_repeat_ack = async {
         tokio::time::sleep(slow_disk::APPEND_WAIT).await;
-        ack.is_some_and(|ack| group.inner.acknowledged.covers(ack, group.vote(), writing()))
+        ack.is_some_and(|ack| group.inner.acknowledged.covers(ack, group.vote(), write_duration()))
     };
     let response = tokio::select! {
         biased;
@@ -90,26 +90,26 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
         group.inner.failover_tracker.record_contact(term, arrived);
         group.inner.wake_follower();
     }
-    Ok(codec::encode_with_mark(marks.own(), &WireAppendResponse::new(response, last)))
+    Ok(codec::encode_with_log_mark(marks.own(), &WireAppendResponse::new(response, last)))
 }
 
 /// The leader's commit index, if it covers everything that was committed before the leader's election. That holds once
 /// the leader has committed an entry of its own term. Until then it sends the index that it knew as a follower, or
 /// none.
-fn committed_by(request: &AppendEntriesRequest<Types>) -> Option<u64> {
+fn own_term_commit(request: &AppendEntriesRequest<Types>) -> Option<u64> {
     let last = request.leader_commit.as_ref()?;
     (last.committed_leader_id().term == request.vote.leader_id.term).then_some(last.index)
 }
 
-async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> {
+async fn vote(group: Group, message: Bytes, is_pre_vote: bool) -> Result<Bytes, String> {
     let request = WireVoteRequest::decode(&message, group.inner.log.issued_vote()).map_err(|e| e.to_string())?;
-    let response = match pre {
+    let response = match is_pre_vote {
         true if group.inner.refuses_pre_vote() => return Err("the group has a leader".to_owned()),
         true => group.inner.raft.pre_vote(request).await,
         false => group.inner.raft.vote(request).await,
     };
-    Ok(codec::encode_with_mark(
-        group.inner.host.peers().marks().own(),
+    Ok(codec::encode_with_log_mark(
+        group.inner.host.peers().log_marks().own(),
         &WireVoteResponse::from(&response.map_err(|e| e.to_string())?),
     ))
 }
@@ -168,7 +168,7 @@ mod tests {
     fn a_leaders_commit_index_counts_once_it_has_committed_in_its_own_term() {
         let committed = |leader_commit| {
             let vote = RaftVote::new_committed(7, 3);
-            committed_by(&AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit })
+            own_term_commit(&AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit })
         };
         assert_eq!(committed(None), None, "the leader was just elected");
         assert_eq!(committed(Some(codec::log_id(5, 90))), None, "the commit index is from an earlier term");

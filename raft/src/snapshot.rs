@@ -91,7 +91,9 @@ pub(crate) enum Response {
     Ready,
     /// How many bytes of each file the follower already has.
     Have(Vec<u64>),
+    /// The chunk was stored.
     Taken,
+    /// The chunk failed its checksum, and must be sent again.
     Damaged,
     Installed(EncodedVote),
     /// The element is running, but is a witness and needs no files.
@@ -110,7 +112,7 @@ pub(crate) struct OutgoingSnapshots {
 
 /// The index after which an element needs the log, and when that index last advanced.
 struct CatchUp {
-    from: u64,
+    resume_index: u64,
     last_progress: Instant,
     /// Whether the element has stored any log entries since its snapshot.
     has_log_entries: bool,
@@ -123,7 +125,7 @@ impl OutgoingSnapshots {
     }
 
     /// The minimum time that sending `bytes` to `target` must take. `None` if there is no limit.
-    pub(crate) fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
+    pub(crate) fn min_send_time(&self, target: ElementId, bytes: u64) -> Option<Duration> {
         let (limited, bandwidth) = &*self.limit.lock();
         (*bandwidth > 0 && limited.contains(&target))
             .then(|| Duration::from_secs_f64(bytes as f64 * limited.len() as f64 / *bandwidth as f64))
@@ -146,8 +148,8 @@ impl OutgoingSnapshots {
     pub(crate) fn oldest_state(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
         self.discard(|_, _| false);
         let checkpoints = self.checkpoints.lock();
-        let least = checkpoints.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
-        Some((least.last, least.membership.clone()))
+        let oldest = checkpoints.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
+        Some((oldest.last, oldest.membership.clone()))
     }
 
     /// The index after which the receivers of snapshots still need the log. `last` is the end of the log, and `matched`
@@ -159,12 +161,12 @@ impl OutgoingSnapshots {
         // Every target resumes after the oldest checkpoint. Without those entries it would need another snapshot.
         let mut needed = checkpoints.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
         self.catching_up.lock().retain(|element, catch_up| {
-            if let Some(matched) = matched(*element).filter(|matched| *matched > catch_up.from) {
-                *catch_up = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
+            if let Some(matched) = matched(*element).filter(|matched| *matched > catch_up.resume_index) {
+                *catch_up = CatchUp { resume_index: matched, last_progress: Instant::now(), has_log_entries: true };
             }
             // This also counts an element that `retain` is about to drop, so that the current purge keeps its entries.
-            needed = Some(needed.map_or(catch_up.from, |least| least.min(catch_up.from)));
-            let caught_up = catch_up.has_log_entries && catch_up.from + CAUGHT_UP_LAG_MAX >= last;
+            needed = Some(needed.map_or(catch_up.resume_index, |oldest| oldest.min(catch_up.resume_index)));
+            let caught_up = catch_up.has_log_entries && catch_up.resume_index + CAUGHT_UP_LAG_MAX >= last;
             checkpoints.contains_key(element) || (!caught_up && catch_up.last_progress.elapsed() < CHECKPOINT_RETENTION)
         });
         needed
@@ -172,10 +174,10 @@ impl OutgoingSnapshots {
 
     /// Records that replication to `element` resumes after `log_id` once it has its snapshot.
     pub(crate) fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
-        let from = log_id.as_ref().map_or(0, |id| id.index);
+        let resume_index = log_id.as_ref().map_or(0, |id| id.index);
         self.catching_up
             .lock()
-            .insert(element, CatchUp { from, last_progress: Instant::now(), has_log_entries: false });
+            .insert(element, CatchUp { resume_index, last_progress: Instant::now(), has_log_entries: false });
     }
 
     /// The checkpoint retained for `target`, if it contains everything up to `min_log_id`.
@@ -285,15 +287,15 @@ impl IncomingSnapshots {
             Step::Response(response) => response,
             Step::Install { directory, vote, state } => {
                 let response = install(vote, directory.clone(), state).await;
-                // A different vote means that the sender was deposed and nothing was installed. Another leader may be
-                // sending.
+                // A different vote means that the sender was deposed and nothing was installed. The other offers are
+                // then kept, because one may be from the new leader.
                 let installed = response.as_ref().is_ok_and(|response| *response == vote);
                 let shared = self.shared.clone();
                 let cleared = quorate_platform::spawn_blocking(move || {
                     // The state machine may already have moved or deleted the directory.
                     drop(std::fs::remove_dir_all(directory));
                     if installed {
-                        shared.forget_offers();
+                        shared.remove_all_offers();
                     }
                 });
                 drop(cleared.await);
@@ -316,10 +318,10 @@ impl Shared {
     fn step(&self, message: &[u8]) -> Result<Step, io::Error> {
         let response = match codec::from_bytes::<Request>(message, "snapshot message")? {
             Request::Ready => Response::Ready,
-            Request::Offer { id, files } => Response::Have(self.offer(id, files)?),
+            Request::Offer { id, files } => Response::Have(self.accept_offer(id, files)?),
             Request::Chunk { id, file, offset, checksum, data } => {
                 if crc32fast::hash(data) == checksum {
-                    self.chunk(id, file, offset, data)?;
+                    self.write_chunk(id, file, offset, data)?;
                     Response::Taken
                 } else {
                     Response::Damaged
@@ -336,9 +338,9 @@ impl Shared {
         self.directory.join(id.to_string())
     }
 
-    fn offer(&self, id: Uuid, files: Vec<FileOffer>) -> Result<Vec<u64>, io::Error> {
-        let outside = |name: &str| name.is_empty() || name.contains(['/', '\\']) || name.starts_with('.');
-        if files.iter().any(|f| outside(&f.name)) {
+    fn accept_offer(&self, id: Uuid, files: Vec<FileOffer>) -> Result<Vec<u64>, io::Error> {
+        let escapes_directory = |name: &str| name.is_empty() || name.contains(['/', '\\']) || name.starts_with('.');
+        if files.iter().any(|f| escapes_directory(&f.name)) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the offer names files outside its directory"));
         }
         let directory = self.snapshot_directory(id);
@@ -351,9 +353,9 @@ impl Shared {
                 std::fs::remove_dir_all(self.snapshot_directory(old))?;
             }
         }
-        let have = |file: &FileOffer| std::fs::metadata(directory.join(&file.name)).map_or(0, |m| m.len());
-        let have: Vec<u64> = files.iter().map(have).collect();
-        let missing: u64 = files.iter().zip(&have).map(|(file, have)| file.bytes.saturating_sub(*have)).sum();
+        let lengths = |file: &FileOffer| std::fs::metadata(directory.join(&file.name)).map_or(0, |m| m.len());
+        let lengths: Vec<u64> = files.iter().map(lengths).collect();
+        let missing: u64 = files.iter().zip(&lengths).map(|(file, bytes)| file.bytes.saturating_sub(*bytes)).sum();
         if !self.has_disk_space(missing)? {
             // Free space by removing the other unfinished transfers.
             self.remove_offers(&mut offers, |known| known != id);
@@ -364,14 +366,15 @@ impl Shared {
             }
         }
         *self.last_progress.lock() = Some(Instant::now());
-        self.progress.lock().receiving = Some((have.iter().sum(), files.iter().map(|file| file.bytes).sum()));
-        Ok(have)
+        self.progress.lock().receiving = Some((lengths.iter().sum(), files.iter().map(|file| file.bytes).sum()));
+        Ok(lengths)
     }
 
-    fn chunk(&self, id: Uuid, number: u32, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write_chunk(&self, id: Uuid, number: u32, offset: u64, data: &[u8]) -> Result<(), io::Error> {
         let offers = self.offers.lock();
-        let offer =
-            find(&offers, id)?.get(number as usize).ok_or_else(|| io::Error::other("the offer has no such file"))?;
+        let offer = offered_files(&offers, id)?
+            .get(number as usize)
+            .ok_or_else(|| io::Error::other("the offer has no such file"))?;
         let path = self.snapshot_directory(id).join(&offer.name);
         let mut file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
         let (length, end) = (file.metadata()?.len(), offset + data.len() as u64);
@@ -402,8 +405,8 @@ impl Shared {
         Ok(quorate_files::disk_space(&self.directory)?.available >= bytes.saturating_add(FREE_SPACE_MIN))
     }
 
-    /// Removes the unfinished transfers of other leaders, which are obsolete once a snapshot is installed.
-    fn forget_offers(&self) {
+    /// Removes all unfinished transfers, which are obsolete once a snapshot is installed.
+    fn remove_all_offers(&self) {
         self.remove_offers(&mut self.offers.lock(), |_| true);
     }
 
@@ -420,7 +423,7 @@ impl Shared {
     fn complete(&self, id: Uuid) -> Result<PathBuf, io::Error> {
         let directory = self.snapshot_directory(id);
         let mut offers = self.offers.lock();
-        for file in find(&offers, id)? {
+        for file in offered_files(&offers, id)? {
             let path = directory.join(&file.name);
             if file.bytes == 0 && !path.exists() {
                 std::fs::File::create(&path)?.sync_all()?;
@@ -435,7 +438,7 @@ impl Shared {
     }
 }
 
-fn find(offers: &[(Uuid, Vec<FileOffer>)], id: Uuid) -> Result<&[FileOffer], io::Error> {
+fn offered_files(offers: &[(Uuid, Vec<FileOffer>)], id: Uuid) -> Result<&[FileOffer], io::Error> {
     let offer = offers.iter().find(|(known, _)| *known == id);
     offer
         .map(|(_, files)| files.as_slice())

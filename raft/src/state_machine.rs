@@ -20,8 +20,8 @@ pub struct CommittedEntry {
     pub commands: Vec<Bytes>,
 }
 
-/// A failure after which the state machine cannot be trusted. The process aborts, unless the state machine [is
-/// abandoned](StateMachine::is_abandoned).
+/// A failure after which the state machine cannot be trusted. The process aborts, unless [`StateMachine::is_abandoned`]
+/// returns `true`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct StateMachineError(pub String);
@@ -31,8 +31,7 @@ pub trait StateMachine: Send + Sync + 'static {
     /// The `raft_state` of the last batch that the store holds; `None` for an empty store.
     fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError>;
     /// Applies committed entries in order, and stores `raft_state` in the same batch. Returns one list of replies for
-    /// each entry, with one reply for each command. It must be deterministic, so it may use neither clocks nor
-    /// randomness.
+    /// each entry, with one reply for each command. It must not use clocks or randomness.
     fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError>;
     /// Makes everything applied durable and returns the `raft_state` that is durable now.
     fn flush(&self) -> Result<Option<Bytes>, StateMachineError>;

@@ -26,8 +26,7 @@ pub fn bootstrap_raft_state(index: u64, first_member: ElementId, instance: Insta
     codec::to_bytes(&AppliedState { last, membership_at: last, membership })
 }
 
-/// Reads the log entries that a state machine has not applied, in chunks. It is no longer known which of them were
-/// committed.
+/// Reads the log entries that a state machine has not applied, in chunks. They may include uncommitted entries.
 pub struct UnappliedEntries {
     log: GroupLog,
     next: u64,

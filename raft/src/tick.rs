@@ -21,8 +21,8 @@ pub fn aligned_tick(period: Duration) -> Sleep {
     tokio::time::sleep_until(next_multiple(period, *ORIGIN, Instant::now()))
 }
 
-fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Instant) -> Instant {
-    now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
+fn next_multiple(period: Duration, (origin, since_epoch): (Instant, Duration), now: Instant) -> Instant {
+    now + period - Duration::from_nanos_u128((since_epoch + now.duration_since(origin)).as_nanos() % period.as_nanos())
 }
 
 #[cfg(test)]
@@ -31,10 +31,10 @@ mod tests {
 
     #[test]
     fn instances_that_were_started_at_different_times_wake_together() {
-        let (start, date, ms) = (Instant::now(), IDLE_TICK * 1_000_000, Duration::from_millis);
+        let (start, since_epoch, ms) = (Instant::now(), IDLE_TICK * 1_000_000, Duration::from_millis);
         for later in [ms(0), ms(77), ms(512)] {
             assert_eq!(
-                next_multiple(IDLE_TICK, (start + later, date + later), start + IDLE_TICK * 5 / 2),
+                next_multiple(IDLE_TICK, (start + later, since_epoch + later), start + IDLE_TICK * 5 / 2),
                 start + IDLE_TICK * 3
             );
         }

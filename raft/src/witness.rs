@@ -37,8 +37,7 @@ impl Group {
     }
 
     /// Whether this leader's host is giving up its leaderships and reaches no other full replica. A witness may still
-    /// reach a full replica. As leader, the witness can bring that replica up to date and transfer the leadership to
-    /// it.
+    /// reach one. As leader, it can then bring that replica up to date and transfer the leadership to it.
     pub(crate) fn needs_witness_to_lead(&self, metrics: &RaftMetrics<Types>) -> bool {
         let is_other_replica = |voter: &ElementId| *voter != self.element() && !self.is_known_witness(*voter);
         self.inner.host.is_giving_up_leaderships()

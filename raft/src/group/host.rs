@@ -62,7 +62,7 @@ pub(crate) struct Shared {
 pub(crate) type Groups = RwLock<HashMap<GroupId, Group>>;
 
 impl RaftHost {
-    /// The running element of a group, if there is one here.
+    /// The group's element on this instance, if it is running.
     pub fn group(&self, id: GroupId) -> Option<Group> {
         self.shared.groups.read().get(&id).cloned()
     }
@@ -106,7 +106,7 @@ impl RaftHost {
         self.shared.backoff.is_starved()
     }
 
-    /// Whether the connections to most instances are slow, or those to several keep stalling.
+    /// Whether the connections to most instances are slow, or the connections to several instances keep stalling.
     pub fn has_poor_links(&self) -> bool {
         self.is_slow() || self.peers().is_flapping()
     }

@@ -26,7 +26,7 @@ use crate::commit_updates::CommitUpdateRequests;
 use crate::failover::FailoverTracker;
 use crate::group::host::RaftHost;
 use crate::leadership::Leadership;
-use crate::liveness_state::{Acknowledged, Quiescence};
+use crate::liveness_state::{LastAcknowledgement, Quiescence};
 use crate::log::GroupLog;
 use crate::machine::{self, Adapter, DurableState};
 use crate::read_index::Voters;
@@ -34,7 +34,7 @@ use crate::snapshot::{IncomingSnapshots, OutgoingSnapshots, SnapshotProgress};
 use crate::state_machine::StateMachine;
 use crate::types::{ElementId, GroupId, InstanceId, Member, StoredMembership, Types};
 
-/// How long to wait for an operation that needs a quorum, before the caller checks the situation again.
+/// How long to wait for an operation that needs a quorum, before the caller rechecks or retries.
 pub const QUORUM_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) type RaftHandle = Raft<Types, Adapter>;
@@ -48,7 +48,7 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 pub const COMMAND_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(COMMAND_BYTES_MAX + 4 * BATCH_BYTES < crate::peers::MESSAGE_BYTES_MAX);
 
-/// A response counts as recent for this long.
+/// A follower's response to its leader counts as recent for this long.
 const RECENT_CONTACT: Duration = Duration::from_secs(1);
 
 /// A proposal got no reply, so it may or may not be committed.
@@ -92,7 +92,7 @@ pub(crate) struct Inner {
     pub(crate) incoming_snapshots: IncomingSnapshots,
     pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
     pub(crate) failover_tracker: Arc<FailoverTracker>,
-    pub(crate) acknowledged: Acknowledged,
+    pub(crate) acknowledged: LastAcknowledgement,
     pub(crate) quiescence: Arc<Quiescence>,
     /// `None` unless read leases are enabled on this instance.
     pub(crate) leases: Option<Arc<Leases>>,
@@ -114,7 +114,7 @@ pub(crate) struct Inner {
 #[derive(Default)]
 pub(crate) struct Leases {
     pub(crate) held: Mutex<Option<Lease>>,
-    pub(crate) wanted: Notify,
+    pub(crate) renewal_requested: Notify,
     pub(crate) gate: CommitGate,
 }
 
@@ -123,7 +123,7 @@ pub(crate) struct Lease {
     /// The leader and its term.
     pub(crate) vote: (ElementId, u64),
     /// The leader's last log index at the grant. Later entries are committed only once this element has them.
-    pub(crate) floor: u64,
+    pub(crate) grant_index: u64,
     pub(crate) requested_at: tokio::time::Instant,
 }
 
@@ -202,7 +202,7 @@ impl Group {
     /// Whether this element has recently received a message from its leader or, if it leads, from a quorum.
     pub fn has_recent_contact(&self) -> bool {
         let Inner { raft, element, failover_tracker, leader, quiescence, .. } = &*self.inner;
-        // After this much time without contact, an election would have begun.
+        // After this long without contact, an election would have begun.
         let limit = 2 * self.inner.leader_lease();
         let leader = *leader.borrow();
         match leader {
@@ -211,7 +211,7 @@ impl Group {
                 failover_tracker.silence().is_some_and(|(_, silence)| silence < limit)
             }
             Some(_) if self.voters().is_quorum_where(|voter| voter == *element) => true,
-            Some(_) if quiescence.confirmed_ago().is_some_and(|ago| ago < limit) => true,
+            Some(_) if quiescence.time_since_quorum().is_some_and(|ago| ago < limit) => true,
             Some(_) => raft.metrics().borrow_watched().last_quorum_acked.is_some_and(|at| at.elapsed() < limit),
         }
     }
@@ -247,13 +247,13 @@ impl Group {
     /// about to wait for them. Otherwise a follower that [may lag](StateMachine::may_lag) learns that from a later
     /// heartbeat or append.
     pub fn request_commit_update(&self, instance: InstanceId, index: u64) {
-        self.inner.commit_requests.of(instance).raise(index);
+        self.inner.commit_requests.for_instance(instance).raise(index);
     }
 
     /// Makes the next appends to the follower on `instance` carry the current commit index, because a reader there may
     /// soon use it.
     pub fn request_eager_commit_updates(&self, instance: InstanceId) {
-        self.inner.commit_requests.of(instance).note_use();
+        self.inner.commit_requests.for_instance(instance).note_reader();
     }
 
     /// Watches the index of the last entry applied here.
@@ -304,8 +304,8 @@ impl Group {
             return self.term().map(|_| 0);
         };
         // Uncommitted entries may have been truncated since the first contact.
-        let wanted = (*committed).max(self.last_index().min(*first_last_index));
-        Some(wanted.saturating_sub(*self.watch_applied().borrow()))
+        let target_index = (*committed).max(self.last_index().min(*first_last_index));
+        Some(target_index.saturating_sub(*self.watch_applied().borrow()))
     }
 
     /// The voters and learners of the newest membership that this element knows.
@@ -314,13 +314,12 @@ impl Group {
         metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
-    /// The voters of the newest membership that this element knows.
     pub(crate) fn voters(&self) -> Arc<Voters> {
         self.inner.voters()
     }
 
-    /// Flushes the state machine and purges the log, except for the last `keep` flushed entries and those that the
-    /// receiver of a snapshot will need. Returns once the purge has begun, and fails if that takes longer than
+    /// Flushes the state machine and purges the log, except for the last `keep` flushed entries and the entries that
+    /// the receiver of a snapshot will need. Returns once the purge has begun, and fails if that takes longer than
     /// [`QUORUM_WAIT`].
     pub async fn flush_and_purge(&self, keep: u64) -> Result<(), std::io::Error> {
         self.flush_and_purge_up_to(keep, None).await
@@ -331,7 +330,7 @@ impl Group {
     pub async fn flush_and_purge_up_to(&self, keep: u64, purgeable: Option<u64>) -> Result<(), std::io::Error> {
         let Inner { id, raft, machine, log, outgoing_snapshots: outgoing, durable, purging, .. } = &*self.inner;
         let fail = |e: &dyn std::fmt::Display| std::io::Error::other(format!("flush {id}: {e}"));
-        let _alone = purging.lock().await;
+        let _purge_guard = purging.lock().await;
         let flushing = machine.clone();
         let token = self.inner.tasks.token();
         let state = quorate_platform::spawn_blocking(move || {
@@ -355,8 +354,8 @@ impl Group {
             return Ok(());
         }
         raft.trigger().snapshot().await.map_err(|e| fail(&e))?;
-        let known = |m: &RaftMetrics<Types>| m.snapshot.as_ref().is_some_and(|id| id.index >= last);
-        raft.wait(Some(QUORUM_WAIT)).metrics(known, "flushed state is known").await.map_err(|e| fail(&e))?;
+        let is_known = |m: &RaftMetrics<Types>| m.snapshot.as_ref().is_some_and(|id| id.index >= last);
+        raft.wait(Some(QUORUM_WAIT)).metrics(is_known, "flushed state is known").await.map_err(|e| fail(&e))?;
         raft.trigger().purge_log(upto).await.map_err(|e| fail(&e))?;
         tracing::debug!(group = %id, upto, "the log was purged");
         Ok(())
@@ -389,7 +388,7 @@ impl Inner {
     }
 
     /// Whether this element follows `leader`, and has received a leader's commit index since it started.
-    pub(crate) fn has_heard_from(&self, leader: ElementId) -> bool {
+    pub(crate) fn is_following(&self, leader: ElementId) -> bool {
         self.first_leader_contact.get().is_some() && *self.leader.borrow() == Some(leader)
     }
 

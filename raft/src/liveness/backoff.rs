@@ -12,21 +12,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::liveness_state::{EPISODES_TOLERATED, ElectionBackoff, History};
+use crate::liveness_state::{BackoffHistory, EPISODES_TOLERATED, ElectionBackoff};
 
 // These times are in election timeouts.
 
 /// The delay added by each episode (a burst of elections with one cause) beyond [`EPISODES_TOLERATED`].
-const STEP: u32 = 2;
+const DELAY_PER_EPISODE: u32 = 2;
 /// How long elections are delayed after a stall. If the leader has also stalled, it has lost its quorum, and pauses for
 /// two timeouts before it sends heartbeats again (see `quorum_loss`).
-const AFTER_STALL: u32 = 3;
+const DELAY_AFTER_STALL: u32 = 3;
 /// The longest delay on a host that is not impaired.
 const DELAY_MAX: u32 = 4;
 /// The delay on an impaired host.
 const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
-/// See [`ElectionBackoff::series_gap`]. Longer than one cycle of a leader without a quorum, which pauses for two
-/// timeouts and then sends for two (see `quorum_loss`).
+/// Election attempts this close together share one delay. It is longer than one cycle of a leader without a quorum,
+/// which pauses for two timeouts and then sends for two (see `quorum_loss`).
 const SERIES_GAP: u32 = 6;
 
 impl ElectionBackoff {
@@ -36,8 +36,8 @@ impl ElectionBackoff {
         if self.has_recently_stalled(&self.current()) { Duration::ZERO } else { self.timeout * SERIES_GAP }
     }
 
-    fn has_recently_stalled(&self, state: &History) -> bool {
-        state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL)
+    fn has_recently_stalled(&self, state: &BackoffHistory) -> bool {
+        state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * DELAY_AFTER_STALL)
     }
 
     /// Whether an election that has been due since `due` may begin. An impaired instance waits longest, so that the
@@ -49,7 +49,8 @@ impl ElectionBackoff {
         let state = self.current();
         let steps = u32::try_from(state.episodes.len().saturating_sub(EPISODES_TOLERATED)).unwrap_or(DELAY_MAX);
         let has_stalled = self.has_recently_stalled(&state);
-        due.elapsed() >= self.timeout * DELAY_MAX || (!has_stalled && due.elapsed() >= self.timeout * STEP * steps)
+        due.elapsed() >= self.timeout * DELAY_MAX
+            || (!has_stalled && due.elapsed() >= self.timeout * DELAY_PER_EPISODE * steps)
     }
 }
 
@@ -94,7 +95,7 @@ mod tests {
         let backoff = Arc::new(ElectionBackoff::new(TIMEOUT));
         tokio::spawn(backoff.clone().watch());
         advance(2 * TIMEOUT).await;
-        assert_eq!((delay(&backoff).await, backoff.is_starved()), (AFTER_STALL, false));
+        assert_eq!((delay(&backoff).await, backoff.is_starved()), (DELAY_AFTER_STALL, false));
         let due = Instant::now();
         for is_allowed in [false, true] {
             advance(2 * TIMEOUT).await;

@@ -27,8 +27,8 @@ const RECHECK_PAUSE: Duration = Duration::from_millis(20);
 /// How often an instance without inbound connections asks its peers whether they can reach it.
 const REACHABILITY_INTERVAL: Duration = IDLE_TICK.saturating_mul(3);
 
-/// The instance transfers its leaderships after this many failed checks in a row. A connection that merely broke is
-/// back much sooner.
+/// The instance transfers its leaderships after this many failed checks in a row. A connection that merely broke
+/// reconnects much sooner.
 const UNREACHABLE_CHECKS_MAX: u32 = 3;
 
 /// In a fast failover, how long each voter waits for the previous one to win. A few times the duration of an election.
@@ -40,14 +40,15 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
     let (mut connected, mut exited) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
     // Failovers run concurrently, so that a group without a quorum delays no other group.
     let mut failovers = FuturesUnordered::new();
-    // The groups with a failover in progress, and whether connections have changed since that failover began.
+    // For each group with a failover in progress: whether connections have changed since it began.
     let mut running = BTreeMap::<GroupId, bool>::new();
     let attempt = |group: Group, exited: Arc<BTreeSet<InstanceId>>| async move {
         drop(tokio::time::timeout(FAILOVER_TIMEOUT, group.campaign_after_leader_exit(&exited)).await);
         group
     };
-    let has_dead_leader =
-        |group: &Group, exited: &BTreeSet<_>| group.leader_hint().is_some_and(|(_, at)| exited.contains(&at));
+    let has_dead_leader = |group: &Group, exited: &BTreeSet<_>| {
+        group.leader_hint().is_some_and(|(_, instance)| exited.contains(&instance))
+    };
     loop {
         tokio::select! {
             changed = refusing.changed() => if changed.is_err() { return },
@@ -62,9 +63,9 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
             }
         }
         // A follower need not have a connection to its leader. Dial a lost peer to find out whether it still listens.
-        let now: BTreeSet<InstanceId> = incoming.borrow_and_update().keys().copied().collect();
-        connected.difference(&now).for_each(|lost| peers.dial(*lost));
-        connected = now;
+        let now_connected: BTreeSet<InstanceId> = incoming.borrow_and_update().keys().copied().collect();
+        connected.difference(&now_connected).for_each(|lost| peers.dial(*lost));
+        connected = now_connected;
         // A peer that has a connection to us is alive, even if its address refuses connections.
         exited = Arc::new(refusing.borrow_and_update().difference(&connected).copied().collect());
         for group in groups.read().values().filter(|group| has_dead_leader(group, &exited)) {
@@ -180,24 +181,24 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
     }
 }
 
-/// The voters that can win an election without this element's vote. No voter can connect here to request it.
+/// The voters that can win an election without this element's vote. They cannot reach this element to request it.
 async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
     let (voters, mut electable) = (group.voters(), Vec::new());
     for candidate in voters.iter().filter(|(voter, _)| *voter != group.element()) {
-        electable.extend(has_quorum_without_us(peers, group, candidate).await.then_some(candidate.0));
+        electable.extend(has_quorum_without_self(peers, group, candidate).await.then_some(candidate.0));
     }
     electable
 }
 
 /// Whether a candidate can reach a quorum that does not include this element.
-pub(crate) async fn has_quorum_without_us(
+pub(crate) async fn has_quorum_without_self(
     peers: &Peers,
     group: &Group,
     (candidate, from): (ElementId, InstanceId),
 ) -> bool {
     let (voters, mut reached) = (group.voters(), BTreeSet::from([candidate]));
-    for (voter, at) in voters.iter().filter(|(voter, _)| ![candidate, group.element()].contains(voter)) {
-        reached.extend((peers.reaches(from, at).await == Some(true)).then_some(voter));
+    for (voter, instance) in voters.iter().filter(|(voter, _)| ![candidate, group.element()].contains(voter)) {
+        reached.extend((peers.reaches(from, instance).await == Some(true)).then_some(voter));
     }
     voters.is_quorum(&reached)
 }

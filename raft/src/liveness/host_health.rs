@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::fast_failover::has_quorum_without_us;
+use super::fast_failover::has_quorum_without_self;
 use super::leadership_drain::{Readiness, query_readiness};
-use super::transfer::{Precheck, TransferOutcome};
+use super::transfer::{ReadinessCheck, TransferOutcome};
 use crate::group::Group;
 use crate::group::host::{Groups, RaftHost};
 use crate::liveness_state::ReadinessFlags;
@@ -44,10 +44,10 @@ enum HealthProblem {
 }
 
 impl HealthProblem {
-    fn of(host: &RaftHost) -> Option<HealthProblem> {
-        let (peers, writing) = (host.peers(), host.log().current_write_duration());
-        let is_degraded = writing >= Some(SLOW_WRITE) || host.log().is_disk_slow() || host.is_unhealthy();
-        if writing >= Some(HUNG_DISK) {
+    fn detect(host: &RaftHost) -> Option<HealthProblem> {
+        let (peers, write_duration) = (host.peers(), host.log().current_write_duration());
+        let is_degraded = write_duration >= Some(SLOW_WRITE) || host.log().is_disk_slow() || host.is_unhealthy();
+        if write_duration >= Some(HUNG_DISK) {
             Some(HealthProblem::HungDisk)
         } else if peers.is_impaired() {
             Some(HealthProblem::LargePacketLoss)
@@ -80,37 +80,35 @@ impl HealthProblem {
         self != HealthProblem::DegradedDisk || is_unhealthy_manager || group.voters().iter().any(is_unreachable)
     }
 
-    /// The instances of the groups' voters that are healthier than this one. Queries each once, and wakes no idle
-    /// group.
+    /// The voters' instances that are healthier than this one. Queries each once, and wakes no idle group.
     async fn healthier_instances(self, groups: &[Group]) -> BTreeSet<InstanceId> {
         let Some(peers) = groups.first().map(|any| any.inner.host.peers()) else { return BTreeSet::new() };
         let mut instances = BTreeSet::new();
         groups.iter().for_each(|group| instances.extend(group.voters().iter().map(|(_, instance)| instance)));
         instances.remove(&peers.identity().instance);
-        let if_better = async |instance| match query_readiness(peers, instance).await? {
+        let if_healthier = async |instance| match query_readiness(peers, instance).await? {
             Readiness::Ready => Some(instance),
             Readiness::Slow => (self != HealthProblem::Slow).then_some(instance),
             Readiness::Draining | Readiness::Unhealthy => None,
         };
-        join_all(instances.into_iter().map(if_better)).await.into_iter().flatten().collect()
+        join_all(instances.into_iter().map(if_healthier)).await.into_iter().flatten().collect()
     }
 
-    /// Offers the leadership to the voters on the `better` instances.
-    async fn transfer_leadership(self, group: &Group, better: &BTreeSet<InstanceId>) -> TransferOutcome {
+    async fn transfer_leadership(self, group: &Group, healthier: &BTreeSet<InstanceId>) -> TransferOutcome {
         let (peers, voters) = (group.inner.host.peers(), group.voters());
         // A slow leader can still serve requests, but a witness cannot.
         let is_candidate = |(voter, instance): &(ElementId, InstanceId)| {
-            better.contains(instance) && (self != HealthProblem::Slow || !group.is_known_witness(*voter))
+            healthier.contains(instance) && (self != HealthProblem::Slow || !group.is_known_witness(*voter))
         };
-        let if_helpful = async |(voter, instance): (ElementId, InstanceId)| {
+        let if_suitable = async |(voter, instance): (ElementId, InstanceId)| {
             // The new leader must have a quorum without this element. Otherwise it would still wait for this disk or,
             // if it is a witness, transfer the leadership back.
             let needs_others =
                 matches!(self, HealthProblem::HungDisk | HealthProblem::DegradedDisk) || group.is_known_witness(voter);
-            (!needs_others || has_quorum_without_us(peers, group, (voter, instance)).await).then_some(voter)
+            (!needs_others || has_quorum_without_self(peers, group, (voter, instance)).await).then_some(voter)
         };
-        let helpful = join_all(voters.iter().filter(is_candidate).map(if_helpful)).await;
-        group.offer_leadership_with(|voter| helpful.contains(&Some(voter)), Precheck::Done).await
+        let targets = join_all(voters.iter().filter(is_candidate).map(if_suitable)).await;
+        group.offer_leadership_with(|voter| targets.contains(&Some(voter)), ReadinessCheck::Done).await
     }
 }
 
@@ -118,14 +116,14 @@ impl HealthProblem {
 pub(crate) async fn watch(groups: Arc<Groups>, readiness: Arc<ReadinessFlags>) {
     // For each group and problem: the time of the last transfer, and the pause before the next.
     let mut transfers = HashMap::<(GroupId, HealthProblem), (Instant, Duration)>::new();
-    let (mut last, mut is_reported) = (None, false);
+    let (mut last_problem, mut is_reported) = (None, false);
     loop {
         aligned_tick(IDLE_TICK).await;
-        let problem = groups.read().values().next().and_then(|any| HealthProblem::of(&any.inner.host));
+        let problem = groups.read().values().next().and_then(|any| HealthProblem::detect(&any.inner.host));
         readiness.is_only_slow.store(problem == Some(HealthProblem::Slow), Ordering::Relaxed);
         readiness.is_impaired.store(problem.is_some(), Ordering::Relaxed);
-        transfers.retain(|_, (at, pause)| at.elapsed() < *pause + PAUSE_MAX);
-        if std::mem::replace(&mut last, problem) != problem {
+        transfers.retain(|_, (last, pause)| last.elapsed() < *pause + PAUSE_MAX);
+        if std::mem::replace(&mut last_problem, problem) != problem {
             tracing::debug!(reason = problem.map(HealthProblem::reason), "the health of this host has changed");
             is_reported = false;
         }
@@ -133,11 +131,11 @@ pub(crate) async fn watch(groups: Arc<Groups>, readiness: Arc<ReadinessFlags>) {
         let is_due = |group: &&Group| {
             group.term().is_some()
                 && problem.affects(group)
-                && transfers.get(&(group.id(), problem)).is_none_or(|(at, pause)| at.elapsed() >= *pause)
+                && transfers.get(&(group.id(), problem)).is_none_or(|(last, pause)| last.elapsed() >= *pause)
         };
         let due: Vec<Group> = groups.read().values().filter(is_due).cloned().collect();
-        let better = problem.healthier_instances(&due).await;
-        let offers = join_all(due.iter().map(|group| problem.transfer_leadership(group, &better))).await;
+        let healthier = problem.healthier_instances(&due).await;
+        let offers = join_all(due.iter().map(|group| problem.transfer_leadership(group, &healthier))).await;
         for (group, _) in due.iter().zip(offers).filter(|(_, offer)| *offer == TransferOutcome::Accepted) {
             let key = (group.id(), problem);
             let pause = transfers.get(&key).map_or(IDLE_TICK, |(_, pause)| (*pause * 2).min(PAUSE_MAX));

@@ -24,7 +24,7 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often, and at what interval, a witness checks whether its preferred target has caught up.
 const CATCH_UP_POLLS: u32 = 10;
-const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether an instance can take over a leadership. Older binaries treat every value except 1 as `Ready`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Group {
             for _ in 0..CATCH_UP_POLLS {
                 match self.offer_leadership(|voter| voter == ready).await {
                     TransferOutcome::Accepted => return true,
-                    TransferOutcome::NotYet => tokio::time::sleep(CATCH_UP_POLL).await,
+                    TransferOutcome::NotYet => tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await,
                     TransferOutcome::Declined => break,
                 }
             }
@@ -82,17 +82,17 @@ impl Group {
         self.offer_leadership(|_| true).await != TransferOutcome::NotYet
     }
 
-    /// If two other voters respond and exactly one of them is ready, returns that one. A witness cannot serve, so it
-    /// must transfer even to a replica that is not ready, but it first gives the ready one time to catch up.
+    /// If two other voters respond and exactly one of them is ready, returns it. A witness cannot serve, so it
+    /// transfers even to a replica that is not ready, but first waits for a ready replica to catch up.
     async fn only_ready_voter(&self) -> Option<ElementId> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let responds =
             |(voter, _): &(ElementId, InstanceId)| *voter != self.element() && responded_recently(&metrics, *voter);
         let others: Vec<_> = self.voters().iter().filter(responds).collect();
-        let [(one, one_at), (other, other_at)] = others[..] else { return None };
+        let [(one, one_instance), (other, other_instance)] = others[..] else { return None };
         let is_ready =
             async |instance| query_readiness(self.inner.host.peers(), instance).await == Some(Readiness::Ready);
-        match tokio::join!(is_ready(one_at), is_ready(other_at)) {
+        match tokio::join!(is_ready(one_instance), is_ready(other_instance)) {
             (true, false) => Some(one),
             (false, true) => Some(other),
             _ => None,

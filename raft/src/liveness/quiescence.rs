@@ -2,8 +2,8 @@
 //!
 //! A leader becomes *quiescent* when its log has not grown for [`IDLE_AFTER`] and all members have the whole log. It
 //! stops its own heartbeats, and its instance lists it in the shared heartbeat instead. A follower that confirms its
-//! item in the shared heartbeat stops openraft's election timer. [`run_shared_heartbeats`] then watches the leader for
-//! it, with the same timeouts. A quiescent element also frees its cached log entries, since no member needs them.
+//! item in the shared heartbeat stops openraft's election timer. [`run_shared_heartbeats`] then runs that follower's
+//! election timer, with the same timeouts. A quiescent element frees its cached log entries, which no member needs.
 //!
 //! A proposal, a change of membership or leader, or a missing confirmation wakes the leader. Its next heartbeat wakes
 //! the followers.
@@ -32,7 +32,7 @@ use super::slow_disk;
 use crate::codec;
 use crate::group::host::Groups;
 use crate::group::{Group, Inner, matched, responded_recently};
-use crate::liveness_state::{Mode, Quiescence};
+use crate::liveness_state::{Quiescence, QuiescenceMode};
 use crate::messages::service;
 use crate::peers::{Class, Identity, Peers, Service};
 use crate::tick::aligned_tick;
@@ -51,7 +51,7 @@ impl Group {
 
     /// Whether this element relies on shared heartbeats, because its group is idle.
     pub fn is_quiescent(&self) -> bool {
-        self.inner.quiescence.mode() != Mode::Awake
+        self.inner.quiescence.mode() != QuiescenceMode::Awake
     }
 
     /// Completes when this element is not quiescent.
@@ -66,20 +66,20 @@ impl Inner {
         let Some(term) = self.leadership.term().filter(|_| self.quiescence.is_allowed.load(Ordering::Relaxed)) else {
             return false;
         };
-        if self.quiescence.transferred_in.load(Ordering::Relaxed) == term {
+        if self.quiescence.transfer_term.load(Ordering::Relaxed) == term {
             return false;
         }
         let (applied, metrics) = (self.leadership.last_applied(), self.raft.metrics());
-        let is_settled = self.log.last_index() <= Some(applied) && {
+        let is_replicated = self.log.last_index() <= Some(applied) && {
             let metrics = metrics.borrow_watched();
             followers(&metrics)
                 .all(|member| matched(&metrics, member) >= Some(applied) && responded_recently(&metrics, member))
         };
-        is_settled
+        is_replicated
             && self.quiescence.state.send_if_modified(|state| {
-                let is_awake = state.mode == Mode::Awake;
+                let is_awake = state.mode == QuiescenceMode::Awake;
                 if is_awake {
-                    state.mode = Mode::Leading { term, applied };
+                    state.mode = QuiescenceMode::Leading { term, applied };
                     self.log.release_cache();
                 }
                 is_awake
@@ -89,7 +89,10 @@ impl Inner {
     /// Wakes a quiescent leader, and waits until openraft accepts writes again, for at most one leader lease.
     pub(crate) async fn wake_for_writes(&self) {
         let recent = self.leader_lease() / 2;
-        self.wake_until(|it| is_sole_voter(it) || it.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)).await;
+        self.wake_until(|metrics| {
+            is_sole_voter(metrics) || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)
+        })
+        .await;
     }
 
     /// Like [`Inner::wake_for_writes`], but also waits for all members to respond. Call it before a decision that
@@ -100,22 +103,23 @@ impl Inner {
     }
 
     async fn wake_until(&self, is_ready: impl Fn(&RaftMetrics<Types>) -> bool + Send) {
-        let Some(left) = self.quiescence.confirmed_ago().and_then(|ago| self.leader_lease().checked_sub(ago)) else {
+        let Some(remaining) = self.quiescence.time_since_quorum().and_then(|ago| self.leader_lease().checked_sub(ago))
+        else {
             return;
         };
         self.quiescence.wake_leader(Instant::now());
-        let is_over = move |metrics: &RaftMetrics<Types>| metrics.replication.is_none() || is_ready(metrics);
-        // After a timeout the caller proceeds, and is refused as by any leader without a quorum.
-        drop(self.raft.wait(Some(left)).metrics(is_over, "the group is awake").await);
+        let is_done = move |metrics: &RaftMetrics<Types>| metrics.replication.is_none() || is_ready(metrics);
+        // After a timeout the caller proceeds, and fails as it would on any leader without a quorum.
+        drop(self.raft.wait(Some(remaining)).metrics(is_done, "the group is awake").await);
     }
 
     /// Restarts openraft's election timer on a quiescent follower. The timer expires at once, unless the follower has
     /// just received a heartbeat or voted.
     pub(crate) fn wake_follower(&self) {
         self.quiescence.state.send_if_modified(|state| {
-            let is_quiescent = matches!(state.mode, Mode::Following { .. });
+            let is_quiescent = matches!(state.mode, QuiescenceMode::Following { .. });
             if is_quiescent {
-                state.mode = Mode::Awake;
+                state.mode = QuiescenceMode::Awake;
                 self.raft.runtime_config().elect(true);
             }
             is_quiescent
@@ -126,9 +130,9 @@ impl Inner {
     /// pre-vote, because shared heartbeats do not renew its leader lease.
     pub(crate) fn refuses_pre_vote(&self) -> bool {
         match self.quiescence.mode() {
-            Mode::Awake => false,
-            Mode::Following { .. } => self.leader_silence() < self.leader_lease(),
-            Mode::Leading { .. } => {
+            QuiescenceMode::Awake => false,
+            QuiescenceMode::Following { .. } => self.leader_silence() < self.leader_lease(),
+            QuiescenceMode::Leading { .. } => {
                 self.quiescence.wake_leader(Instant::now());
                 true
             }
@@ -140,19 +144,19 @@ impl Inner {
     }
 
     /// Returns whether this follower's vote and applied index match the leader's item. If so, it becomes quiescent.
-    fn confirm(&self, entry: &Entry, now: Instant) -> bool {
-        let is_current = self.leadership.votes_for(entry.leader, entry.term)
-            && self.leadership.last_applied() == entry.applied
-            && self.has_heard_from(entry.leader);
+    fn confirm(&self, item: &HeartbeatItem, now: Instant) -> bool {
+        let is_current = self.leadership.votes_for(item.leader, item.term)
+            && self.leadership.last_applied() == item.applied
+            && self.is_following(item.leader);
         if !is_current {
             return false;
         }
-        self.failover_tracker.record_contact(entry.term, now);
+        self.failover_tracker.record_contact(item.term, now);
         self.quiescence.state.send_if_modified(|state| {
-            let is_awake = state.mode == Mode::Awake;
+            let is_awake = state.mode == QuiescenceMode::Awake;
             if is_awake {
                 let random = self.raft.config().new_rand_election_timeout::<AsyncRuntimeOf<Types>>();
-                state.mode = Mode::Following { timeout: self.leader_lease() + Duration::from_millis(random) };
+                state.mode = QuiescenceMode::Following { timeout: self.leader_lease() + Duration::from_millis(random) };
                 self.raft.runtime_config().elect(false);
                 self.log.release_cache();
             }
@@ -195,7 +199,7 @@ fn followers(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = ElementId> {
 
 /// One follower's item in a shared heartbeat.
 #[derive(Serialize, Deserialize)]
-struct Entry {
+struct HeartbeatItem {
     group: GroupId,
     follower: ElementId,
     leader: ElementId,
@@ -203,10 +207,10 @@ struct Entry {
     applied: u64,
 }
 
-/// The shared heartbeat for one peer. `leaders[i]` is the leader that `entries[i]` comes from.
+/// The shared heartbeat for one peer. `leaders[i]` is the leader that `items[i]` comes from.
 #[derive(Default)]
 struct SharedHeartbeat {
-    entries: Vec<Entry>,
+    items: Vec<HeartbeatItem>,
     leaders: Vec<Arc<Quiescence>>,
 }
 
@@ -214,11 +218,11 @@ impl SharedHeartbeat {
     /// Sends the heartbeat, and wakes the leaders whose items are not confirmed within `limit`.
     async fn send(self, peers: &Peers, to: InstanceId, limit: Duration) {
         let sent = Instant::now();
-        let call = peers.send(to, Class::Consensus, service::SHARED_HEARTBEAT, codec::to_bytes(&self.entries));
+        let call = peers.send(to, Class::Consensus, service::SHARED_HEARTBEAT, codec::to_bytes(&self.items));
         let response = tokio::time::timeout(limit, call).await.ok().and_then(Result::ok);
         let confirmed: Vec<bool> =
             response.and_then(|bytes| codec::from_bytes(&bytes, "confirmations").ok()).unwrap_or_default();
-        for (_, leader) in self.leaders.iter().enumerate().filter(|(at, _)| confirmed.get(*at) != Some(&true)) {
+        for (_, leader) in self.leaders.iter().enumerate().filter(|(index, _)| confirmed.get(*index) != Some(&true)) {
             leader.wake_leader(sent);
         }
     }
@@ -244,22 +248,24 @@ pub(crate) async fn run_shared_heartbeats(
         for group in groups.read().values() {
             let (inner, leader) = (&group.inner, group.element());
             match inner.quiescence.mode() {
-                Mode::Awake => {}
-                // A proposal that raced with the leader becoming quiescent has not woken it.
-                Mode::Leading { applied, .. } if group.last_index() > applied => {
+                QuiescenceMode::Awake => {}
+                // A proposal arrived just as the leader became quiescent, and so did not wake it.
+                QuiescenceMode::Leading { applied, .. } if group.last_index() > applied => {
                     inner.quiescence.wake_leader(Instant::now());
                 }
-                Mode::Leading { term, applied } => {
-                    for (&follower, instance) in group.voters().instances.iter().filter(|(it, _)| **it != leader) {
+                QuiescenceMode::Leading { term, applied } => {
+                    for (&follower, instance) in group.voters().instances.iter().filter(|(id, _)| **id != leader) {
                         let shared = heartbeats.entry(*instance).or_default();
-                        shared.entries.push(Entry { group: group.id(), follower, leader, term, applied });
+                        shared.items.push(HeartbeatItem { group: group.id(), follower, leader, term, applied });
                         shared.leaders.push(inner.quiescence.clone());
                     }
                 }
                 // Each follower needs its own timer. Elections that all began on the common tick would split the vote.
-                Mode::Following { timeout } => {
-                    let left = timeout.saturating_sub(inner.leader_silence());
-                    timers.extend((left <= heartbeat).then(|| time_out(group.clone(), left, timeout)));
+                QuiescenceMode::Following { timeout } => {
+                    let remaining = timeout.saturating_sub(inner.leader_silence());
+                    timers.extend(
+                        (remaining <= heartbeat).then(|| run_election_timer(group.clone(), remaining, timeout)),
+                    );
                 }
             }
         }
@@ -269,7 +275,7 @@ pub(crate) async fn run_shared_heartbeats(
     }
 }
 
-async fn time_out(group: Group, after: Duration, timeout: Duration) {
+async fn run_election_timer(group: Group, after: Duration, timeout: Duration) {
     tokio::time::sleep(after).await;
     if group.inner.leader_silence() >= timeout {
         group.inner.wake_follower();
@@ -281,18 +287,18 @@ pub(crate) struct SharedHeartbeatService(pub(crate) Arc<Groups>);
 
 impl Service for SharedHeartbeatService {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let response = codec::from_bytes::<Vec<Entry>>(&message, "shared heartbeat").map(|entries| {
+        let response = codec::from_bytes::<Vec<HeartbeatItem>>(&message, "shared heartbeat").map(|items| {
             let (groups, now) = (self.0.read(), Instant::now());
             // Confirm nothing while the disk hangs, so that the leader notices, as it does with its own heartbeats.
-            let hangs = groups
+            let is_disk_hung = groups
                 .values()
                 .next()
                 .is_some_and(|any| slow_disk::is_hung(any.inner.host.log().current_write_duration()));
-            let confirms = |entry: &Entry| {
-                let group = groups.get(&entry.group).filter(|group| !hangs && group.element() == entry.follower);
-                group.is_some_and(|group| group.inner.confirm(entry, now))
+            let confirms = |item: &HeartbeatItem| {
+                let group = groups.get(&item.group).filter(|group| !is_disk_hung && group.element() == item.follower);
+                group.is_some_and(|group| group.inner.confirm(item, now))
             };
-            codec::to_bytes(&Vec::from_iter(entries.iter().map(confirms)))
+            codec::to_bytes(&Vec::from_iter(items.iter().map(confirms)))
         });
         Box::pin(std::future::ready(response.map_err(|error| error.to_string())))
     }

@@ -17,7 +17,7 @@ use crate::types::Types;
 
 /// The length of a pause, and of the time between pauses, in leader leases. It covers a follower's leader lease plus
 /// its longest election timeout.
-const PERIOD: u32 = 2;
+const PAUSE_LEASES: u32 = 2;
 
 /// Decides when the leader of one group must not send.
 pub(crate) struct QuorumLoss {
@@ -31,7 +31,7 @@ impl QuorumLoss {
     /// Whether a leader that began to replicate at `since` must pause now.
     pub(crate) fn is_pausing(&self, since: Instant) -> bool {
         let Some(metrics) = self.metrics.get() else { return false };
-        let confirmed = self.quiescence.confirmed_ago();
+        let confirmed = self.quiescence.time_since_quorum();
         let metrics = metrics.borrow_watched();
         let acknowledged = metrics.last_quorum_acked.map(|at| at.elapsed());
         let without_quorum = acknowledged.into_iter().chain(confirmed).fold(since.elapsed(), Duration::min);
@@ -40,7 +40,7 @@ impl QuorumLoss {
 }
 
 fn is_in_pause(without_quorum: Duration, leader_lease: Duration) -> bool {
-    let period = (leader_lease * PERIOD).as_nanos();
+    let period = (leader_lease * PAUSE_LEASES).as_nanos();
     without_quorum.checked_sub(leader_lease).is_some_and(|lost| (lost.as_nanos() / period).is_multiple_of(2))
 }
 

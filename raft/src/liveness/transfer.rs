@@ -26,12 +26,11 @@ const IMPAIRED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Whether a transfer still has to query the target's [`Readiness`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Precheck {
+pub(crate) enum ReadinessCheck {
     Needed,
     Done,
 }
 
-/// The result of offering leadership to other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransferOutcome {
     Accepted,
@@ -59,33 +58,33 @@ impl Group {
         to: ElementId,
         is_approved: BoxFuture<'_, bool>,
     ) -> Result<(), std::io::Error> {
-        self.transfer(to, Precheck::Needed, is_approved).await
+        self.transfer(to, ReadinessCheck::Needed, is_approved).await
     }
 
     async fn transfer(
         &self,
         to: ElementId,
-        precheck: Precheck,
+        check: ReadinessCheck,
         is_approved: BoxFuture<'_, bool>,
     ) -> Result<(), std::io::Error> {
         if to == self.inner.element {
             return Ok(());
         }
-        self.check_transfer_target(to, precheck).await?;
+        self.check_transfer_target(to, check).await?;
         if self.await_lease_expiry().await {
-            self.check_transfer_target(to, precheck).await?;
+            self.check_transfer_target(to, check).await?;
         }
         if !is_approved.await {
             return Err(ErrorKind::Interrupted.into());
         }
         self.send_leader_state(to).await;
         self.inner.failover_tracker.record_trigger(Trigger::LeadershipTransfer);
-        self.inner.quiescence.transferred_in.store(self.term().unwrap_or(0), std::sync::atomic::Ordering::Relaxed);
+        self.inner.quiescence.transfer_term.store(self.term().unwrap_or(0), std::sync::atomic::Ordering::Relaxed);
         self.inner.wake_members().await;
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }
 
-    async fn check_transfer_target(&self, to: ElementId, precheck: Precheck) -> Result<(), std::io::Error> {
+    async fn check_transfer_target(&self, to: ElementId, check: ReadinessCheck) -> Result<(), std::io::Error> {
         self.inner.wake_members().await;
         let Inner { id, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
@@ -105,7 +104,7 @@ impl Group {
             return refuse("it does not answer");
         }
         let refuse_as = |kind, why| refuse(why).map_err(|error| std::io::Error::new(kind, error));
-        if let Some(instance) = instance.filter(|_| !self.is_witness() && precheck == Precheck::Needed) {
+        if let Some(instance) = instance.filter(|_| !self.is_witness() && check == ReadinessCheck::Needed) {
             match query_readiness(self.inner.host.peers(), instance).await {
                 Some(Readiness::Draining) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
                 Some(Readiness::Unhealthy) if self.inner.host.is_healthy() => {
@@ -135,8 +134,7 @@ impl Group {
         Ok(())
     }
 
-    /// Sends the state machine's unreplicated state to the next leader. If that fails, the transfer continues without
-    /// it.
+    /// Sends the state machine's unreplicated state to the next leader. A failure does not stop the transfer.
     async fn send_leader_state(&self, target: ElementId) {
         let instance = self.voters().instances.get(&target).copied();
         let (Some(instance), Some(state)) = (instance, self.inner.machine.export_leader_state().await) else { return };
@@ -151,13 +149,13 @@ impl Group {
 
     /// Offers leadership to each voter that satisfies `is_eligible`, until one accepts.
     pub(crate) async fn offer_leadership(&self, is_eligible: impl Fn(ElementId) -> bool) -> TransferOutcome {
-        self.offer_leadership_with(is_eligible, Precheck::Needed).await
+        self.offer_leadership_with(is_eligible, ReadinessCheck::Needed).await
     }
 
     pub(crate) async fn offer_leadership_with(
         &self,
         is_eligible: impl Fn(ElementId) -> bool,
-        precheck: Precheck,
+        check: ReadinessCheck,
     ) -> TransferOutcome {
         let own = self.element();
         let mut others: Vec<_> =
@@ -167,7 +165,7 @@ impl Group {
         others.rotate_left(first);
         let (mut leader, mut may_accept_later) = (self.watch_leader(), false);
         for target in others {
-            match self.transfer(target, precheck, Box::pin(std::future::ready(true))).await {
+            match self.transfer(target, check, Box::pin(std::future::ready(true))).await {
                 Ok(()) => {
                     tracing::info!(group = %self.id(), to = target, "handing over leadership");
                     let took_over = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));

@@ -55,7 +55,7 @@ fn stat(path: &Path) -> io::Result<Option<Metadata>> {
     }
 }
 
-/// Follows the newest WAL file of a log.
+/// Checks that the newest WAL file of a log is still in place.
 pub(super) struct WalWatch {
     directory: PathBuf,
     directory_id: FileId,
@@ -65,7 +65,7 @@ pub(super) struct WalWatch {
 }
 
 impl WalWatch {
-    /// Watches the log that was just opened in `directory`.
+    /// The log in `directory` must already be open.
     pub(super) fn new(directory: &Path) -> io::Result<Self> {
         let wal = torn_write::wal_files(directory)?.pop().unwrap_or_else(|| directory.join("*.log"));
         let stat = |path: &Path| fs::metadata(path).map_err(|error| torn_write::with_path(path, &error));

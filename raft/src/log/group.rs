@@ -27,7 +27,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The commit index is stored with an append after this many bytes of entries. At startup, openraft replays the log up
 /// to that index in small steps, but reads all later entries into memory at once.
-const COMMITTED_EVERY_BYTES: usize = 1 << 20;
+const COMMIT_INDEX_INTERVAL_BYTES: usize = 1 << 20;
 
 /// The number of entries that one step of a purge deletes. An append waits for at most one step.
 pub(super) const PURGE_STEP: u64 = 1024;
@@ -64,7 +64,7 @@ struct Tail {
     flushed: Option<u64>,
     committed: Option<RaftLogId>,
     /// The bytes appended since `committed` was last stored.
-    bytes_since_committed: usize,
+    bytes_since_commit_saved: usize,
 }
 
 impl Tail {
@@ -150,7 +150,7 @@ impl GroupState {
             bytes: 0,
             flushed,
             committed,
-            bytes_since_committed: 0,
+            bytes_since_commit_saved: 0,
         };
         Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued: vote, promised_until: None }) }
     }
@@ -169,13 +169,12 @@ impl GroupLog {
         Self { store, id, state }
     }
 
-    /// The store that holds this log.
     #[cfg(test)]
     pub(super) fn store(&self) -> &LogStore {
         &self.store
     }
 
-    /// Index of the last entry, if there is any.
+    /// The index of the last entry.
     pub fn last_index(&self) -> Option<u64> {
         self.state.tail.lock().last.as_ref().map(|id| id.index)
     }
@@ -203,7 +202,7 @@ impl GroupLog {
         self.state.tail.lock().flushed
     }
 
-    /// Index of the last purged entry, if any was purged.
+    /// The index of the last purged entry.
     pub fn purged_index(&self) -> Option<u64> {
         self.state.purged_index()
     }
@@ -214,18 +213,17 @@ impl GroupLog {
         self.state.vote.lock().issued
     }
 
-    /// Promises not to change the vote before `until`. Returns `false` unless the current vote is for the leader and
-    /// term in `of`.
-    pub(crate) fn promise_vote(&self, of: (ElementId, u64), until: Instant) -> bool {
+    /// Promises not to change the vote before `until`. Returns `false` unless the vote is for `leader_and_term`.
+    pub(crate) fn promise_vote(&self, leader_and_term: (ElementId, u64), until: Instant) -> bool {
         let mut vote = self.state.vote.lock();
-        let holds = vote.is_for(of);
+        let holds = vote.is_for(leader_and_term);
         if holds {
             vote.promised_until = vote.promised_until.max(Some(until));
         }
         holds
     }
 
-    /// When the latest promise expires, which may be in the past.
+    /// When the latest promise to keep the vote expires. This may be in the past.
     pub(crate) fn vote_promised_until(&self) -> Option<Instant> {
         self.state.vote.lock().promised_until
     }
@@ -312,16 +310,16 @@ impl RaftLogReader<Types> for GroupLog {
     {
         let (start, end) = bounds(&range);
         let chunks = (self.clone(), start, Vec::new().into_iter());
-        futures::stream::unfold(chunks, move |(log, mut at, mut chunk)| async move {
+        futures::stream::unfold(chunks, move |(log, mut next_index, mut chunk)| async move {
             if let Some(entry) = chunk.next() {
-                return Some((Ok(entry), (log, at, chunk)));
+                return Some((Ok(entry), (log, next_index, chunk)));
             }
-            match log.read(at, end, READ_BYTES_MAX) {
+            match log.read(next_index, end, READ_BYTES_MAX) {
                 Ok(entries) => {
-                    at = entries.last()?.log_id.index + 1;
+                    next_index = entries.last()?.log_id.index + 1;
                     chunk = entries.into_iter();
                     let entry = chunk.next()?;
-                    Some((Ok(entry), (log, at, chunk)))
+                    Some((Ok(entry), (log, next_index, chunk)))
                 }
                 Err(error) => Some((Err(error), (log, end, chunk))),
             }
@@ -367,8 +365,7 @@ impl RaftLogStorage<Types> for GroupLog {
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let encoded = EncodedVote::from(vote);
-        // Publish the vote before it is durable and before any peer sees it, so that a quorum check errs on the safe
-        // side.
+        // Publish the vote before it is durable or sent, so that no quorum check confirms the previous vote.
         let promised_until = {
             let mut vote = self.state.vote.lock();
             let changes = !vote.is_for((encoded.leader, encoded.term));
@@ -420,11 +417,13 @@ impl RaftLogStorage<Types> for GroupLog {
         let last = cached.last().map(|(e, _)| e.log_id.index);
         {
             let mut tail = self.state.tail.lock();
-            tail.bytes_since_committed += bytes;
+            tail.bytes_since_commit_saved += bytes;
             // Written together with later entries, the commit index costs no extra fsync and is never ahead of the log.
-            if let Some(committed) = tail.committed.filter(|_| tail.bytes_since_committed >= COMMITTED_EVERY_BYTES) {
+            if let Some(committed) =
+                tail.committed.filter(|_| tail.bytes_since_commit_saved >= COMMIT_INDEX_INTERVAL_BYTES)
+            {
                 puts.push((committed_key(self.id), codec::to_bytes(&EncodedLogId::from(&committed))));
-                tail.bytes_since_committed = 0;
+                tail.bytes_since_commit_saved = 0;
             }
             for ((entry, size), (_, encoded)) in cached.into_iter().zip(&puts) {
                 match &tail.last {
@@ -462,16 +461,16 @@ impl RaftLogStorage<Types> for GroupLog {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<RaftLogId>) -> Result<(), io::Error> {
-        let keep_to = last_log_id.as_ref().map_or(0, |id| id.index + 1);
+        let first_removed = last_log_id.as_ref().map_or(0, |id| id.index + 1);
         let deletes = {
             let mut tail = self.state.tail.lock();
             let Some(last) = tail.last.as_ref().map(|id| id.index) else { return Ok(()) };
-            if keep_to > last {
+            if first_removed > last {
                 return Ok(());
             }
             assert!(tail.committed <= last_log_id, "a committed entry is never truncated");
-            tracing::trace!(group = self.id.as_u64(), from = keep_to, to = last, "entries truncated");
-            while tail.entries.back().is_some_and(|(e, _)| e.log_id.index >= keep_to) {
+            tracing::trace!(group = self.id.as_u64(), from = first_removed, to = last, "entries truncated");
+            while tail.entries.back().is_some_and(|(e, _)| e.log_id.index >= first_removed) {
                 let (_, size) = tail.entries.pop_back().expect("the cache is not empty");
                 tail.bytes -= size;
             }
@@ -479,7 +478,7 @@ impl RaftLogStorage<Types> for GroupLog {
             tail.last = last_log_id;
             tail.check();
             // Delete from the end, so that an interrupted write leaves no hole.
-            (keep_to..=last).rev().map(|index| entry_key(self.id, index)).collect()
+            (first_removed..=last).rev().map(|index| entry_key(self.id, index)).collect()
         };
         self.write(Vec::new(), deletes).await
     }

@@ -23,7 +23,7 @@ const SMALL_WRITE_BYTES: usize = 16 << 10;
 pub(super) struct Preallocation(usize);
 
 impl Preallocation {
-    /// Call this before each write to the log in `directory`.
+    /// Preallocates more space if the next write of `bytes` needs it. Call it before each write.
     pub(super) fn reserve(&mut self, bytes: usize, is_synced: bool, directory: &Path) {
         let bytes = bytes + torn_write::HEADER_BYTES;
         if self.0 < bytes && bytes <= SMALL_WRITE_BYTES && is_synced {

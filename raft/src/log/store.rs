@@ -101,7 +101,7 @@ pub struct LogStore {
     pub(super) options: LogOptions,
     path: PathBuf,
     groups: Mutex<HashMap<GroupId, Arc<GroupState>>>,
-    /// The relaxed groups. Locked for the whole duration of a change.
+    /// The relaxed groups. Locked throughout a change.
     relaxed: Mutex<BTreeSet<GroupId>>,
     pub(super) appended_bytes: AtomicU64,
 }
@@ -222,7 +222,7 @@ impl LogStore {
         self.db.write_opt(batch, &synced()).map_err(|e| db_error(&self.path, "remove a group from the log", e))
     }
 
-    /// Compacts the log to free the disk space of purged entries. `has_disk_space` is asked whether the compaction may
+    /// Compacts the log to free the disk space of purged entries. `has_disk_space` returns whether the compaction may
     /// write the given number of bytes. Blocks for as long as it takes to read the log.
     pub fn reclaim(&self, has_disk_space: &dyn Fn(u64) -> bool) {
         // The next write reports any disk error.
@@ -233,12 +233,12 @@ impl LogStore {
             })
             .collect();
         let kept: Vec<_> = kept.iter().map(|(first, last)| Range::new(first, last)).collect();
-        let left: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
-        let all: u64 = files.iter().map(|file| file.size as u64).sum();
-        // Compact only if that frees at least a quarter. `left` omits the groups that are not loaded, which
+        let live_bytes: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
+        let total_bytes: u64 = files.iter().map(|file| file.size as u64).sum();
+        // Compact only if that frees at least a quarter. `live_bytes` omits the groups that are not loaded, which
         // overestimates the gain, so also require that some file has tombstones.
-        let is_due = left <= all - all / 4 && files.iter().any(|file| file.num_deletions > 0);
-        if is_due && has_disk_space(left) {
+        let is_due = live_bytes <= total_bytes - total_bytes / 4 && files.iter().any(|file| file.num_deletions > 0);
+        if is_due && has_disk_space(live_bytes) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         }
     }
@@ -266,18 +266,17 @@ impl LogStore {
 
     /// The number of durable puts and deletes since the log was created. `None` if the log skips fsyncs.
     pub(crate) fn durable_write_count(&self) -> Option<u64> {
-        (!self.options.skips_sync).then(|| self.writer.synced())
+        (!self.options.skips_sync).then(|| self.writer.synced_sequence_number())
     }
 
-    /// The last value that [`LogStore::save_marks`] has stored.
-    pub(crate) fn load_marks(&self) -> Result<Option<Vec<u8>>, io::Error> {
+    pub(crate) fn load_log_marks(&self) -> Result<Option<Vec<u8>>, io::Error> {
         self.db.get(MARKS_KEY).map_err(|e| db_error(&self.path, "read the log", e))
     }
 
     /// Stores the log marks of other instances (their counts of durable writes, see `peers::log_marks`) with the next
     /// synced write, so that they need no fsync of their own.
-    pub(crate) fn save_marks(&self, marks: Bytes) {
-        self.writer.add_to_next(MARKS_KEY, marks);
+    pub(crate) fn save_log_marks(&self, marks: Bytes) {
+        self.writer.piggyback_put(MARKS_KEY, marks);
     }
 
     /// Starts an empty synced write, unless a write is in progress. It stores pending log marks, and makes a hung disk
@@ -481,7 +480,6 @@ pub(super) fn entry_key(id: GroupId, index: u64) -> Vec<u8> {
     key
 }
 
-/// Extracts the index from an entry's key.
 fn index_of(key: &[u8]) -> u64 {
     key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }

@@ -85,9 +85,9 @@ static GATE: Gate = Gate { closed: Mutex::new(false), opened: Condvar::new(), ar
 /// Serializes the tests that use the gate.
 static GATE_IN_USE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-struct Closed;
+struct ClosedGate;
 
-impl Drop for Closed {
+impl Drop for ClosedGate {
     fn drop(&mut self) {
         *GATE.closed.lock() = false;
         GATE.opened.notify_all();
@@ -105,10 +105,10 @@ fn gated(path: &Path) -> Arc<LogStore> {
 }
 
 /// Closes the gate and waits until the writer blocks at it, so that all later operations are queued together.
-async fn close_gate(log: &mut GroupLog) -> (Closed, Flushed) {
+async fn close_gate(log: &mut GroupLog) -> (ClosedGate, Flushed) {
     let before = GATE.arrived.load(Ordering::SeqCst);
     *GATE.closed.lock() = true;
-    let closed = Closed;
+    let closed = ClosedGate;
     let flushed = submit(log, Vec::new()).await;
     while GATE.arrived.load(Ordering::SeqCst) == before {
         tokio::task::yield_now().await;
@@ -118,7 +118,7 @@ async fn close_gate(log: &mut GroupLog) -> (Closed, Flushed) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_appends_of_several_groups_share_one_fsync() {
-    let _alone = GATE_IN_USE.lock().await;
+    let _gate_guard = GATE_IN_USE.lock().await;
     let (_guard, path) = temporary();
     let store = gated(&path);
     let mut logs: Vec<GroupLog> = (1..=8).map(|set| store.group(GroupId { database: 1, set }).unwrap()).collect();
@@ -138,7 +138,7 @@ async fn concurrent_appends_of_several_groups_share_one_fsync() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callbacks_come_in_order_and_only_after_the_fsync() {
-    let _alone = GATE_IN_USE.lock().await;
+    let _gate_guard = GATE_IN_USE.lock().await;
     let (_guard, path) = temporary();
     let store = gated(&path);
     let mut log = store.group(ONE).unwrap();
@@ -156,7 +156,7 @@ async fn callbacks_come_in_order_and_only_after_the_fsync() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_saved_vote_is_durable_with_all_earlier_writes() {
-    let _alone = GATE_IN_USE.lock().await;
+    let _gate_guard = GATE_IN_USE.lock().await;
     let (guard, path) = temporary();
     let store = gated(&path);
     let mut log = store.group(ONE).unwrap();
@@ -174,9 +174,9 @@ async fn a_saved_vote_is_durable_with_all_earlier_writes() {
     assert!(flushed.try_recv().is_ok());
     let image = guard.path().join("killed");
     copy_crash_image(&path, &image);
-    let mut left = open(&image).group(ONE).unwrap();
-    assert_eq!(left.read_vote().await.unwrap(), Some(vote));
-    assert_eq!(all(&mut left).await, entries(1, 0..3));
+    let mut recovered = open(&image).group(ONE).unwrap();
+    assert_eq!(recovered.read_vote().await.unwrap(), Some(vote));
+    assert_eq!(all(&mut recovered).await, entries(1, 0..3));
 }
 
 #[tokio::test]
@@ -206,7 +206,6 @@ async fn flushed_writes_survive_a_kill() {
     assert_eq!(log.last_index(), Some(41));
 }
 
-/// The newest WAL file.
 fn last_wal(path: &Path) -> PathBuf {
     let files = std::fs::read_dir(path).unwrap().map(|f| f.unwrap().path());
     files.filter(|f| f.extension().is_some_and(|e| e == "log")).max().unwrap()
@@ -232,18 +231,21 @@ async fn small_writes_use_preallocated_space_and_a_torn_write_in_it_is_detected(
     assert!(lengths.len() <= 4, "{lengths:?}");
     let (whole, end) = (std::fs::read(last_wal(&path)).unwrap(), written(&last_wal(&path)).len());
     assert!(whole.len() > end + 4096);
-    let left = async |name: &str, change: &dyn Fn(&mut [u8])| {
+    let recovered = async |name: &str, change: &dyn Fn(&mut [u8])| {
         let (copy, mut bytes) = (guard.path().join(name), whole.clone());
         copy_crash_image(&path, &copy);
         change(&mut bytes);
         std::fs::write(last_wal(&copy), bytes).unwrap();
         Some(all(&mut LogStore::open(&copy, LogOptions::default()).ok()?.group(ONE).unwrap()).await)
     };
-    assert_eq!(left("whole", &|_| {}).await.as_deref(), Some(&entries[..]));
+    assert_eq!(recovered("whole", &|_| {}).await.as_deref(), Some(&entries[..]));
     let sector = (end - 1) / 512 * 512;
-    assert_eq!(left("end", &|bytes| bytes[sector..].fill(0)).await.as_deref(), Some(&entries[..59]));
-    assert_eq!(left("middle", &|bytes| bytes[sector - 512..sector].fill(0)).await.as_deref(), Some(&entries[..59]));
-    assert_eq!(left("damaged", &|bytes| bytes[sector - 100] ^= 0x10).await, None);
+    assert_eq!(recovered("end", &|bytes| bytes[sector..].fill(0)).await.as_deref(), Some(&entries[..59]));
+    assert_eq!(
+        recovered("middle", &|bytes| bytes[sector - 512..sector].fill(0)).await.as_deref(),
+        Some(&entries[..59])
+    );
+    assert_eq!(recovered("damaged", &|bytes| bytes[sector - 100] ^= 0x10).await, None);
 }
 
 #[tokio::test]
@@ -276,8 +278,8 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     std::fs::OpenOptions::new().write(true).open(&wal).unwrap().set_len(length - 5).unwrap();
     let twice = guard.path().join("twice");
     copy_crash_image(&torn, &twice);
-    let mut left = open(&torn).group(ONE).unwrap();
-    assert_eq!(all(&mut left).await, entries(1, 0..19), "only the torn write is missing");
+    let mut recovered = open(&torn).group(ONE).unwrap();
+    assert_eq!(all(&mut recovered).await, entries(1, 0..19), "only the torn write is missing");
 
     // Simulate a second crash, during the next start. That start left a new WAL file with all or part of its first
     // record, which is an empty write.
@@ -290,10 +292,10 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
         assert!(super::torn_write::find_torn_write(&twice, false).unwrap().is_some());
     }
     std::fs::write(&next, &record).unwrap();
-    let mut left = open(&twice).group(ONE).unwrap();
-    assert_eq!(all(&mut left).await, entries(1, 0..19));
-    append(&mut left, entries(1, 19..22)).await;
-    drop(left);
+    let mut recovered = open(&twice).group(ONE).unwrap();
+    assert_eq!(all(&mut recovered).await, entries(1, 0..19));
+    append(&mut recovered, entries(1, 19..22)).await;
+    drop(recovered);
     assert_eq!(all(&mut open(&twice).group(ONE).unwrap()).await, entries(1, 0..22));
     // If a later file contains real writes, the torn write counts as corruption.
     let (old, new) = (guard.path().join("old"), last_wal(&path));
@@ -314,10 +316,10 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
         bytes[missing].fill(0);
         std::fs::write(last_wal(&holed), bytes).unwrap();
         let store = open(&holed);
-        let mut left = store.group(ONE).unwrap();
-        assert_eq!(all(&mut left).await, entries(1, 0..20), "only the last write is missing");
-        append(&mut left, entries(1, 20..22)).await;
-        drop((left, store));
+        let mut recovered = store.group(ONE).unwrap();
+        assert_eq!(all(&mut recovered).await, entries(1, 0..20), "only the last write is missing");
+        append(&mut recovered, entries(1, 20..22)).await;
+        drop((recovered, store));
         assert_eq!(all(&mut open(&holed).group(ONE).unwrap()).await, entries(1, 0..22));
     }
 
@@ -459,9 +461,10 @@ async fn leftovers_of_an_interrupted_purge_are_invisible_and_removed_at_open() {
         append(&mut log, entries(1, 0..20)).await;
         log.purge(log_id(1, 11)).await.unwrap();
     }
-    let left = |db: &DB| (0..20).filter(|i| db.get(entry_key(ONE, *i)).unwrap().is_some()).collect::<Vec<u64>>();
+    let stored_indexes =
+        |db: &DB| (0..20).filter(|i| db.get(entry_key(ONE, *i)).unwrap().is_some()).collect::<Vec<u64>>();
     tamper(&path, |db| {
-        assert_eq!(left(db), (12..20).collect::<Vec<u64>>(), "a purge deletes");
+        assert_eq!(stored_indexes(db), (12..20).collect::<Vec<u64>>(), "a purge deletes");
         for index in 3..12 {
             let mut encoded = bytes::BytesMut::new();
             encode_entry(&entry(1, index, 100), &mut encoded);
@@ -474,7 +477,7 @@ async fn leftovers_of_an_interrupted_purge_are_invisible_and_removed_at_open() {
         assert_eq!(all(&mut log).await, entries(1, 12..20));
         assert_eq!(log.purged_index(), Some(11));
     }
-    tamper(&path, |db| assert_eq!(left(db), (12..20).collect::<Vec<u64>>()));
+    tamper(&path, |db| assert_eq!(stored_indexes(db), (12..20).collect::<Vec<u64>>()));
 }
 
 #[tokio::test]
@@ -692,7 +695,7 @@ async fn only_relaxable_entries_of_relaxed_groups_skip_the_fsync() {
 
 #[tokio::test]
 async fn a_relaxed_group_loses_only_unsynced_entries_and_only_after_a_reboot() {
-    for (boot, is_tightened, lost_page) in
+    for (boot, is_unrelaxed, lost_page) in
         [("first", false, None), ("next", true, None), ("next", false, None), ("next", false, Some(2))]
     {
         let (_directory, path) = temporary();
@@ -704,7 +707,7 @@ async fn a_relaxed_group_loses_only_unsynced_entries_and_only_after_a_reboot() {
         for index in 10..200 {
             append(&mut log, entries(1, index..index + 1)).await;
         }
-        if is_tightened {
+        if is_unrelaxed {
             store.relax(BTreeSet::new()).unwrap();
         }
         drop((log, store));
@@ -716,7 +719,7 @@ async fn a_relaxed_group_loses_only_unsynced_entries_and_only_after_a_reboot() {
         }
         drop(open_in_boot(&path, boot));
         let store = open_in_boot(&path, "third");
-        assert_eq!(store.may_have_lost_writes(ONE).unwrap(), boot == "next" && !is_tightened);
+        assert_eq!(store.may_have_lost_writes(ONE).unwrap(), boot == "next" && !is_unrelaxed);
         assert!(!store.may_have_lost_writes(GroupId::MANAGEMENT).unwrap() && store.durable_write_count() >= mark);
         let kept = all(&mut store.group(ONE).unwrap()).await.len();
         assert!(if lost_page.is_some() { (10..100).contains(&kept) } else { kept == 200 }, "{kept}");

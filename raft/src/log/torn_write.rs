@@ -20,7 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// RocksDB splits WAL records into fragments, so that no fragment crosses the boundary of a block of this size.
-const BLOCK: usize = 32 << 10;
+const BLOCK_BYTES: usize = 32 << 10;
 
 /// The size of a fragment's header: a checksum of the kind and data (4 bytes), the data's length (2) and the kind (1).
 pub(super) const HEADER_BYTES: usize = 7;
@@ -31,13 +31,13 @@ const FIRST: u8 = 2;
 const LAST: u8 = 4;
 
 /// The unit that a disk writes atomically.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
 /// A partial sector needs this many zeros to count as unwritten. Fewer may be real data.
 const ZEROS_MIN: usize = 8;
 
 /// The size of a write without operations. RocksDB starts a new file with one after it has recovered a torn log.
-const EMPTY_WRITE: usize = 12;
+const EMPTY_WRITE_BYTES: usize = 12;
 
 /// An incomplete write at the end of the log.
 pub(super) struct TornWrite {
@@ -52,14 +52,14 @@ impl TornWrite {
     /// Removes the write from the log. A crash meanwhile is harmless: the file is either unchanged or ends with a whole
     /// record.
     pub(super) fn truncate(self) -> Result<(), io::Error> {
-        let cut = |path: &Path, length| {
+        let truncate_file = |path: &Path, length| {
             let file = std::fs::OpenOptions::new().write(true).open(path)?;
             file.set_len(length)?;
             file.sync_all()
         };
         tracing::warn!(file = %self.file.display(), at = self.start, "truncating the log at an incomplete write");
-        let mut cuts = self.later.iter().map(|file| (file, 0)).chain([(&self.file, self.start)]);
-        cuts.try_for_each(|(file, length)| cut(file, length).map_err(|error| with_path(file, &error)))
+        let mut truncations = self.later.iter().map(|file| (file, 0)).chain([(&self.file, self.start)]);
+        truncations.try_for_each(|(file, length)| truncate_file(file, length).map_err(|error| with_path(file, &error)))
     }
 }
 
@@ -75,7 +75,7 @@ pub(super) fn find_torn_write(directory: &Path, was_relaxed: bool) -> Result<Opt
         let bytes = read(file)?;
         let Some(broken) = first_broken_record(&bytes) else { continue };
         if (was_relaxed && is_unwritten(&bytes, broken.fragment))
-            || (is_torn(&bytes, &broken) && is_unused(&files[n + 1..])?)
+            || (is_torn(&bytes, &broken) && have_no_writes(&files[n + 1..])?)
         {
             // An fsync also covers all earlier files, so nothing in the later files can have been synced.
             let later = if was_relaxed { files[n + 1..].to_vec() } else { Vec::new() };
@@ -104,7 +104,6 @@ pub(super) fn wal_files(directory: &Path) -> Result<Vec<PathBuf>, io::Error> {
     Ok(files)
 }
 
-/// The number in a WAL file's name.
 pub(super) fn wal_number(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
@@ -115,16 +114,16 @@ fn read(file: &Path) -> Result<Vec<u8>, io::Error> {
 
 /// Whether the files contain no real writes. That happens if a recovery from a torn write crashed before it removed the
 /// old file.
-fn is_unused(files: &[PathBuf]) -> Result<bool, io::Error> {
+fn have_no_writes(files: &[PathBuf]) -> Result<bool, io::Error> {
     for file in files {
         let bytes = read(file)?;
-        let mut at = 0;
-        while let Some((WHOLE, end)) = fragment(&bytes, at)
-            && end - at == HEADER_BYTES + EMPTY_WRITE
+        let mut offset = 0;
+        while let Some((WHOLE, end)) = fragment(&bytes, offset)
+            && end - offset == HEADER_BYTES + EMPTY_WRITE_BYTES
         {
-            at = end;
+            offset = end;
         }
-        if bytes.len() - at >= HEADER_BYTES + EMPTY_WRITE && bytes[at..].iter().any(|byte| *byte != 0) {
+        if bytes.len() - offset >= HEADER_BYTES + EMPTY_WRITE_BYTES && bytes[offset..].iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
     }
@@ -137,17 +136,18 @@ pub(super) fn with_path(path: &Path, error: &io::Error) -> io::Error {
 
 /// Whether the broken record is the last write, and only partly reached the disk.
 fn is_torn(bytes: &[u8], broken: &BrokenRecord) -> bool {
-    let next_block = |at: usize| (at / BLOCK + 1) * BLOCK;
-    // Visit its fragments from the first broken one. Each either fills its block or is the last.
-    let mut starts = std::iter::successors(Some(broken.fragment), |at| Some(next_block(*at)));
+    let next_block = |offset: usize| (offset / BLOCK_BYTES + 1) * BLOCK_BYTES;
+    // Check the record's fragments from the first broken one. Every fragment but the last fills its block.
+    let mut starts = std::iter::successors(Some(broken.fragment), |offset| Some(next_block(*offset)));
     let explained = (starts.by_ref().take_while(|start| *start < bytes.len()))
         .all(|start| fragment(bytes, start).is_some() || is_unwritten(bytes, start));
-    explained && (broken.fragment + 1..bytes.len()).all(|at| !matches!(fragment(bytes, at), Some((WHOLE | FIRST, _))))
+    explained
+        && (broken.fragment + 1..bytes.len()).all(|offset| !matches!(fragment(bytes, offset), Some((WHOLE | FIRST, _))))
 }
 
 /// Whether part of the fragment at `start` never reached the disk. Ignores what follows the fragment.
 fn is_unwritten(bytes: &[u8], start: usize) -> bool {
-    let sector_end = |at: usize| at.next_multiple_of(SECTOR).min(bytes.len());
+    let sector_end = |offset: usize| offset.next_multiple_of(SECTOR_BYTES).min(bytes.len());
     ends_early(bytes, start) || bytes[start..sector_end(start + 1)].iter().all(|byte| *byte == 0) || {
         let length = usize::from(u16::from_le_bytes([bytes[start + 4], bytes[start + 5]]));
         has_unwritten_sector(&bytes[..sector_end(start + HEADER_BYTES + length)], start)
@@ -164,9 +164,9 @@ fn ends_early(bytes: &[u8], start: usize) -> bool {
 
 /// Whether any sector from `start` on is all zeros. The first and the last sector may be partial.
 fn has_unwritten_sector(bytes: &[u8], start: usize) -> bool {
-    let mut sectors = std::iter::successors(Some(start), |start| Some((start / SECTOR + 1) * SECTOR));
+    let mut sectors = std::iter::successors(Some(start), |start| Some((start / SECTOR_BYTES + 1) * SECTOR_BYTES));
     sectors.by_ref().take_while(|start| *start < bytes.len()).any(|start| {
-        let sector = &bytes[start..((start / SECTOR + 1) * SECTOR).min(bytes.len())];
+        let sector = &bytes[start..((start / SECTOR_BYTES + 1) * SECTOR_BYTES).min(bytes.len())];
         sector.len() >= ZEROS_MIN && sector.iter().all(|byte| *byte == 0)
     })
 }
@@ -181,40 +181,43 @@ struct BrokenRecord {
 
 /// `None` if all records are intact, up to the end of the file or to trailing zeros.
 fn first_broken_record(bytes: &[u8]) -> Option<BrokenRecord> {
-    let (mut at, mut record, mut inside) = (0, 0, false);
-    while at < bytes.len() {
+    let (mut offset, mut record, mut is_inside_record) = (0, 0, false);
+    while offset < bytes.len() {
         // The rest of a block is padding if no header fits into it.
-        if BLOCK - at % BLOCK < HEADER_BYTES {
-            at = (at / BLOCK + 1) * BLOCK;
+        if BLOCK_BYTES - offset % BLOCK_BYTES < HEADER_BYTES {
+            offset = (offset / BLOCK_BYTES + 1) * BLOCK_BYTES;
             continue;
         }
-        match fragment(bytes, at) {
+        match fragment(bytes, offset) {
             Some((kind, end)) => {
                 if matches!(kind, WHOLE | FIRST) {
-                    record = at;
+                    record = offset;
                 }
-                inside = !matches!(kind, WHOLE | LAST);
-                at = end;
+                is_inside_record = !matches!(kind, WHOLE | LAST);
+                offset = end;
             }
-            None if inside => return Some(BrokenRecord { record, fragment: at }),
+            None if is_inside_record => return Some(BrokenRecord { record, fragment: offset }),
             None => {
-                return bytes[at..].iter().any(|byte| *byte != 0).then_some(BrokenRecord { record: at, fragment: at });
+                return bytes[offset..]
+                    .iter()
+                    .any(|byte| *byte != 0)
+                    .then_some(BrokenRecord { record: offset, fragment: offset });
             }
         }
     }
     None
 }
 
-/// The kind and the end offset of the fragment at `at`. `None` if there is no intact fragment there.
-fn fragment(bytes: &[u8], at: usize) -> Option<(u8, usize)> {
-    let head = bytes.get(at..at + HEADER_BYTES)?;
+/// The kind and the end offset of the fragment at `offset`. `None` if there is no intact fragment there.
+fn fragment(bytes: &[u8], offset: usize) -> Option<(u8, usize)> {
+    let head = bytes.get(offset..offset + HEADER_BYTES)?;
     let (kind, length) = (head[6], usize::from(u16::from_le_bytes([head[4], head[5]])));
-    let end = at + HEADER_BYTES + length;
-    if !(WHOLE..=LAST).contains(&kind) || at % BLOCK + HEADER_BYTES + length > BLOCK {
+    let end = offset + HEADER_BYTES + length;
+    if !(WHOLE..=LAST).contains(&kind) || offset % BLOCK_BYTES + HEADER_BYTES + length > BLOCK_BYTES {
         return None;
     }
-    let wanted = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
-    (checksum(bytes.get(at + 6..end)?) == wanted).then_some((kind, end))
+    let stored_checksum = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
+    (checksum(bytes.get(offset + 6..end)?) == stored_checksum).then_some((kind, end))
 }
 
 /// The checksum of a fragment's kind and data. RocksDB masks the CRC, because the data may itself contain CRCs.

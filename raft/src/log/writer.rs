@@ -30,7 +30,7 @@ const WRITE_BYTES_MAX: usize = 8 << 20;
 /// Extra capacity for the headers of a typical batch, which would otherwise be reallocated as it grows.
 const FRAMING_BYTES: usize = 128;
 
-/// A synced write is slow if it takes this long, plus a microsecond for each [`SLOW_BYTES_PER_MICROSECOND`].
+/// A synced write is slow if it takes this long, plus the time for its bytes at [`SLOW_BYTES_PER_MICROSECOND`].
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 const SLOW_BYTES_PER_MICROSECOND: usize = 20;
 /// The disk counts as slow after this many consecutive slow writes, if they also took this long in total.
@@ -39,7 +39,7 @@ const SLOW_DISK: (u32, Duration) = (3, Duration::from_secs(2));
 /// Called once, after the fsync that covers the operation, with its result.
 pub(super) type Callback = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
-/// Operations of the same priority are never reordered, and no operation overtakes an earlier fast one.
+/// Operations of the same priority are never reordered, and none overtakes an earlier `Fast` operation.
 #[derive(Clone, Copy)]
 pub(super) enum Priority {
     Fast,
@@ -106,7 +106,7 @@ impl Writer {
             operations,
             slow: VecDeque::new(),
             batch: Vec::new(),
-            syncs: false,
+            needs_sync: false,
             synced: if skips_sync { WriteOptions::default() } else { synced() },
             unsynced: WriteOptions::default(),
             before_sync,
@@ -128,7 +128,7 @@ impl Writer {
         self.progress.syncs.load(Ordering::Relaxed)
     }
 
-    pub(super) fn synced(&self) -> u64 {
+    pub(super) fn synced_sequence_number(&self) -> u64 {
         self.progress.synced.load(Ordering::Relaxed)
     }
 
@@ -146,8 +146,8 @@ impl Writer {
         count >= SLOW_DISK.0 && time >= SLOW_DISK.1
     }
 
-    /// Adds a put to the next synced write, whenever that happens. Replaces a put that is still pending.
-    pub(super) fn add_to_next(&self, key: &'static [u8], value: Bytes) {
+    /// Adds a put to the next synced write, without triggering one. Replaces a put that is still pending.
+    pub(super) fn piggyback_put(&self, key: &'static [u8], value: Bytes) {
         *self.progress.piggybacked_put.lock() = Some((key, value));
     }
 
@@ -190,7 +190,7 @@ impl Drop for Writer {
 // `bench/instructions` finds this function by its name.
 #[inline(never)]
 fn run(mut batches: BatchWriter) {
-    let _watch = AbortOnPanic("the log writer panicked");
+    let _abort_on_panic = AbortOnPanic("the log writer panicked");
     while let Ok(first) = batches.operations.recv() {
         batches.collect(Some(first));
         batches.write();
@@ -219,8 +219,7 @@ struct BatchWriter {
     slow: VecDeque<Operation>,
     /// The operations of the next write.
     batch: Vec<Operation>,
-    /// Whether that write must be synced.
-    syncs: bool,
+    needs_sync: bool,
     synced: WriteOptions,
     unsynced: WriteOptions,
     before_sync: Option<fn()>,
@@ -236,9 +235,9 @@ impl BatchWriter {
             assert!(first.is_none(), "an operation is taken from the queue only between two batches");
             return true;
         }
-        let (mut size, mut syncs) = (0, false);
+        let (mut size, mut needs_sync) = (0, false);
         for (priority, operation) in first.into_iter().chain(self.operations.try_iter()) {
-            syncs = syncs
+            needs_sync = needs_sync
                 || !matches!(priority, Priority::Relaxable(group) if self.progress.relaxed.lock().contains(&group));
             match priority {
                 Priority::Slow => self.slow.push_back(operation),
@@ -251,7 +250,7 @@ impl BatchWriter {
                 break;
             }
         }
-        self.syncs = syncs || !self.slow.is_empty();
+        self.needs_sync = needs_sync || !self.slow.is_empty();
         self.batch.extend(self.slow.pop_front());
         if self.batch.is_empty() {
             return false;
@@ -271,9 +270,9 @@ impl BatchWriter {
         if self.batch.is_empty() {
             return;
         }
-        let (size, syncs) = (self.batch.iter().map(Operation::size).sum::<usize>(), self.syncs);
+        let (size, needs_sync) = (self.batch.iter().map(Operation::size).sum::<usize>(), self.needs_sync);
         let mut batch = WriteBatch::with_capacity_bytes(size + FRAMING_BYTES);
-        if let Some((key, value)) = self.progress.piggybacked_put.lock().take_if(|_| syncs) {
+        if let Some((key, value)) = self.progress.piggybacked_put.lock().take_if(|_| needs_sync) {
             batch.put(key, value);
         }
         for operation in &self.batch {
@@ -291,13 +290,13 @@ impl BatchWriter {
         // gap.
         self.check_wal();
         let bytes = batch.size_in_bytes();
-        self.preallocation.reserve(bytes, syncs, self.db.path());
-        if let Err(error) = self.db.write_opt(batch, if syncs { &self.synced } else { &self.unsynced }) {
+        self.preallocation.reserve(bytes, needs_sync, self.db.path());
+        if let Err(error) = self.db.write_opt(batch, if needs_sync { &self.synced } else { &self.unsynced }) {
             crate::fatal(&format!("could not write the log: {error}"));
         }
         self.check_wal();
         let time = self.progress.writing_since.lock().take().map(|since| since.elapsed()).unwrap_or_default();
-        if syncs {
+        if needs_sync {
             let is_slow = time
                 .checked_sub(SLOW_WRITE)
                 .is_some_and(|more| more.as_micros() >= (bytes / SLOW_BYTES_PER_MICROSECOND) as u128);

@@ -43,7 +43,7 @@ use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 
 /// The limits on the number and size of the appends in flight to one follower. A follower that is catching up shares
 /// its connection with the heartbeats, votes and quorum checks of all groups.
-const PIPELINE: usize = 64;
+const PIPELINE_APPENDS: usize = 64;
 const PIPELINE_BYTES: usize = 4 << 20;
 
 /// The timeout of a vote request, in leader leases. A late vote still counts, and under load all votes may be late.
@@ -88,7 +88,7 @@ impl RaftNetworkFactory<Types> for Network {
             target,
             instance: node.instance,
             term: AtomicU64::new(0),
-            since: Instant::now(),
+            created_at: Instant::now(),
         }
     }
 }
@@ -100,7 +100,7 @@ pub(crate) struct Client {
     instance: u32,
     /// The term of this client's appends. A client serves only one leader.
     term: AtomicU64,
-    since: Instant,
+    created_at: Instant,
 }
 
 impl Client {
@@ -113,7 +113,7 @@ impl Client {
     /// (see `liveness::quorum_loss`). An open stream needs no check: such a leader accepts no proposals, so the stream
     /// has nothing new to send.
     fn refuse_during_quorum_loss(&self) -> Result<(), RPCError<Types>> {
-        if self.network.quorum_loss.is_pausing(self.since) {
+        if self.network.quorum_loss.is_pausing(self.created_at) {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the leader has lost its quorum"))));
         }
         Ok(())
@@ -131,7 +131,7 @@ impl Client {
             leases.gate.note_sent(term, committed, change.map(|entry| entry.log_id.index));
         }
         let mut message = begin_message(self.network.group, self.target, 0);
-        codec::encode_append(request, self.network.peers.marks().own(), &mut message);
+        codec::encode_append(request, self.network.peers.log_marks().own(), &mut message);
         let bytes = message.len();
         let class = if is_large(request) { Class::Bulk } else { Class::Consensus };
         (self.network.peers.send(self.instance, class, service::APPEND, message.freeze()), bytes)
@@ -169,8 +169,8 @@ impl Client {
     /// Decodes a response. Records the peer's log mark (its count of durable writes, see `peers::log_marks`) before
     /// Raft relies on the response.
     fn decode<A: for<'de> Deserialize<'de>>(&self, bytes: &[u8]) -> Result<A, RPCError<Types>> {
-        let (response, mark) = codec::decode_with_mark(bytes, "answer of a peer").map_err(|e| network_error(&e))?;
-        self.network.peers.marks().note(self.instance, mark);
+        let (response, mark) = codec::decode_with_log_mark(bytes, "answer of a peer").map_err(|e| network_error(&e))?;
+        self.network.peers.log_marks().note(self.instance, mark);
         Ok(response)
     }
 }
@@ -222,7 +222,7 @@ struct Pipeline<'c, S> {
     sent: VecDeque<InFlightAppend>,
     /// A large append that waits for the responses to earlier ones. It could overtake them on the bulk connection.
     deferred: Option<AppendEntriesRequest<Types>>,
-    /// The heartbeat's timeout. Set once the input has ended, and only appends without entries await a response.
+    /// The heartbeat's timeout. Set once the input has ended and all appends in flight are empty.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
@@ -264,7 +264,7 @@ where
         }
         while let Some(input) = &mut self.input
             && self.deferred.is_none()
-            && self.sent.len() < PIPELINE
+            && self.sent.len() < PIPELINE_APPENDS
             && self.sent.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES
         {
             let request = match input.poll_next_unpin(context) {
@@ -331,7 +331,7 @@ impl RaftNetworkV2<Types> for Client {
         if let Err(error) = self.refuse_during_quorum_loss() {
             return Box::pin(futures::future::ready(Err(error)));
         }
-        let commit_request = self.network.commit_requests.of(self.instance);
+        let commit_request = self.network.commit_requests.for_instance(self.instance);
         if !self.network.machine().is_ok_and(|machine| machine.may_lag()) {
             commit_request.raise(u64::MAX);
         }
@@ -371,8 +371,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // The instance's election back-off may suppress this pre-vote. openraft then retries after its next election
-        // timeout.
+        // If the election back-off suppresses this pre-vote, openraft retries after its next election timeout.
         let (backoff, is_impaired) = (&self.network.backoff, self.network.peers.is_impaired());
         if self
             .network

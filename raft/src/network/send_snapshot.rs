@@ -138,14 +138,14 @@ impl Target<'_> {
 
     /// Sends the data that the target lacks, and asks it to install the snapshot.
     async fn send_checkpoint(&self, checkpoint: &Checkpoint, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
-        let Response::Have(have) =
+        let Response::Have(received_bytes) =
             self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
         else {
             return Err(io::Error::other("unexpected answer to an offer"));
         };
         let mut sent = Instant::now();
-        for (number, (file, have)) in checkpoint.files.iter().zip(have).enumerate() {
-            let mut offset = have;
+        for (number, (file, received_bytes)) in checkpoint.files.iter().zip(received_bytes).enumerate() {
+            let mut offset = received_bytes;
             while offset < file.bytes {
                 let path = checkpoint.directory.join(&file.name);
                 let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
@@ -153,7 +153,7 @@ impl Target<'_> {
                     return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
                 }
                 let length = data.len() as u64;
-                if let Some(time) = self.network.outgoing.time_for(self.element, length) {
+                if let Some(time) = self.network.outgoing.min_send_time(self.element, length) {
                     tokio::time::sleep(time.saturating_sub(sent.elapsed())).await;
                 }
                 sent = Instant::now();

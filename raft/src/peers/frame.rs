@@ -114,8 +114,9 @@ pub(super) async fn fill(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Byt
     }
 }
 
-/// The initial capacity of a read buffer, and the free capacity that it must have before each read.
+/// The initial capacity of a read buffer.
 pub(super) const READ_BYTES: usize = 64 << 10;
+/// The free capacity that a read buffer must have before each read.
 pub(super) const READ_RESERVE: usize = 16 << 10;
 
 /// A write buffer counts as full at this size.
@@ -167,10 +168,10 @@ impl WriteBuffer {
 /// Lets other ready tasks run first, so that their frames share the next write. Does nothing on a runtime with several
 /// threads, where yielding would wake another thread.
 pub(super) async fn yield_to_ready_tasks() {
-    let mut waits = tokio::runtime::Handle::current().metrics().num_workers() == 1;
+    let mut must_yield = tokio::runtime::Handle::current().metrics().num_workers() == 1;
     // tokio's `yield_now` would also poll the sockets.
     std::future::poll_fn(|context| {
-        if !std::mem::take(&mut waits) {
+        if !std::mem::take(&mut must_yield) {
             return Poll::Ready(());
         }
         context.waker().wake_by_ref();

@@ -65,7 +65,6 @@ pub fn random_start_number() -> u64 {
     Uuid::new_v4().as_u64_pair().1
 }
 
-/// The message that both sides send.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default)]
 struct Handshake {
@@ -74,7 +73,7 @@ struct Handshake {
     version: String,
     /// The highest feature level that the sender supports.
     level: u32,
-    /// With `start`, identifies the sender's current start.
+    /// The sender's incarnation. `start` is the random number of its current start.
     incarnation: u32,
     start: Option<u64>,
     /// The receiver's newest start that the sender knows.
@@ -123,8 +122,8 @@ impl Handshake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) instance: InstanceId,
-    /// The peer's start. If the peer sent no handshake, only its incarnation is known on an inbound connection, and the
-    /// start is `None` on an outbound one.
+    /// If the peer sent no handshake, this has only the incarnation on an inbound connection, and is `None` on an
+    /// outbound one.
     start: Option<ProcessStart>,
     level: u32,
 }
@@ -136,16 +135,13 @@ impl Peer {
     }
 }
 
-/// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     /// The connection failed, or one side is still starting.
     #[error(transparent)]
     Disconnected(#[from] io::Error),
-    /// The peer refuses us.
     #[error("{0}")]
     RefusedByPeer(String),
-    /// We refuse the peer.
     #[error("{0}")]
     RefusedLocally(String),
 }
@@ -163,7 +159,7 @@ pub(super) struct PeerRegistry {
 #[derive(Default)]
 struct State {
     peers: HashMap<InstanceId, PeerRecord>,
-    required: u32,
+    required_level: u32,
     is_starting: bool,
 }
 
@@ -179,7 +175,7 @@ struct PeerRecord {
 impl State {
     fn record_start(&mut self, instance: InstanceId, start: ProcessStart) -> bool {
         let newest = &mut self.peers.entry(instance).or_default().newest;
-        let before = newest.replace(newer(*newest, start));
+        let before = newest.replace(newer_start(*newest, start));
         *newest != before
     }
 }
@@ -212,8 +208,8 @@ impl PeerRegistry {
 
     pub(super) fn require_level(&self, level: u32) {
         let mut state = self.state.lock();
-        state.required = state.required.max(level);
-        self.marks.are_sent.store(state.required >= Feature::LogMarks.level(), atomic::Ordering::Relaxed);
+        state.required_level = state.required_level.max(level);
+        self.marks.is_enabled.store(state.required_level >= Feature::LogMarks.level(), atomic::Ordering::Relaxed);
     }
 
     pub(super) fn levels(&self) -> HashMap<InstanceId, u32> {
@@ -246,7 +242,7 @@ impl PeerRegistry {
         }
     }
 
-    /// Why the peer must be refused, if it must.
+    /// The reason to refuse the peer, if there is one.
     pub(super) fn refusal(&self, peer: &Peer) -> Option<String> {
         self.refusal_in(&self.state.lock(), peer)
     }
@@ -264,16 +260,16 @@ impl PeerRegistry {
                 "instance {instance} runs on an old copy of its data directory: start it on the most recent copy"
             ));
         }
-        (level < state.required).then(|| {
+        (level < state.required_level).then(|| {
             format!(
                 "instance {instance} supports only feature level {level}, but this grid has been upgraded to level {}: \
                  install the newer version there",
-                state.required
+                state.required_level
             )
         })
     }
 
-    /// Why a caller must be refused, if it is known not to send handshakes.
+    /// The reason to refuse a caller that is known to send no handshake, if there is one.
     pub(super) fn refusal_without_handshake(&self, from: Identity) -> Option<String> {
         let without_handshake =
             self.state.lock().peers.get(&from.instance).and_then(|known| known.incarnation_without_handshake);
@@ -288,7 +284,7 @@ impl PeerRegistry {
             incarnation: self.own.incarnation,
             start: self.own.number,
             known_start: state.peers.get(&to).and_then(|known| known.newest),
-            mark: self.marks.of(to),
+            mark: self.marks.received_from(to),
             is_starting: state.is_starting,
             refusal,
         }
@@ -310,8 +306,7 @@ impl PeerRegistry {
     }
 }
 
-/// The newer of two starts of an instance.
-fn newer(known: Option<ProcessStart>, received: ProcessStart) -> ProcessStart {
+fn newer_start(known: Option<ProcessStart>, received: ProcessStart) -> ProcessStart {
     let Some(known) = known else { return received };
     match received.incarnation.cmp(&known.incarnation) {
         Ordering::Greater => received,
@@ -344,8 +339,8 @@ pub(super) async fn initiate(
     buffer: &mut BytesMut,
     to: InstanceId,
 ) -> Result<Peer, HandshakeError> {
-    let known = &shared.registry;
-    stream.write_all(&known.handshake_for(to, None).frame(Kind::Request, 0)).await?;
+    let registry = &shared.registry;
+    stream.write_all(&registry.handshake_for(to, None).frame(Kind::Request, 0)).await?;
     let response = Frame::read(stream, buffer, BYTES_MAX).await?;
     let peer = if response.kind == Kind::Response {
         let received = Handshake::decode(&response.message)?;
@@ -365,8 +360,8 @@ pub(super) async fn initiate(
         }
         Peer { instance: to, start: None, level: FIRST_LEVEL }
     };
-    known.note_level(&peer);
-    known.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)))
+    registry.note_level(&peer);
+    registry.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)))
 }
 
 /// Performs the handshake on an inbound connection. Any further bytes stay in `buffer`.
@@ -386,25 +381,25 @@ async fn respond(
     buffer: &mut BytesMut,
     from: Identity,
 ) -> Result<Peer, HandshakeError> {
-    let known = &shared.registry;
-    let begins = loop {
+    let registry = &shared.registry;
+    let is_handshake = loop {
         match Frame::begins_request(buffer, SERVICE) {
-            Some(begins) => break begins,
+            Some(is_handshake) => break is_handshake,
             None => fill(stream, buffer).await?,
         }
     };
-    if !begins {
+    if !is_handshake {
         let peer = Peer::without_handshake(from);
-        known.note_level(&peer);
-        return known.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)));
+        registry.note_level(&peer);
+        return registry.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)));
     }
     let request = Frame::read(stream, buffer, BYTES_MAX).await?;
     let received = Handshake::decode(&request.message)?;
     shared.check_own_start(received.known_start, received.mark);
     let start = ProcessStart { incarnation: from.incarnation, number: received.start };
     let peer = Peer { instance: from.instance, start: Some(start), level: received.level };
-    known.note_level(&peer);
-    let response = known.handshake_for(from.instance, known.refusal(&peer));
+    registry.note_level(&peer);
+    let response = registry.handshake_for(from.instance, registry.refusal(&peer));
     stream.write_all(&response.frame(Kind::Response, request.call)).await?;
     if let Some(refusal) = response.refusal {
         return Err(HandshakeError::RefusedLocally(refusal));
@@ -466,21 +461,21 @@ mod tests {
 
     #[test]
     fn a_peer_without_a_handshake_is_checked_by_its_incarnation() {
-        let known = PeerRegistry::new(1, BTreeMap::new());
+        let registry = PeerRegistry::new(1, BTreeMap::new());
         let without_handshake =
             |incarnation| Peer::without_handshake(Identity { grid: Uuid::nil(), instance: 3, incarnation });
-        assert_eq!(known.admit(&without_handshake(5)), Ok(true));
-        assert_eq!(known.admit(&without_handshake(5)), Ok(false), "it has another connection");
-        assert!(known.admit(&without_handshake(4)).unwrap_err().contains("old copy of its data directory"));
+        assert_eq!(registry.admit(&without_handshake(5)), Ok(true));
+        assert_eq!(registry.admit(&without_handshake(5)), Ok(false), "it has another connection");
+        assert!(registry.admit(&without_handshake(4)).unwrap_err().contains("old copy of its data directory"));
         assert_eq!(
-            known.admit(&Peer { start: Some(start(6, 60)), ..without_handshake(6) }),
+            registry.admit(&Peer { start: Some(start(6, 60)), ..without_handshake(6) }),
             Ok(true),
             "the newer binary"
         );
-        assert!(known.admit(&without_handshake(6)).is_err(), "the newer binary would have sent its number");
-        assert_eq!(known.admit(&without_handshake(7)), Ok(true), "the older binary again");
+        assert!(registry.admit(&without_handshake(6)).is_err(), "the newer binary would have sent its number");
+        assert_eq!(registry.admit(&without_handshake(7)), Ok(true), "the older binary again");
         assert_eq!(
-            known.admit(&Peer { start: None, ..without_handshake(7) }),
+            registry.admit(&Peer { start: None, ..without_handshake(7) }),
             Ok(false),
             "an outbound peer without a handshake reports no start"
         );
@@ -488,27 +483,27 @@ mod tests {
 
     #[test]
     fn the_start_recorded_by_the_grid_takes_precedence() {
-        let known = PeerRegistry::new(1, BTreeMap::new());
-        assert!(known.record_start(3, unnumbered(5)));
-        assert!(known.record_start(3, start(5, 51)), "the first process that connected");
-        assert!(!known.record_start(3, unnumbered(5)));
-        assert!(known.record_start(3, start(5, 50)));
+        let registry = PeerRegistry::new(1, BTreeMap::new());
+        assert!(registry.record_start(3, unnumbered(5)));
+        assert!(registry.record_start(3, start(5, 51)), "the first process that connected");
+        assert!(!registry.record_start(3, unnumbered(5)));
+        assert!(registry.record_start(3, start(5, 50)));
         let peer = |number| Peer { instance: 3, start: Some(start(5, number)), level: NEWEST_LEVEL };
-        assert_eq!((known.refusal(&peer(50)), known.refusal(&peer(51)).is_some()), (None, true));
+        assert_eq!((registry.refusal(&peer(50)), registry.refusal(&peer(51)).is_some()), (None, true));
     }
 
     #[test]
     fn a_peer_below_the_required_feature_level_is_refused() {
-        let known = PeerRegistry::new(1, BTreeMap::new());
+        let registry = PeerRegistry::new(1, BTreeMap::new());
         let peer = Peer { instance: 3, start: None, level: FIRST_LEVEL };
-        assert_eq!(known.refusal(&peer), None);
-        known.require_level(FIRST_LEVEL + 1);
-        known.require_level(FIRST_LEVEL);
+        assert_eq!(registry.refusal(&peer), None);
+        registry.require_level(FIRST_LEVEL + 1);
+        registry.require_level(FIRST_LEVEL);
         let refusal = "instance 3 supports only feature level 1, but this grid has been upgraded to level 2: \
                        install the newer version there";
-        assert_eq!(known.refusal(&peer).as_deref(), Some(refusal));
-        assert_eq!(known.refusal(&Peer { level: FIRST_LEVEL + 1, ..peer }), None);
-        assert_eq!(known.refusal(&Peer { level: NEWEST_LEVEL, ..peer }), None);
+        assert_eq!(registry.refusal(&peer).as_deref(), Some(refusal));
+        assert_eq!(registry.refusal(&Peer { level: FIRST_LEVEL + 1, ..peer }), None);
+        assert_eq!(registry.refusal(&Peer { level: NEWEST_LEVEL, ..peer }), None);
     }
 
     #[test]

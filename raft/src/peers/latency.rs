@@ -13,13 +13,13 @@ use crate::types::InstanceId;
 
 /// A peer's latency is the minimum of this many consecutive round trips, so that a single stall does not count.
 const SAMPLES: usize = 3;
-/// A peer whose last sample is older than this is silent, and its samples are ignored.
+/// A peer's samples are ignored once the newest is older than this.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(3);
 /// A host still counts as slow for this long after it was last found slow, so that leaderships do not move back and
 /// forth.
 const SLOW_HOLD_TIME: Duration = Duration::from_secs(10);
 /// Shorter round trips are not slow, however short the heartbeat interval is. A busy machine can cause them.
-const LIMIT_MIN: Duration = Duration::from_millis(150);
+const SLOW_THRESHOLD_MIN: Duration = Duration::from_millis(150);
 /// The assumed minimum rate at which a healthy link carries the messages ahead of a ping.
 const BYTES_PER_SECOND: f64 = 2e6;
 
@@ -30,7 +30,7 @@ pub(super) struct Latencies(Mutex<State>);
 struct State {
     /// When each peer's last sample ended, and its samples.
     peers: HashMap<InstanceId, (Instant, [Duration; SAMPLES])>,
-    slow_at: Option<Instant>,
+    last_slow_at: Option<Instant>,
     heartbeat: Duration,
 }
 
@@ -44,33 +44,33 @@ impl Latencies {
     pub(super) fn note(&self, peer: InstanceId, sent: Instant, bytes_ahead: usize) {
         let allowance = Duration::from_secs_f64(bytes_ahead as f64 / BYTES_PER_SECOND);
         let (mut state, now) = (self.0.lock(), Instant::now());
-        let (ended, samples) = state.peers.entry(peer).or_insert((sent, [Duration::ZERO; SAMPLES]));
-        if sent >= *ended {
+        let (sampled_at, samples) = state.peers.entry(peer).or_insert((sent, [Duration::ZERO; SAMPLES]));
+        if sent >= *sampled_at {
             samples.rotate_right(1);
-            (*ended, samples[0]) = (now, (now - sent).saturating_sub(allowance));
+            (*sampled_at, samples[0]) = (now, (now - sent).saturating_sub(allowance));
         }
     }
 
     /// Whether one of the last round trips to a peer was slow, or none has completed recently.
     pub(super) fn has_lagged(&self, peer: InstanceId) -> bool {
         let state = self.0.lock();
-        let limit = state.heartbeat.max(LIMIT_MIN);
-        state.peers.get(&peer).is_some_and(|(ended, samples)| {
-            ended.elapsed() >= SAMPLE_AGE_MAX || samples.iter().any(|sample| *sample >= limit)
+        let limit = state.heartbeat.max(SLOW_THRESHOLD_MIN);
+        state.peers.get(&peer).is_some_and(|(sampled_at, samples)| {
+            sampled_at.elapsed() >= SAMPLE_AGE_MAX || samples.iter().any(|sample| *sample >= limit)
         })
     }
 
     /// Whether the round trips to most peers were recently slow. One slow peer is not enough, because the fault could
     /// be with that peer instead of this host.
     pub(super) fn are_most_slow(&self) -> bool {
-        let State { peers, slow_at, heartbeat } = &mut *self.0.lock();
-        let limit = LIMIT_MIN.max(*heartbeat);
-        let recent = || peers.values().filter(|(ended, _)| ended.elapsed() < SAMPLE_AGE_MAX);
+        let State { peers, last_slow_at, heartbeat } = &mut *self.0.lock();
+        let limit = SLOW_THRESHOLD_MIN.max(*heartbeat);
+        let recent = || peers.values().filter(|(sampled_at, _)| sampled_at.elapsed() < SAMPLE_AGE_MAX);
         let slow = recent().filter(|(_, samples)| samples.iter().all(|sample| *sample >= limit)).count();
         if slow >= 2 && 2 * slow > recent().count() {
-            *slow_at = Some(Instant::now());
+            *last_slow_at = Some(Instant::now());
         }
-        slow_at.is_some_and(|at| at.elapsed() < SLOW_HOLD_TIME)
+        last_slow_at.is_some_and(|at| at.elapsed() < SLOW_HOLD_TIME)
     }
 }
 

@@ -33,8 +33,8 @@ const RETRY_MAX: Duration = Duration::from_millis(250);
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
 /// How often the link checks for silence, and sends a ping if one is needed.
 const PING_INTERVAL: Duration = IDLE_TICK.saturating_mul(2);
-/// On a slow link, a healthy ping may be delayed in the socket's buffer behind a message longer than this.
-const LONG_BYTES: usize = 32 << 10;
+/// On a slow but healthy link, a message longer than this can delay a ping in the socket's buffer.
+const LONG_MESSAGE_BYTES: usize = 32 << 10;
 
 /// The calls that await responses. Frames are queued and calls are failed under this lock, so a call that failed with
 /// `NotSent` is never sent later.
@@ -46,7 +46,7 @@ struct Calls {
     /// The peer, as identified by the handshake.
     peer: Option<Peer>,
     /// While the link is down: why the connection broke or the last attempt to connect failed.
-    down: Option<String>,
+    down_reason: Option<String>,
     closed: bool,
 }
 
@@ -64,7 +64,7 @@ impl Link {
         let calls = Arc::<Mutex<Calls>>::default();
         let stop = shared.stop.child_token();
         let hello = Hello { class: Hello::class(class), from: *shared.identity.read(), to };
-        let task = Task { to, address, hello, calls: calls.clone(), shared: Arc::downgrade(shared) };
+        let task = LinkTask { to, address, hello, calls: calls.clone(), shared: Arc::downgrade(shared) };
         let run = task.run(frames, stop.clone());
         match shared.bulk_runtime.get().filter(|_| class == Class::Bulk) {
             Some(runtime) => drop(shared.tasks.spawn_on(run, runtime)),
@@ -74,10 +74,9 @@ impl Link {
     }
 
     pub(super) fn is_down(&self) -> bool {
-        self.calls.lock().down.is_some()
+        self.calls.lock().down_reason.is_some()
     }
 
-    /// The connected peer, if any.
     pub(super) fn peer(&self) -> Option<Peer> {
         self.calls.lock().peer
     }
@@ -98,7 +97,7 @@ impl Link {
         if calls.closed {
             return refuse("this instance is shutting down");
         }
-        if let Some(reason) = &calls.down {
+        if let Some(reason) = &calls.down_reason {
             return refuse(&format!("the last attempt to connect failed: {reason}"));
         }
         calls.last += 1;
@@ -158,7 +157,7 @@ impl Drop for Call {
     }
 }
 
-struct Task {
+struct LinkTask {
     to: InstanceId,
     address: String,
     hello: Hello,
@@ -178,7 +177,7 @@ impl ReconnectBackoff {
         Self { next: RETRY_FIRST, refused }
     }
 
-    fn after(&mut self, refused: bool) -> Duration {
+    fn next_pause(&mut self, refused: bool) -> Duration {
         if refused != self.refused {
             *self = Self::new(refused);
         }
@@ -189,14 +188,14 @@ impl ReconnectBackoff {
     }
 }
 
-impl Task {
+impl LinkTask {
     async fn run(self, mut frames: mpsc::UnboundedReceiver<Frame>, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
             () = self.stay_connected(&mut frames) => {}
         }
         self.calls.lock().closed = true;
-        self.end_calls(&mut frames, "this instance is shutting down", |to, reason| CallError::Lost { to, reason });
+        self.fail_calls(&mut frames, "this instance is shutting down", |to, reason| CallError::Lost { to, reason });
     }
 
     async fn stay_connected(&self, frames: &mut mpsc::UnboundedReceiver<Frame>) {
@@ -208,7 +207,7 @@ impl Task {
                     let since = Instant::now();
                     {
                         let mut calls = self.calls.lock();
-                        (calls.connected, calls.down) = (true, None);
+                        (calls.connected, calls.down_reason) = (true, None);
                     }
                     let reason = match self.run_connection(stream, buffer, frames).await {
                         Ok(()) => return,
@@ -221,7 +220,7 @@ impl Task {
                     {
                         shared.mtu_probes.suspect(self.to);
                     }
-                    self.end_calls(frames, &reason, |to, reason| CallError::Lost { to, reason });
+                    self.fail_calls(frames, &reason, |to, reason| CallError::Lost { to, reason });
                     if since.elapsed() > RETRY_MAX {
                         // The connection worked for a while, so reconnect at once.
                         pause = ReconnectBackoff::new(false);
@@ -231,12 +230,12 @@ impl Task {
                 }
                 Err(failure) => {
                     // None of the queued requests was sent.
-                    self.end_calls(frames, &failure.to_string(), |to, reason| CallError::NotSent { to, reason });
+                    self.fail_calls(frames, &failure.to_string(), |to, reason| CallError::NotSent { to, reason });
                     self.warn_refused(&failure);
                     matches!(failure, HandshakeError::RefusedByPeer(reason) | HandshakeError::RefusedLocally(reason) if reason != server::NO_GRID)
                 }
             };
-            tokio::time::sleep(pause.after(refused)).await;
+            tokio::time::sleep(pause.next_pause(refused)).await;
         }
     }
 
@@ -285,18 +284,17 @@ impl Task {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut out = WriteBuffer::default();
         let mut ping = std::pin::pin!(aligned_tick(PING_INTERVAL));
-        let mut last_heard = Instant::now();
+        let mut last_activity = Instant::now();
         // A ping's call number is its send time in microseconds since `opened`. The pong echoes it.
-        let opened = last_heard;
-        let is_timed = self.hello.class == Hello::class(Class::Consensus);
-        // Whether a request was sent since the last ping tick.
-        let mut has_called = false;
+        let opened = last_activity;
+        let measures_latency = self.hello.class == Hello::class(Class::Consensus);
+        let mut has_sent_since_tick = false;
         // When the oldest unanswered ping was sent.
-        let mut pinged: Option<Instant> = None;
+        let mut ping_sent_at: Option<Instant> = None;
         // Checks whether the peer responds through a relay. Runs only while the oldest unanswered ping is overdue.
-        let mut detour: Option<BoxFuture<'static, bool>> = None;
+        let mut relay_probe: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
-        let mut sent_long: Option<Instant> = None;
+        let mut long_message_sent_at: Option<Instant> = None;
         // `unpinged_bytes` counts the bytes sent since the last ping. `bytes_ahead` has, for each unanswered ping, the
         // bytes sent between the previous ping and that one.
         let (mut unpinged_bytes, mut bytes_ahead) = (0, VecDeque::new());
@@ -308,21 +306,21 @@ impl Task {
                     // A peer that keeps reading a long message is alive. Short messages prove nothing, because they fit
                     // into the socket buffers of a hung peer.
                     if !out.is_empty() {
-                        last_heard = Instant::now();
-                        (sent_long, detour) = (Some(last_heard), None);
+                        last_activity = Instant::now();
+                        (long_message_sent_at, relay_probe) = (Some(last_activity), None);
                     }
                 }
                 read = reader.read_buf(&mut buffer) => {
                     if read? == 0 {
                         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection"));
                     }
-                    (last_heard, detour) = (Instant::now(), None);
+                    (last_activity, relay_probe) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
                         if frame.kind == Kind::Pong
                             && let Some(bytes) = bytes_ahead.pop_front()
                             && let Some(shared) = self.shared.upgrade()
                         {
-                            let sent = opened + Duration::from_micros(frame.call).min(last_heard - opened);
+                            let sent = opened + Duration::from_micros(frame.call).min(last_activity - opened);
                             shared.latencies.note(self.to, sent, bytes);
                         }
                         self.complete_call(frame);
@@ -330,7 +328,7 @@ impl Task {
                 }
                 frame = frames.recv(), if !out.is_full() => {
                     let Some(frame) = frame else { return Ok(()) };
-                    has_called = true;
+                    has_sent_since_tick = true;
                     let mut bytes = frame.message.len();
                     out.put(&frame);
                     yield_to_ready_tasks().await;
@@ -339,39 +337,39 @@ impl Task {
                         out.put(&frame);
                     }
                     unpinged_bytes += bytes;
-                    if bytes > LONG_BYTES {
-                        sent_long = Some(Instant::now());
+                    if bytes > LONG_MESSAGE_BYTES {
+                        long_message_sent_at = Some(Instant::now());
                     }
                 }
-                Some(responds) = OptionFuture::from(detour.as_mut()) => {
+                Some(responds) = OptionFuture::from(relay_probe.as_mut()) => {
                     if responds {
                         if let Some(shared) = self.shared.upgrade() {
-                            shared.mtu_probes.note_detour(self.to);
+                            shared.mtu_probes.note_relay_fallback(self.to);
                         }
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "stalled, while a third instance reaches the peer"));
                     }
-                    detour = None;
+                    relay_probe = None;
                 }
                 () = &mut ping => {
                     ping.set(aligned_tick(PING_INTERVAL));
-                    if last_heard.elapsed() > SILENCE_MAX {
+                    if last_activity.elapsed() > SILENCE_MAX {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {SILENCE_MAX:?}")));
                     }
-                    pinged.take_if(|at| *at <= last_heard);
-                    if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
+                    ping_sent_at.take_if(|at| *at <= last_activity);
+                    if ping_sent_at.is_some() && let Some(shared) = self.shared.upgrade() {
                         shared.mtu_probes.suspect(self.to);
-                        let may_be_draining = sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
-                        if detour.is_none() && !may_be_draining && self.hello.class == Hello::class(Class::Bulk) {
-                            detour = Some(relay::responds_via_relay(Peers { shared }, self.to).boxed());
+                        let may_be_draining = long_message_sent_at.is_some_and(|at| at.elapsed() < SILENCE_MAX);
+                        if relay_probe.is_none() && !may_be_draining && self.hello.class == Hello::class(Class::Bulk) {
+                            relay_probe = Some(relay::responds_via_relay(Peers { shared }, self.to).boxed());
                         }
                     }
                     // Ping even if the peer is responsive, because it drops a connection on which it receives nothing.
-                    let needs_ping = !std::mem::take(&mut has_called) || last_heard.elapsed() > PING_INTERVAL / 2;
+                    let needs_ping = !std::mem::take(&mut has_sent_since_tick) || last_activity.elapsed() > PING_INTERVAL / 2;
                     if needs_ping {
-                        pinged.get_or_insert_with(Instant::now);
+                        ping_sent_at.get_or_insert_with(Instant::now);
                     }
-                    if needs_ping || is_timed {
-                        bytes_ahead.extend(is_timed.then(|| std::mem::take(&mut unpinged_bytes)));
+                    if needs_ping || measures_latency {
+                        bytes_ahead.extend(measures_latency.then(|| std::mem::take(&mut unpinged_bytes)));
                         let call = opened.elapsed().as_micros() as u64;
                         out.put(&Frame { kind: Kind::Ping, service: 0, call, message: Bytes::new() });
                     }
@@ -395,14 +393,14 @@ impl Task {
     }
 
     /// Fails all sent and queued calls. New calls fail until the link reconnects.
-    fn end_calls(
+    fn fail_calls(
         &self,
         frames: &mut mpsc::UnboundedReceiver<Frame>,
         reason: &str,
         error: impl Fn(InstanceId, String) -> CallError,
     ) {
         let mut calls = self.calls.lock();
-        (calls.connected, calls.peer, calls.down) = (false, None, Some(reason.to_owned()));
+        (calls.connected, calls.peer, calls.down_reason) = (false, None, Some(reason.to_owned()));
         while frames.try_recv().is_ok() {}
         let waiting = std::mem::take(&mut calls.waiting);
         drop(calls);
@@ -464,7 +462,7 @@ mod tests {
     fn reconnects_back_off_further_after_refusals_and_reset_after_a_restart() {
         let mut pause = ReconnectBackoff::new(false);
         let mut wait = |refused: bool, times: usize| -> Vec<u128> {
-            (0..times).map(|_| pause.after(refused).as_millis()).collect()
+            (0..times).map(|_| pause.next_pause(refused).as_millis()).collect()
         };
         assert_eq!(wait(false, 6), [20, 40, 80, 160, 250, 250]);
         assert_eq!(wait(true, 8), [20, 40, 80, 160, 320, 640, 1000, 1000]);

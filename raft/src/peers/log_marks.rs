@@ -40,20 +40,19 @@ pub(crate) struct LogMarks {
     /// The log, and the incarnation that writes it.
     log: OnceLock<(Weak<LogStore>, u32)>,
     /// The number of writes that each start found in the log, by incarnation.
-    at_start: OnceLock<BTreeMap<u32, u64>>,
-    pub(super) are_sent: AtomicBool,
+    writes_at_start: OnceLock<BTreeMap<u32, u64>>,
+    pub(super) is_enabled: AtomicBool,
     others: Mutex<BTreeMap<InstanceId, LogMark>>,
 }
 
 impl LogMarks {
     /// This instance's current mark, if marks are enabled.
     pub(crate) fn own(&self) -> Option<LogMark> {
-        let (log, incarnation) = self.log.get().filter(|_| self.are_sent.load(Ordering::Relaxed))?;
+        let (log, incarnation) = self.log.get().filter(|_| self.is_enabled.load(Ordering::Relaxed))?;
         Some(LogMark { written: log.upgrade()?.durable_write_count()?, incarnation: *incarnation })
     }
 
-    /// The highest mark received from an instance.
-    pub(super) fn of(&self, instance: InstanceId) -> Option<LogMark> {
+    pub(super) fn received_from(&self, instance: InstanceId) -> Option<LogMark> {
         self.others.lock().get(&instance).copied()
     }
 
@@ -65,15 +64,16 @@ impl LogMarks {
         if others.get(&instance) < Some(&mark) {
             others.insert(instance, mark);
             if let Some(log) = &log {
-                log.save_marks(codec::to_bytes(&*others));
+                log.save_log_marks(codec::to_bytes(&*others));
             }
         }
     }
 
-    /// Whether the first start after the mark found fewer writes than the mark counts. Later starts prove nothing,
-    /// because the log may have grown again.
+    /// Whether the first start after the mark's incarnation found fewer writes than the mark counts. Later starts prove
+    /// nothing, because the log may have grown again.
     pub(super) fn is_rolled_back(&self, mark: LogMark) -> bool {
-        let next = self.at_start.get().and_then(|found| found.iter().find(|(start, _)| **start > mark.incarnation));
+        let next =
+            self.writes_at_start.get().and_then(|found| found.iter().find(|(start, _)| **start > mark.incarnation));
         next.is_some_and(|(_, found)| mark.written > *found)
     }
 }
@@ -89,22 +89,22 @@ impl Peers {
     /// Enables log marks for `log`, and loads the peers' marks from it. Call it before [`Peers::check_startup`], and
     /// before writing to the log.
     ///
-    /// `found` maps each incarnation to the number of writes in the log at its start. This call adds the current
+    /// `write_counts` maps each incarnation to the number of writes in the log at its start. This call adds the current
     /// incarnation, and the caller must make the map durable before the log is written.
-    pub fn attach_log(&self, log: &Arc<LogStore>, found: &mut BTreeMap<u32, u64>) -> Result<(), std::io::Error> {
-        if let Some(saved) = log.load_marks()? {
-            *self.marks().others.lock() = codec::from_bytes(&saved, "the marks in the log")?;
+    pub fn attach_log(&self, log: &Arc<LogStore>, write_counts: &mut BTreeMap<u32, u64>) -> Result<(), std::io::Error> {
+        if let Some(saved) = log.load_log_marks()? {
+            *self.log_marks().others.lock() = codec::from_bytes(&saved, "the marks in the log")?;
         }
         if let Some(written) = log.durable_write_count() {
             let incarnation = self.start().incarnation;
-            found.entry(incarnation).or_insert(written);
-            self.marks().at_start.get_or_init(|| found.clone());
-            self.marks().log.get_or_init(|| (Arc::downgrade(log), incarnation));
+            write_counts.entry(incarnation).or_insert(written);
+            self.log_marks().writes_at_start.get_or_init(|| write_counts.clone());
+            self.log_marks().log.get_or_init(|| (Arc::downgrade(log), incarnation));
         }
         Ok(())
     }
 
-    pub(crate) fn marks(&self) -> &Arc<LogMarks> {
+    pub(crate) fn log_marks(&self) -> &Arc<LogMarks> {
         &self.shared.registry.marks
     }
 }
@@ -112,7 +112,7 @@ impl Peers {
 /// Periodically sends this instance's mark to `voter_instances`. Followers otherwise exchange no messages until they
 /// hold an election. Never returns.
 pub(crate) async fn broadcast(peers: Peers, voter_instances: impl Fn() -> BTreeSet<InstanceId>) {
-    let marks = peers.marks();
+    let marks = peers.log_marks();
     let mut incoming = peers.incoming();
     let mut confirmed = BTreeMap::new();
     loop {
@@ -149,13 +149,14 @@ mod tests {
         }
         log.remove_group(GroupId::MANAGEMENT).unwrap();
         let saved: BTreeMap<InstanceId, LogMark> =
-            codec::from_bytes(&log.load_marks().unwrap().unwrap(), "marks").unwrap();
+            codec::from_bytes(&log.load_log_marks().unwrap().unwrap(), "marks").unwrap();
         assert_eq!(saved, [(3, LogMark { incarnation: 1, written: 9 })].into());
     }
 
     #[test]
     fn a_later_start_does_not_hide_a_log_rollback() {
-        let marks = LogMarks { at_start: BTreeMap::from([(1, 0), (3, 50), (4, 200)]).into(), ..LogMarks::default() };
+        let marks =
+            LogMarks { writes_at_start: BTreeMap::from([(1, 0), (3, 50), (4, 200)]).into(), ..LogMarks::default() };
         let received = [(1, 50), (1, 51), (3, 200), (3, 201), (4, 999)];
         let short = received.map(|(incarnation, written)| marks.is_rolled_back(LogMark { incarnation, written }));
         assert_eq!(short, [false, true, false, true, false]);

@@ -154,7 +154,7 @@ pub(crate) struct Shared {
     latencies: latency::Latencies,
     /// Limits the concurrent calls from non-members.
     non_member_permits: Semaphore,
-    /// The last grid member that connected before this instance had joined a grid, and when.
+    /// The last grid member that connected before this instance joined a grid, and when.
     early_caller: Mutex<Option<(Identity, tokio::time::Instant)>>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
@@ -190,9 +190,9 @@ impl Shared {
 
     /// Closes the connections to and from peers that are now refused.
     fn drop_refused_connections(&self) {
-        let wanted = |peer: &Peer| self.registry.refusal(peer).is_none();
-        self.links.lock().retain(|_, link| link.peer().is_none_or(|peer| wanted(&peer)));
-        self.inbound.lock().retain(wanted);
+        let is_admitted = |peer: &Peer| self.registry.refusal(peer).is_none();
+        self.links.lock().retain(|_, link| link.peer().is_none_or(|peer| is_admitted(&peer)));
+        self.inbound.lock().retain(is_admitted);
     }
 }
 
@@ -289,7 +289,7 @@ impl Peers {
         }
     }
 
-    /// The start of this process.
+    /// The incarnation and random number that identify this process.
     pub fn start(&self) -> ProcessStart {
         self.shared.registry.own_start()
     }
@@ -448,7 +448,6 @@ impl Peers {
         relay::has_connection_from(self, peer, from).await
     }
 
-    /// Sets the heartbeat interval. A round trip that takes at least this long is slow.
     pub(crate) fn set_heartbeat(&self, interval: Duration) {
         self.shared.latencies.set_heartbeat(interval);
     }
@@ -491,8 +490,7 @@ impl Peers {
         self.shared.stop.cancelled().await;
     }
 
-    /// Runs a task until the connections are shut down.
-    pub(crate) fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_until_shutdown(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.shared.stop.clone();
         self.shared.spawn(async move {
             tokio::select! {
@@ -502,8 +500,8 @@ impl Peers {
         });
     }
 
-    /// Sets the *bulk runtime*, which runs the calling side of the bulk connections. It should be where most of their
-    /// callers run. Requests and responses then need not wake another thread. Call it before the first call.
+    /// Sets the *bulk runtime*, which runs the calling side of the bulk connections. Choose the runtime of most
+    /// callers, so that requests and responses need not wake another thread. Call it before the first call.
     ///
     /// If all threads of that runtime are blocked for [`SILENCE_MAX`], the bulk connections break, along with any
     /// snapshots and relayed calls. Consensus is not affected.
@@ -511,7 +509,6 @@ impl Peers {
         assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is set only once");
     }
 
-    /// The runtime set by [`Peers::set_bulk_runtime`], if any.
     pub(crate) fn bulk_runtime(&self) -> Option<&tokio::runtime::Handle> {
         self.shared.bulk_runtime.get()
     }

@@ -8,7 +8,7 @@
 //!   if possible. A peer that answers nothing is not lossy, because elections and relays already handle that case.
 //! - An instance is *impaired* if most of its responding peers are lossy.
 //! - An instance is *flapping* if its connections to several peers have recently stalled, although a relay reached
-//!   those peers. Dropping such a connection in favor of a relay is called a *detour*.
+//!   those peers. Dropping such a connection in favor of a relay is a *relay fallback*.
 //!
 //! An impaired or flapping instance gives up its leaderships. A false alarm costs only speed.
 
@@ -32,8 +32,8 @@ pub(super) const SERVICE: ServiceId = 13;
 /// The message that asks its receiver to probe its own peers.
 const PROBE_YOUR_PEERS: &[u8] = b"?";
 
-/// The prefix of a message that reports a detour to its receiver. The sender's instance number follows.
-const DETOUR: &[u8] = b"!";
+/// The prefix of a message that reports a relay fallback. The sender's instance number follows.
+const RELAY_FALLBACK: &[u8] = b"!";
 
 /// Larger than a jumbo frame.
 static LARGE_PROBE: [u8; 12 << 10] = [0; 12 << 10];
@@ -45,19 +45,18 @@ const PROBE_PAUSE: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause before resending a probe whose connection broke.
 const RESEND_PAUSE: Duration = Duration::from_millis(30);
-/// The number of unsuspected peers that each round also probes. They show which side has the fault.
+/// The number of unsuspected peers that each round also probes. Their results show which side has the fault.
 const CONTROL_PEERS: usize = 3;
 /// The pause between two rounds of probes while any peer is lossy.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a detour counts as a sign of flapping.
-const DETOUR_WINDOW: Duration = Duration::from_secs(10);
+/// How long a relay fallback counts as a sign of flapping.
+const FLAPPING_WINDOW: Duration = Duration::from_secs(10);
 
-/// The results of the probes.
 #[derive(Default)]
 pub(super) struct MtuProbeResults {
     state: Mutex<State>,
-    wanted: Notify,
+    round_requested: Notify,
 }
 
 #[derive(Default)]
@@ -66,35 +65,35 @@ struct State {
     suspects: BTreeSet<InstanceId>,
     lossy: BTreeSet<InstanceId>,
     is_impaired: bool,
-    /// The time of the last detour with each peer, in either direction.
-    detours: BTreeMap<InstanceId, Instant>,
+    /// The time of the last relay fallback with each peer, in either direction.
+    relay_fallbacks: BTreeMap<InstanceId, Instant>,
 }
 
 impl MtuProbeResults {
     /// Records that a connection to `peer` has stalled, and triggers a round of probes.
     pub(super) fn suspect(&self, peer: InstanceId) {
         self.state.lock().suspects.insert(peer);
-        self.wanted.notify_one();
+        self.round_requested.notify_one();
     }
 
     /// Records that a connection with `peer` has stalled although a third instance reaches both.
-    pub(super) fn note_detour(&self, peer: InstanceId) {
-        self.state.lock().detours.insert(peer, Instant::now());
+    pub(super) fn note_relay_fallback(&self, peer: InstanceId) {
+        self.state.lock().relay_fallbacks.insert(peer, Instant::now());
     }
 
     /// Handles a request to the probe service.
-    pub(super) fn echo(&self, message: Bytes) -> Bytes {
+    pub(super) fn handle_request(&self, message: Bytes) -> Bytes {
         if message == PROBE_YOUR_PEERS {
-            self.wanted.notify_one();
-        } else if let Some(Ok(peer)) = message.strip_prefix(DETOUR).map(<[u8; 4]>::try_from) {
-            self.note_detour(InstanceId::from_be_bytes(peer));
+            self.round_requested.notify_one();
+        } else if let Some(Ok(peer)) = message.strip_prefix(RELAY_FALLBACK).map(<[u8; 4]>::try_from) {
+            self.note_relay_fallback(InstanceId::from_be_bytes(peer));
         }
         message
     }
 }
 
-pub(super) fn detour_message(own: InstanceId) -> Bytes {
-    [DETOUR, &own.to_be_bytes()].concat().into()
+pub(super) fn relay_fallback_message(own: InstanceId) -> Bytes {
+    [RELAY_FALLBACK, &own.to_be_bytes()].concat().into()
 }
 
 /// Succeeds if the peer responded. An older binary refuses the probe, which also shows that the probe arrived.
@@ -126,22 +125,22 @@ impl Peers {
         self.shared.mtu_probes.state.lock().is_impaired
     }
 
-    /// Whether there were recent detours with several peers. With only one, the fault could be on either side.
+    /// Whether there were recent relay fallbacks with several peers. With one, either side could be at fault.
     pub(crate) fn is_flapping(&self) -> bool {
-        let detours = &mut self.shared.mtu_probes.state.lock().detours;
-        detours.retain(|_, at| at.elapsed() < DETOUR_WINDOW);
-        detours.len() >= 2
+        let relay_fallbacks = &mut self.shared.mtu_probes.state.lock().relay_fallbacks;
+        relay_fallbacks.retain(|_, at| at.elapsed() < FLAPPING_WINDOW);
+        relay_fallbacks.len() >= 2
     }
 
     /// Whether a peer is lossy; `None` if it does not answer small probes either.
     async fn probe_peer(&self, peer: InstanceId, address: String, is_suspect: bool) -> Option<bool> {
         // Use new connections, because a stalled connection carries nothing more.
         let [small, large] = [(); 2].map(|()| Link::open(&self.shared, peer, Class::Consensus, address.clone()));
-        let passes = async {
+        let large_probe = async {
             probe_until_response(&large, Bytes::from_static(&LARGE_PROBE)).await;
             Some(false)
         };
-        let is_alive = async {
+        let small_probes = async {
             for number in 0..SMALL_PROBES {
                 if number > 0 {
                     sleep(PROBE_PAUSE).await;
@@ -158,18 +157,17 @@ impl Peers {
         };
         tokio::select! {
             biased;
-            is_lossy = passes => is_lossy,
-            is_lossy = is_alive => is_lossy,
+            is_lossy = large_probe => is_lossy,
+            is_lossy = small_probes => is_lossy,
         }
     }
 
-    /// Runs a round of probes whenever a connection stalls, a peer requests one, or a peer is still lossy. Never
-    /// returns.
+    /// Probes the peers whenever a connection stalls, a peer requests it, or a peer is still lossy. Never returns.
     pub(crate) async fn run_mtu_probes(self) {
         let mtu_probes = &self.shared.mtu_probes;
         for round in 0_u32.. {
             if self.lossy().is_empty() {
-                mtu_probes.wanted.notified().await;
+                mtu_probes.round_requested.notified().await;
             }
             let (suspects, own) = (std::mem::take(&mut mtu_probes.state.lock().suspects), self.identity().instance);
             let others = self.addresses().into_iter().filter(|(peer, _)| *peer != own);

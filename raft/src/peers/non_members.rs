@@ -20,10 +20,8 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// The deadline for an exchange after the hello. It allows for a round of consensus, which admitting an instance needs.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The limit on concurrent exchanges.
 pub(super) const CONCURRENT_CALLS_MAX: usize = 64;
 
-/// Makes a single call to `address`.
 pub(super) async fn call(shared: &Shared, address: &str, service: u8, message: Bytes) -> Result<Bytes, io::Error> {
     if message.len() > MESSAGE_BYTES_MAX {
         let text = format!("a message of {} bytes is too long for a single call", message.len());

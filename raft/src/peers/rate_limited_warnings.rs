@@ -23,7 +23,7 @@ pub(super) struct WarningLimiter {
 
 struct LoggedWarning {
     at: Instant,
-    /// The time after `at` at which the warning may be logged again.
+    /// How long after `at` the warning is suppressed.
     pause: Duration,
     /// The attempts since `at`.
     tries: u64,

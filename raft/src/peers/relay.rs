@@ -39,12 +39,12 @@ const HEADER_BYTES: usize = 5;
 /// The query that asks whether the relay has an inbound connection from the target, instead of an outbound one to it.
 const INCOMING: &[u8] = b"<";
 
-/// The first byte of a relay's refusal. It tells how the relay's call to the target failed.
+/// The first byte of a relay's refusal, which encodes how the relay's call to the target failed.
 const NOT_SENT: u8 = b'n';
 const LOST: u8 = b'l';
 const REFUSED: u8 = b'r';
 
-/// Calls `to` through a relay. `direct` is the error of the direct call, and is returned if no relay reaches `to`.
+/// Calls `to` through a relay. Returns `direct_error`, the error of the direct call, if no relay reaches `to`.
 ///
 /// Both hops use only established connections, because waiting for a new one would take longer than finding another
 /// leader.
@@ -53,14 +53,14 @@ pub(super) async fn call(
     to: InstanceId,
     service: ServiceId,
     message: &Bytes,
-    direct: CallError,
+    direct_error: CallError,
 ) -> Result<Bytes, CallError> {
     let own = peers.identity().instance;
     let known: Vec<InstanceId> = peers.shared.addresses.read().keys().copied().collect();
     let mut others: Vec<InstanceId> =
         known.into_iter().filter(|other| *other != to && *other != own && peers.is_connected(*other)).collect();
     if others.is_empty() {
-        return Err(direct);
+        return Err(direct_error);
     }
     // Different pairs start with different relays, so that no instance carries all relayed traffic.
     others.sort_unstable_by_key(|other| other.wrapping_sub(own.max(to)));
@@ -80,27 +80,29 @@ pub(super) async fn call(
             },
         }
     }
-    Err(direct)
+    Err(direct_error)
 }
 
 /// Whether a peer responds through a relay. If it does and the direct connection is still stalled, that connection is
 /// at fault, and its calls need not wait for [`SILENCE_MAX`](super::SILENCE_MAX).
 pub(super) async fn responds_via_relay(peers: Peers, to: InstanceId) -> bool {
-    let direct = CallError::NotSent { to, reason: "the connection has stalled".into() };
+    let direct_error = CallError::NotSent { to, reason: "the connection has stalled".into() };
     // An older binary refuses the probe.
-    let response = call(&peers, to, mtu_probe::SERVICE, &Bytes::new(), direct.clone()).await;
+    let response = call(&peers, to, mtu_probe::SERVICE, &Bytes::new(), direct_error.clone()).await;
     let responds = matches!(response, Ok(_) | Err(CallError::Refused { .. }));
     if responds {
         tokio::time::sleep(DIRECT_RESPONSE_LAG).await;
         // Notify the peer. The fault may be on its side, and its own connections may not have stalled.
-        let (sender, message) = (peers.clone(), mtu_probe::detour_message(peers.identity().instance));
-        peers.run(async move { drop(call(&sender, to, mtu_probe::SERVICE, &message, direct).await) });
+        let (sender, message) = (peers.clone(), mtu_probe::relay_fallback_message(peers.identity().instance));
+        peers.spawn_until_shutdown(
+            async move { drop(call(&sender, to, mtu_probe::SERVICE, &message, direct_error).await) },
+        );
     }
     responds
 }
 
-/// Asks the instance `other` whether it has a connection to `to`. `None` if `other` is unreachable. If it has never
-/// tried to connect, it starts to.
+/// Asks the instance `other` whether it has a connection to `to`. `None` if `other` is unreachable. The query also
+/// makes `other` connect, if it has never tried.
 pub(super) async fn reaches(peers: &Peers, other: (InstanceId, Class), to: InstanceId) -> Option<bool> {
     query_connection(peers, other, to, &[]).await
 }

@@ -35,7 +35,7 @@ const CALLS_MAX: usize = 16_384;
 /// The limit on buffered response bytes for a peer that does not read them. At the limit, reading pauses.
 const OUT_BYTES_MAX: usize = 64 << 20;
 
-/// The refusal that members get from an instance that has not joined a grid yet. They retry soon.
+/// The refusal from an instance that has not joined a grid yet. Callers retry it without the long back-off.
 pub(super) const NO_GRID: &str = "this instance does not belong to a grid yet";
 
 /// Serves a connection until it closes. `end` is cancelled if the peer is refused later.
@@ -151,9 +151,9 @@ impl InboundConnections {
         self.open.remove(&number);
     }
 
-    /// Closes the connections of the peers that do not satisfy `wanted`.
-    pub(super) fn retain(&self, wanted: impl Fn(&Peer) -> bool) {
-        self.open.values().filter(|(peer, _)| !wanted(peer)).for_each(|(_, end)| end.cancel());
+    /// Closes the connections of the peers that do not satisfy `is_admitted`.
+    pub(super) fn retain(&self, is_admitted: impl Fn(&Peer) -> bool) {
+        self.open.values().filter(|(peer, _)| !is_admitted(peer)).for_each(|(_, end)| end.cancel());
     }
 }
 
@@ -177,7 +177,7 @@ async fn run_connection(
     let mut out = WriteBuffer::default();
     let mut responses: FuturesUnordered<PendingResponse> = FuturesUnordered::new();
     let mut timer = std::pin::pin!(aligned_tick(SILENCE_MAX / 4));
-    let mut last_heard = Instant::now();
+    let mut last_activity = Instant::now();
     loop {
         while responses.len() < CALLS_MAX
             && let Some(frame) = Frame::take(&mut buffer)?
@@ -187,14 +187,14 @@ async fn run_connection(
             }
         }
         buffer.reserve(READ_RESERVE);
-        let reads = responses.len() < CALLS_MAX && out.len() < OUT_BYTES_MAX;
+        let may_read = responses.len() < CALLS_MAX && out.len() < OUT_BYTES_MAX;
         tokio::select! {
             written = out.write(&mut writer), if !out.is_empty() => written?,
-            read = reader.read_buf(&mut buffer), if reads => {
+            read = reader.read_buf(&mut buffer), if may_read => {
                 if read? == 0 {
                     return Ok(());
                 }
-                last_heard = Instant::now();
+                last_activity = Instant::now();
             }
             Some(frame) = responses.next() => {
                 out.put(&frame);
@@ -205,11 +205,11 @@ async fn run_connection(
             }
             () = &mut timer => {
                 timer.set(aligned_tick(SILENCE_MAX / 4));
-                // A live peer sends requests or pings constantly. Without this timeout, a partitioned peer's connection
+                // A live peer constantly sends requests or pings. Without this timeout, a partitioned peer's connection
                 // would stay open.
-                if !reads {
-                    last_heard = Instant::now();
-                } else if last_heard.elapsed() > SILENCE_MAX {
+                if !may_read {
+                    last_activity = Instant::now();
+                } else if last_activity.elapsed() > SILENCE_MAX {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, format!("instance {} is silent", from.instance)));
                 }
             }
@@ -247,7 +247,7 @@ fn dispatch(shared: &Arc<Shared>, from: Identity, frame: Frame, out: &mut WriteB
                 Some(handler) => handler.call(from, message),
                 None if service == relay::SERVICE => relay::forward(Peers { shared: shared.clone() }, message),
                 None if service == mtu_probe::SERVICE => {
-                    Box::pin(std::future::ready(Ok(shared.mtu_probes.echo(message))))
+                    Box::pin(std::future::ready(Ok(shared.mtu_probes.handle_request(message))))
                 }
                 None => refused(format!("there is no service {service} here")),
             };

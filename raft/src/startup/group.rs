@@ -19,7 +19,7 @@ use crate::group::{Group, GroupOptions, Inner, Leases};
 use crate::leadership::Leadership;
 use crate::liveness::quiescence::send_heartbeats;
 use crate::liveness::quorum_loss::QuorumLoss;
-use crate::liveness_state::{Acknowledged, Quiescence};
+use crate::liveness_state::{LastAcknowledgement, Quiescence};
 use crate::machine::{self, Adapter};
 use crate::network::Network;
 use crate::proposals::batch_proposals;
@@ -87,7 +87,7 @@ impl Group {
             incoming_snapshots: IncomingSnapshots::new(scratch.join("incoming")),
             outgoing_snapshots: outgoing,
             failover_tracker,
-            acknowledged: Acknowledged::default(),
+            acknowledged: LastAcknowledgement::default(),
             quiescence,
             leases: leases.clone(),
             commit_requests,
@@ -115,26 +115,25 @@ impl Group {
     }
 }
 
-/// Follows openraft's state changes, and updates the cached leader, the leadership, quiescence and the failover
-/// tracker.
+/// On each of openraft's state changes, updates the cached leader, leadership, quiescence and failover tracker.
 async fn watch_raft_metrics(inner: Arc<Inner>) {
     let (mut metrics, mut applied) = (inner.raft.server_metrics(), inner.leadership.watch_applied());
     let own = (inner.id, inner.host.peers().identity().instance);
     loop {
         {
-            let (leads, term) = {
+            let (current_leader, term) = {
                 let now = metrics.borrow_watched();
                 (now.current_leader, now.vote.leader_id.term)
             };
             inner.leader.send_if_modified(|leader| {
-                let changed = *leader != leads;
-                *leader = leads;
+                let changed = *leader != current_leader;
+                *leader = current_leader;
                 changed
             });
             inner.leadership.refresh(inner.machine.as_ref());
             inner.quiescence.wake_leader(tokio::time::Instant::now());
             inner.wake_follower();
-            let leader = leads.and_then(|leader| Some((*inner.voters().instances.get(&leader)?, term)));
+            let leader = current_leader.and_then(|leader| Some((*inner.voters().instances.get(&leader)?, term)));
             inner
                 .failover_tracker
                 .observe_leader(own, leader, inner.leadership.term())

@@ -24,14 +24,13 @@ use crate::types::{GroupId, InstanceId};
 const FAILOVER_QUEUE_MAX: usize = 1024;
 
 impl RaftHost {
-    /// Registers Raft's services with `peers`, and starts its background tasks. Call it on the runtime that is to run
-    /// consensus.
-    pub fn new(log: Arc<LogStore>, peers: Peers, times: &RaftTimeouts) -> Result<Self, io::Error> {
+    /// Registers Raft's services with `peers`, and starts its background tasks. Call it on the consensus runtime.
+    pub fn new(log: Arc<LogStore>, peers: Peers, timeouts: &RaftTimeouts) -> Result<Self, io::Error> {
         let config = Config {
             cluster_name: "quorate".into(),
-            heartbeat_interval: times.heartbeat.as_millis() as u64,
-            election_timeout_min: times.election_min.as_millis() as u64,
-            election_timeout_max: times.election_max.as_millis() as u64,
+            heartbeat_interval: timeouts.heartbeat.as_millis() as u64,
+            election_timeout_min: timeouts.election_min.as_millis() as u64,
+            election_timeout_max: timeouts.election_max.as_millis() as u64,
             max_payload_entries: 256,
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
@@ -63,24 +62,24 @@ impl RaftHost {
             peers.register(kind, Arc::new(RaftService { kind, groups: groups.clone() }));
         }
         peers.register(service::SHARED_HEARTBEAT, Arc::new(SharedHeartbeatService(groups.clone())));
-        peers.run(quiescence::run_shared_heartbeats(
+        peers.spawn_until_shutdown(quiescence::run_shared_heartbeats(
             peers.clone(),
             groups.clone(),
-            times.heartbeat,
-            times.election_max,
+            timeouts.heartbeat,
+            timeouts.election_max,
         ));
-        peers.set_heartbeat(times.heartbeat);
+        peers.set_heartbeat(timeouts.heartbeat);
         let readiness = Arc::<ReadinessFlags>::default();
         peers.register(leadership_drain::SERVICE, readiness.clone());
-        peers.register(log_marks::SERVICE, peers.marks().clone());
+        peers.register(log_marks::SERVICE, peers.log_marks().clone());
         let running = groups.clone();
-        peers.run(log_marks::broadcast(peers.clone(), move || voter_instances(&running)));
-        peers.run(fast_failover::replace_exited_leaders(peers.clone(), groups.clone()));
-        peers.run(fast_failover::step_down_if_unreachable(peers.clone(), groups.clone()));
-        peers.run(host_health::watch(groups.clone(), readiness.clone()));
-        peers.run(peers.clone().run_mtu_probes());
-        let backoff = Arc::new(ElectionBackoff::new(times.election_max));
-        peers.run(backoff.clone().watch());
+        peers.spawn_until_shutdown(log_marks::broadcast(peers.clone(), move || voter_instances(&running)));
+        peers.spawn_until_shutdown(fast_failover::replace_exited_leaders(peers.clone(), groups.clone()));
+        peers.spawn_until_shutdown(fast_failover::step_down_if_unreachable(peers.clone(), groups.clone()));
+        peers.spawn_until_shutdown(host_health::watch(groups.clone(), readiness.clone()));
+        peers.spawn_until_shutdown(peers.clone().run_mtu_probes());
+        let backoff = Arc::new(ElectionBackoff::new(timeouts.election_max));
+        peers.spawn_until_shutdown(backoff.clone().watch());
         let (starting, failovers) = (Default::default(), broadcast::Sender::new(FAILOVER_QUEUE_MAX));
         Ok(Self {
             shared: Arc::new(Shared {
