@@ -49,8 +49,8 @@ impl Constraints<'_> {
         Constraints { sets: None, may_duplicate: true, may_place_indexes: true, may_move: &|_, _| true };
 }
 
-/// Returns the replica sets, and the groups of tables that the sampled transactions use together. The sample is reduced
-/// to about `accesses_max` accesses. `None` if there is nothing to advise on.
+/// The replica sets, and the groups of tables that the sampled transactions use together. The sample is thinned to
+/// about `accesses_max` accesses. `None` with a single replica set, too few traces or too low a feature level.
 async fn sampled_groups(
     database: &dyn Database,
     catalog: &Catalog,
@@ -63,7 +63,7 @@ async fn sampled_groups(
     if sets.count == 1 || database.feature_level() < Feature::HomePlacement.level() {
         return Ok(None);
     }
-    let traces = usable(coordination.traces().await, catalog, accesses_max);
+    let traces = usable_traces(coordination.traces().await, catalog, accesses_max);
     if traces.len() < TRACES_MIN {
         return Ok(None);
     }
@@ -98,7 +98,7 @@ pub(crate) async fn advise_slots(
     Ok(slots::propose(&groups, &homes, &sets).await)
 }
 
-/// Returns the proposed placement changes, ordered by group of tables.
+/// The proposed placement changes, ordered by group of tables.
 pub(crate) async fn advise(
     database: &dyn Database,
     catalog: &Catalog,
@@ -108,24 +108,24 @@ pub(crate) async fn advise(
     let sampled = sampled_groups(database, catalog, coordination, constraints, ACCESSES_MAX).await?;
     let Some((sets, groups)) = sampled else { return Ok(Vec::new()) };
     let proposals = search::propose(&groups, &sets).await;
-    let present = Vec::from_iter(groups.iter().map(Group::present));
-    let shares = [&present, &proposals].map(|layouts| cost::shares(&groups, layouts, &sets));
+    let current = Vec::from_iter(groups.iter().map(Group::current));
+    let shares = [&current, &proposals].map(|layouts| cost::shares(&groups, layouts, &sets));
     let mut advice = Vec::new();
-    let changed = groups.iter().zip(&proposals).filter(|(group, layouts)| group.present() != **layouts);
+    let changed = groups.iter().zip(&proposals).filter(|(group, layouts)| group.current() != **layouts);
     for (number, (group, layouts)) in (1..).zip(changed) {
-        let [now, after] = [&group.present(), layouts].map(|it| cost::of_group(group, it, &sets).predicted());
-        let tables = layouts.tables.iter().enumerate().filter(|(at, it)| group.members[*at].present != **it);
-        let tables = tables.map(|(at, layout)| {
-            let table = &group.members[at].table;
+        let [now, after] = [&group.current(), layouts].map(|it| cost::of_group(group, it, &sets).predicted());
+        let tables = layouts.tables.iter().enumerate().filter(|(ordinal, it)| group.members[*ordinal].current != **it);
+        let tables = tables.map(|(ordinal, layout)| {
+            let table = &group.members[ordinal].table;
             let statement =
                 format!("ALTER TABLE {} {}", qualified_name(&table.schema.name, &table.name), clause(table, layout));
-            (at, (statement, reason(group, at, layout, &shares, &sets)))
+            (ordinal, (statement, reason(group, ordinal, layout, &shares, &sets)))
         });
         let indexes = group.indexes.iter().zip(&layouts.indexes).filter(|(it, new)| it.index.placement != **new);
         let indexes = indexes.filter_map(|(index, new)| Some((index.member, index_advice(group, index, (*new)?))));
         // Indexes come first: while a table is not hashed yet, its indexes can be placed without a rebuild.
-        for (at, (statement, reason)) in indexes.chain(tables) {
-            let table = &group.members[at].table;
+        for (ordinal, (statement, reason)) in indexes.chain(tables) {
+            let table = &group.members[ordinal].table;
             advice.push(PlacementAdvice {
                 group: number,
                 table: table.id,
@@ -142,8 +142,8 @@ pub(crate) async fn advise(
     Ok(advice)
 }
 
-/// Leaves out the tables that no longer store rows, and thins the traces to about `accesses_max` accesses.
-fn usable(mut traces: Vec<Trace>, catalog: &Catalog, accesses_max: usize) -> Vec<Trace> {
+/// Drops accesses to tables that no longer store rows, and thins the traces to about `accesses_max` accesses.
+fn usable_traces(mut traces: Vec<Trace>, catalog: &Catalog, accesses_max: usize) -> Vec<Trace> {
     let stores_rows = |id| catalog.table_by_id(id).is_some_and(|it| it.has_storage() && !it.is_partitioned());
     traces.iter_mut().for_each(|trace| trace.accesses.retain(|access| stores_rows(access.table)));
     traces.retain(|trace| !trace.accesses.is_empty());
@@ -182,18 +182,18 @@ fn index_advice(group: &Group, member: &MemberIndex, placement: IndexPlacement) 
     )
 }
 
-/// Explains why `layout` is proposed for the table at position `at`. `shares` has each replica set's fraction of the
+/// Explains why `layout` is proposed for the group's table `ordinal`. `shares` has each replica set's share of the
 /// database's work, now and after all changes.
-fn reason(group: &Group, at: usize, layout: &Layout, shares: &[Vec<f64>; 2], sets: &ReplicaSets) -> String {
-    let member = &group.members[at];
+fn reason(group: &Group, ordinal: usize, layout: &Layout, shares: &[Vec<f64>; 2], sets: &ReplicaSets) -> String {
+    let member = &group.members[ordinal];
     match layout {
         Layout::Hash(parts) => {
-            let (percent, columns) = (100.0 * group.share_binding(at, parts), key_list(&member.table, parts));
+            let (percent, columns) = (100.0 * group.share_with_key(ordinal, parts), key_list(&member.table, parts));
             format!("{percent:.0} % of its accesses name ({columns}), and go to one replica set")
         }
         Layout::RowId => "It has no key, so new rows go where their transaction writes anyway".to_owned(),
         Layout::Duplicate => "It is small and rarely written. Writes will need every replica set".to_owned(),
-        Layout::Home(new) => match member.present.home() {
+        Layout::Home(new) => match member.current.home() {
             Some(old) => format!(
                 "Its replica set has {:.0} % of the database's work. The new one will have {:.0} %",
                 100.0 * shares[0][sets.owner(old)],

@@ -42,7 +42,7 @@ pub(crate) struct Coordination {
     database: Arc<dyn Database>,
     pub timer: Arc<dyn Timer>,
     pub registry_entry: Arc<SessionEntry>,
-    /// The session has used `state`. Most sessions never do, and pay only for checking this flag.
+    /// Whether the session has used `state`. Most sessions never do, and pay only for checking this flag.
     is_used: AtomicBool,
     /// See [`Coordination::set_waits_inline`].
     waits_inline: AtomicBool,

@@ -1,5 +1,5 @@
 //! The SQL engine: execution and sessions, on top of the crates in the folders beside `src`, which it re-exports. It
-//! knows no network and no Raft, and reaches rows through the traits of [`storage`].
+//! has no network or Raft code, and reaches rows through the traits of [`storage`].
 //!
 //! ```text
 //! types → parse → catalog → functions → plan → sql        (each crate uses only those to its left)

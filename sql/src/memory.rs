@@ -34,23 +34,22 @@ use crate::storage::{
     BoundRequest, Database, Durability, Epoch, Gateways, History, Isolation, NoBackfill, NoTableLocks, ReadCounters,
     SequenceRanges, SequenceStore, Transaction, TransactionOptions, WriteMark,
 };
-use ddl::Draft;
+use ddl::CatalogDraft;
 use locks::Locks;
 
 pub use ddl::DdlFault;
 
 const SETS: usize = 3;
-/// Rows of a page of a scan.
 const PAGE_ROWS: usize = 100;
 /// Lower ids are reserved for system tables.
 const FIRST_STORAGE_ID: u32 = 16_384;
 
-/// Versions of a row, the newest last.
+/// A row's versions by commit number, oldest first. `None` is a deletion.
 type Versions = Vec<(u64, Option<Bytes>)>;
 
 struct State {
     sets: [BTreeMap<Bytes, Versions>; SETS],
-    /// The newest commit.
+    /// The number of the newest commit.
     clock: u64,
     catalogs: Vec<(u64, Arc<Catalog>)>,
     next_storage_id: u32,
@@ -83,7 +82,7 @@ impl State {
         self.sets[set].get(key).and_then(|versions| versions.last())
     }
 
-    fn at(&self, set: usize, key: &[u8], snapshot: u64) -> Option<Bytes> {
+    fn value_at(&self, set: usize, key: &[u8], snapshot: u64) -> Option<Bytes> {
         version_at(self.sets[set].get(key)?, snapshot)
     }
 }
@@ -319,7 +318,7 @@ struct MemoryTransaction {
     keys_read: BTreeSet<(usize, Bytes)>,
     ranges_read: Vec<(usize, Range<Bytes>)>,
     reads: ReadCounters,
-    /// Versions of the tables used, by their ids.
+    /// The version of each table that the transaction has used, by table id.
     tables_used: HashMap<u32, u32>,
     sequences_used: Vec<Sequence>,
     /// The other catalog rows that the transaction depends on, by id.
@@ -331,11 +330,11 @@ struct MemoryTransaction {
     catalog: Option<Arc<Catalog>>,
     /// The transaction depends on the whole catalog.
     catalog_read: bool,
-    altered: Option<Draft>,
+    altered: Option<CatalogDraft>,
     savepoints: Vec<Savepoint>,
-    marks: Vec<marks::Marked>,
+    marks: Vec<marks::MarkedWrites>,
     read_mark: Option<WriteMark>,
-    /// The keys written while there were marks.
+    /// The keys written while a write mark existed, in order.
     log: Vec<Bytes>,
     changes: ChangeLog,
     txid: Option<i64>,
@@ -356,5 +355,5 @@ struct Savepoint {
     log_length: usize,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
-    altered: Option<Draft>,
+    altered: Option<CatalogDraft>,
 }

@@ -42,7 +42,7 @@ use crate::storage::{AsOfTarget, Database, Declarations, HistoricalSnapshot, Tra
 const RETRIES: RetryPolicy =
     RetryPolicy { pause: Pause::Linear(Duration::from_millis(5)), attempts_max: Some(30), ..RetryPolicy::UNLIMITED };
 
-/// The change feed of one database, as one gateway reaches it.
+/// A gateway's handle to the change feed of one database.
 #[derive(Clone)]
 pub struct Feed {
     database: Arc<dyn Database>,

@@ -24,7 +24,7 @@ use crate::table_statistics::{Origin, Purpose, TableStatistics};
 use crate::value::timestamp_from_system;
 
 /// The age up to which [`recent_statistics`] accepts cached estimates.
-const RECENT: Duration = Duration::from_secs(600);
+const CACHED_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// A read of the rows at one end of a key range.
 #[derive(Clone, Debug)]
@@ -93,7 +93,7 @@ pub async fn table_statistics(table: &Table, source: &mut dyn Source) -> Result<
 /// new sample of the committed rows. The new sample is cached only if a background sampler will keep it fresh.
 pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
     let cache = &database.gateways().session_registry().table_statistics;
-    let oldest = timestamp_from_system(SystemTime::now() - RECENT);
+    let oldest = timestamp_from_system(SystemTime::now() - CACHED_AGE_MAX);
     let is_recent = |cached: &Arc<TableStatistics>| cached.manual.last.max(cached.automatic.last) >= Some(oldest);
     if let Some(cached) = cache.get(table.storage_id, Purpose::Display).filter(is_recent) {
         return Ok(cached);

@@ -48,7 +48,7 @@ impl Scratch {
         self.spill_limit.store(bytes, Relaxed);
     }
 
-    /// The bytes that temporary files may still take, which the disk therefore has free.
+    /// The unused part of the spill limit, which is a lower bound of the free disk space.
     pub(crate) fn free_disk(&self) -> u64 {
         self.spill_limit.load(Relaxed).saturating_sub(self.spilled())
     }
@@ -99,10 +99,10 @@ pub(crate) enum SpillPurpose {
     BulkLoad,
 }
 
-/// A temporary file, which is deleted when dropped. Its methods block.
+/// A temporary file, which is deleted when dropped. Its methods do blocking I/O.
 pub(crate) struct SpillFile {
     scratch: Arc<Scratch>,
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     file: Option<File>,
     /// The file's length, which is also the amount that it adds to [`Scratch::spilled`].
     length: AtomicU64,

@@ -1,4 +1,4 @@
-//! Sequence values, as one session draws them.
+//! A session's use of sequences: `nextval`, `setval` and related functions.
 //!
 //! Gateways reserve ranges of values from a stored [`counter`], so no value is returned twice. `setval` and CYCLE begin
 //! a new *epoch* of the sequence (unrelated to the database's epochs). A session draws only from a range whose epoch
@@ -34,7 +34,6 @@ use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{Database, SequenceRange, Transaction};
 
-/// One session's sequence state.
 #[derive(Debug, Default)]
 pub(crate) struct SessionSequences {
     state: Mutex<SequenceState>,
@@ -161,7 +160,7 @@ impl SessionSequences {
         Ok(())
     }
 
-    /// `nextval`, if it needs no wait.
+    /// `nextval` without waiting; `None` if no reserved value is available.
     pub(crate) fn try_next(&self, database: &dyn Database, sequence: &Sequence) -> Result<Option<i64>, Error> {
         if sequence.is_temporary() {
             return self.state().next_temporary(sequence).map(Some);

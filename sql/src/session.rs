@@ -107,7 +107,7 @@ pub struct Session {
     serial: u64,
     /// The block's savepoints, oldest first.
     savepoints: Vec<Savepoint>,
-    /// The error that aborted the storage transaction of a block with savepoints. Whatever needs the transaction later,
+    /// The error that aborted the storage transaction of a block with savepoints. Any later use of the transaction,
     /// including the commit, fails with it again.
     abort_error: Option<Error>,
     /// See [`Session::take_portal_cutoff`].

@@ -24,14 +24,13 @@ use crate::sampling::{self, Probe, Source};
 use crate::storage::RangeRows;
 use crate::table_statistics::TableStatistics;
 
-/// A session's temporary objects.
 #[derive(Default)]
 pub(crate) struct TemporaryStore(Mutex<State>);
 
 /// How the running DDL statement uses temporary objects.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct DdlScope {
-    /// New ids are temporary ones.
+    /// New objects get ids from the temporary range.
     pub temporary_ids: bool,
     /// The statement uses nothing of the stored catalog, which therefore need not be validated.
     pub is_local: bool,
@@ -40,7 +39,7 @@ pub(crate) struct DdlScope {
 #[derive(Default)]
 struct State {
     committed: Snapshot,
-    /// With the changes of the open transaction.
+    /// `committed` with the changes of the open transaction.
     current: Snapshot,
     /// The number of temporary ids allocated so far. It is not rolled back, so that cached plans and statistics never
     /// see an id reused.
@@ -49,7 +48,7 @@ struct State {
     /// The last merged catalog, with the stamp of the stored catalog and the overlay that it was made of. Reusing it
     /// keeps its [`Catalog::stamp`] the same, so cached plans stay valid.
     merged: Option<(u64, Overlay, Arc<Catalog>)>,
-    /// From ANALYZE, by storage id.
+    /// The results of ANALYZE, by storage id.
     statistics: HashMap<u32, Arc<TableStatistics>>,
 }
 
@@ -58,7 +57,7 @@ impl TemporaryStore {
         self.0.lock()
     }
 
-    /// A stored catalog with the temporary objects as the open transaction has them.
+    /// Adds the open transaction's temporary objects to a stored catalog.
     pub(crate) fn merge(&self, stored: Arc<Catalog>) -> Arc<Catalog> {
         let state = &mut *self.state();
         let objects = &mut state.current.objects;
@@ -103,13 +102,12 @@ impl TemporaryStore {
         self.state().current.collect_garbage();
     }
 
-    /// DISCARD TEMP, in the open transaction. The rows stay until its end, for open cursors.
+    /// DISCARD TEMP, in the open transaction. Open cursors can read the rows until the transaction ends.
     pub(crate) fn discard(&self) {
         let objects = &mut self.state().current.objects;
         *objects = objects.get(&SCHEMA_ID).map(|schema| (SCHEMA_ID, schema.clone())).into_iter().collect();
     }
 
-    /// The objects as of the last commit.
     pub(crate) fn committed_objects(&self) -> Overlay {
         self.state().committed.objects.clone()
     }
@@ -163,7 +161,7 @@ impl State {
         self.committed = self.current.clone();
     }
 
-    /// Undoes whatever is not committed.
+    /// Discards uncommitted changes.
     fn end_transaction(&mut self) {
         self.current = self.committed.clone();
         self.scope = DdlScope::default();

@@ -12,7 +12,7 @@ use crate::statistics::traces::{AccessKind, KEY_COLUMNS_MAX, TracedAccess};
 /// The work per replica set of a read that goes to all sets, including taking its global read snapshot.
 const FAN_OUT_WORK: f64 = 2.0;
 /// The work of a statement that reads only duplicated rows, from a replica set on its own instance.
-const NEARBY_WORK: f64 = 0.5;
+const LOCAL_READ_WORK: f64 = 0.5;
 const ONE_PHASE_WORK: f64 = 4.0;
 /// The work of a two-phase commit in each participant.
 const TWO_PHASE_WORK: f64 = 6.0;
@@ -51,7 +51,7 @@ pub(super) fn mix(first: u64, second: u64) -> u64 {
 /// The total cost of some traces, each multiplied by its sampling weight.
 #[derive(Clone)]
 pub(super) struct Load {
-    /// By replica set.
+    /// The work of each replica set.
     pub(super) work: Vec<f64>,
     transactions: f64,
     requests: f64,
@@ -67,11 +67,11 @@ impl Load {
         self.work.iter().copied().fold(0.0, f64::max)
     }
 
-    /// The work that this load adds to the busiest instance. `others` is the total of all other work, which is assumed
+    /// The work that this load adds to the busiest instance. `other_work`, the total of all other groups, is assumed
     /// to fill the least busy sets first.
-    pub(super) fn peak_load(&self, others: f64) -> f64 {
-        let (own, others) = (self.total() / self.work.len() as f64, others / self.work.len() as f64);
-        self.busiest().max(own + others) - others + SHARED_WORK * own
+    pub(super) fn peak_load(&self, other_work: f64) -> f64 {
+        let (own, other_work) = (self.total() / self.work.len() as f64, other_work / self.work.len() as f64);
+        self.busiest().max(own + other_work) - other_work + SHARED_WORK * own
     }
 
     /// This load with the `old` cost of some of its traces replaced by their `new` one.
@@ -191,30 +191,30 @@ fn placed_read(
     Some((0..rows.ceil() as usize).map(|_| own.or_else(&mut draw)).chain([entries]).collect())
 }
 
-fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets, load: &mut Load) {
-    let (accesses, weight) = (&group.traces[at].accesses, f64::from(group.traces[at].weight));
-    let any_set = |draw: usize| sets.owner(mix(at as u64, draw as u64) as u16);
+fn replay(group: &Group, trace: usize, assignment: &Assignment, sets: &ReplicaSets, load: &mut Load) {
+    let (accesses, weight) = (&group.traces[trace].accesses, f64::from(group.traces[trace].weight));
+    let any_set = |draw: usize| sets.owner(mix(trace as u64, draw as u64) as u16);
     let layout_of = |access: &TracedAccess| &assignment.tables[access.table as usize];
     let own_set = |access: &TracedAccess| set_of(access, layout_of(access), sets);
     // Duplicate tables are read, and rows without a key are written, in a set that the transaction uses anyway.
     let mut writes = accesses.iter().filter(|access| is_write(access)).chain(accesses);
-    let near = writes.find_map(own_set).unwrap_or_else(|| any_set(0));
+    let reused_set = writes.find_map(own_set).unwrap_or_else(|| any_set(0));
     let (mut participants, mut draws) = (Targets::default(), 1..);
     let mut draw = || draws.next().map(any_set);
-    let is_of_copy = |it: &TracedAccess| *layout_of(it) == Layout::Duplicate && !is_write(it) && !it.is_validated;
+    let reads_duplicate = |it: &TracedAccess| *layout_of(it) == Layout::Duplicate && !is_write(it) && !it.is_validated;
     // The reads of one statement in one table share their requests.
     let steps = accesses.chunk_by(|a, b| a.statement == b.statement).flat_map(|statement| {
-        let is_nearby = statement.iter().all(is_of_copy);
-        statement.chunk_by(|a, b| a.table == b.table).map(move |step| (step, is_nearby))
+        let is_local_read = statement.iter().all(reads_duplicate);
+        statement.chunk_by(|a, b| a.table == b.table).map(move |step| (step, is_local_read))
     });
-    for (step, is_nearby) in steps {
+    for (step, is_local_read) in steps {
         let (member, layout) = (&group.members[step[0].table as usize], layout_of(&step[0]));
         let (mut read_targets, mut is_placed) = (Targets::default(), false);
         for access in step {
             let set = match layout {
                 Layout::Duplicate if is_write(access) => None,
-                Layout::Duplicate => Some(near),
-                Layout::RowId if is_write(access) => Some(near),
+                Layout::Duplicate => Some(reused_set),
+                Layout::RowId if is_write(access) => Some(reused_set),
                 _ => own_set(access),
             };
             if is_write(access) {
@@ -242,12 +242,12 @@ fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets,
         let (count, is_scan) =
             (read_targets.count(sets) as f64, step.iter().any(|access| access.kind == AccessKind::Scan));
         let scanned = if is_scan { member.rows / ROWS_PER_REQUEST / count } else { 0.0 };
-        if is_nearby {
+        if is_local_read {
             // Clients are assumed to use all instances alike.
-            load.work.iter_mut().for_each(|sum| *sum += weight * (scanned + NEARBY_WORK) / sets.count as f64);
+            load.work.iter_mut().for_each(|sum| *sum += weight * (scanned + LOCAL_READ_WORK) / sets.count as f64);
         } else {
-            let is_wide = read_targets.is_all || (is_placed && count > 1.0);
-            read_targets.charge(weight * (scanned + if is_wide { FAN_OUT_WORK } else { 1.0 }), load);
+            let fans_out = read_targets.is_all || (is_placed && count > 1.0);
+            read_targets.charge(weight * (scanned + if fans_out { FAN_OUT_WORK } else { 1.0 }), load);
         }
         load.requests += weight * count;
     }
@@ -267,21 +267,19 @@ fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets,
 
 fn of_traces(group: &Group, traces: impl Iterator<Item = usize>, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     let mut load = Load { work: vec![0.0; sets.count], transactions: 0.0, requests: 0.0, two_phase: 0.0 };
-    traces.for_each(|at| replay(group, at, layouts, sets, &mut load));
+    traces.for_each(|trace| replay(group, trace, layouts, sets, &mut load));
     load
 }
 
-/// The load of all of a group's traces.
 pub(super) fn of_group(group: &Group, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     of_traces(group, 0..group.traces.len(), layouts, sets)
 }
 
-/// The load of one of a group's traces.
-pub(super) fn of_trace(group: &Group, at: usize, layouts: &Assignment, sets: &ReplicaSets) -> Load {
-    of_traces(group, std::iter::once(at), layouts, sets)
+pub(super) fn of_trace(group: &Group, trace: usize, layouts: &Assignment, sets: &ReplicaSets) -> Load {
+    of_traces(group, std::iter::once(trace), layouts, sets)
 }
 
-/// The load of the traces that use one member.
+/// The load of the traces that use one table of the group.
 pub(super) fn of_member(group: &Group, member: usize, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     of_traces(group, group.members[member].traces.iter().copied(), layouts, sets)
 }

@@ -18,11 +18,11 @@ const DUPLICATE_BYTES_MAX: i64 = 64 << 20;
 /// A table is not duplicated if more than this fraction of its transactions write it.
 const DUPLICATE_WRITES_MAX: f64 = 0.01;
 /// The size of the largest distributed table that may be moved into one replica set.
-const GATHER_BYTES_MAX: i64 = 1 << 30;
+const HOME_BYTES_MAX: i64 = 1 << 30;
 /// The minimum number of replica sets for proposing an index placement. With fewer, reads would gain too little.
 const INDEX_SETS_MIN: usize = 6;
 
-/// Where a table's rows are.
+/// How a table's rows are distributed over the replica sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
     Home(u16),
@@ -57,18 +57,18 @@ impl Layout {
 pub(super) struct Member {
     pub(super) table: Arc<Table>,
     pub(super) rows: f64,
-    pub(super) present: Layout,
+    pub(super) current: Layout,
     /// The table's possible layouts. The last is the hash of its whole key. Empty if the table cannot move.
     pub(super) choices: Vec<Layout>,
     /// The positions in [`Group::traces`] of the traces that use this table.
     pub(super) traces: Vec<usize>,
-    /// The positions of its indexes in the group.
+    /// The positions of the table's indexes in `Group::indexes`.
     pub(super) indexes: Range<usize>,
 }
 
 /// An index of a table in a group. Its entries are stored with their rows, unless the index has its own placement.
 pub(super) struct MemberIndex {
-    /// The position of its table in the group.
+    /// The position of the index's table in `Group::members`.
     pub(super) member: usize,
     pub(super) index: Index,
     /// The average number of rows per distinct value of the index's first column.
@@ -109,32 +109,32 @@ pub(super) fn is_write(access: &TracedAccess) -> bool {
 }
 
 impl Group {
-    pub(super) fn present(&self) -> Assignment {
+    pub(super) fn current(&self) -> Assignment {
         Assignment {
-            tables: self.members.iter().map(|member| member.present.clone()).collect(),
+            tables: self.members.iter().map(|member| member.current.clone()).collect(),
             indexes: self.indexes.iter().map(|it| it.index.placement).collect(),
         }
     }
 
     /// The accesses to a member, each with its weight.
     fn accesses(&self, member: usize) -> impl Iterator<Item = (&TracedAccess, f64)> {
-        self.members[member].traces.iter().map(|at| &self.traces[*at]).flat_map(move |trace| {
+        self.members[member].traces.iter().map(|ordinal| &self.traces[*ordinal]).flat_map(move |trace| {
             let own = trace.accesses.iter().filter(move |access| access.table as usize == member);
             own.map(|access| (access, f64::from(trace.weight)))
         })
     }
 
     /// The fraction of a member's accesses that give values for the key columns at the positions `parts`.
-    pub(super) fn share_binding(&self, member: usize, parts: &[usize]) -> f64 {
+    pub(super) fn share_with_key(&self, member: usize, parts: &[usize]) -> f64 {
         let binds = |access| parts.iter().all(|part| part_slot(access, *part).is_some());
         let bound: f64 = self.accesses(member).filter(|(access, _)| binds(access)).map(|(_, weight)| weight).sum();
         bound / self.accesses(member).map(|(_, weight)| weight).sum::<f64>()
     }
 
     /// The fraction of a member's transactions that write it.
-    fn share_writing(&self, member: usize) -> f64 {
+    fn write_share(&self, member: usize) -> f64 {
         let (mut writing, mut all) = (0.0, 0.0);
-        for trace in self.members[member].traces.iter().map(|at| &self.traces[*at]) {
+        for trace in self.members[member].traces.iter().map(|ordinal| &self.traces[*ordinal]) {
             all += f64::from(trace.weight);
             if trace.accesses.iter().any(|access| access.table as usize == member && is_write(access)) {
                 writing += f64::from(trace.weight);
@@ -150,17 +150,17 @@ impl Group {
         sets: usize,
         constraints: &Constraints<'_>,
     ) -> Vec<Layout> {
-        let Member { table, present, .. } = &self.members[member];
+        let Member { table, current, .. } = &self.members[member];
         if table.view.is_some() || !(constraints.may_move)(table, estimates) {
             return Vec::new();
         }
         let (key, needed, mut choices) = (table.key_columns(), VALUES_PER_SET * sets as f64, Vec::new());
-        if present.home().is_some() || estimates.table_bytes() <= GATHER_BYTES_MAX {
-            choices.push(Layout::Home(self.members.iter().find_map(|it| it.present.home()).unwrap_or(HOME_SLOT)));
+        if current.home().is_some() || estimates.table_bytes() <= HOME_BYTES_MAX {
+            choices.push(Layout::Home(self.members.iter().find_map(|it| it.current.home()).unwrap_or(HOME_SLOT)));
         }
         if constraints.may_duplicate
             && estimates.table_bytes() <= DUPLICATE_BYTES_MAX
-            && self.share_writing(member) <= DUPLICATE_WRITES_MAX
+            && self.write_share(member) <= DUPLICATE_WRITES_MAX
         {
             choices.push(Layout::Duplicate);
         }
@@ -176,12 +176,13 @@ impl Group {
         choices
     }
 
-    fn index_choices(&self, at: usize, estimates: &TableStatistics, sets: usize) -> Vec<IndexPlacement> {
-        let MemberIndex { member, index, .. } = &self.indexes[at];
+    fn index_choices(&self, ordinal: usize, estimates: &TableStatistics, sets: usize) -> Vec<IndexPlacement> {
+        let MemberIndex { member, index, .. } = &self.indexes[ordinal];
         if sets < INDEX_SETS_MIN || index.placement.is_some() {
             return Vec::new();
         }
-        let reads = || self.accesses(*member).filter_map(|(access, _)| access.index).filter(|it| it.id as usize == at);
+        let reads =
+            || self.accesses(*member).filter_map(|(access, _)| access.index).filter(|it| it.id as usize == ordinal);
         // The replica set that stores a very common value would take more than its share of the writes.
         let spreads = index.keys[0].column().and_then(|id| estimates.columns.get(&id)).is_some_and(|column| {
             column.distinct >= VALUES_PER_SET * sets as f64
@@ -196,7 +197,7 @@ impl Group {
 }
 
 /// Maps each table's id to its group, which is identified by the lowest table id in it.
-fn connect(traces: &[Trace]) -> BTreeMap<u32, u32> {
+fn connected_components(traces: &[Trace]) -> BTreeMap<u32, u32> {
     let mut neighbors: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for pair in traces.iter().flat_map(|trace| trace.accesses.iter().map(|it| (trace.accesses[0].table, it.table))) {
         neighbors.entry(pair.0).or_default().insert(pair.1);
@@ -220,7 +221,8 @@ pub(super) fn split(
     sets: usize,
     constraints: &Constraints<'_>,
 ) -> Vec<Group> {
-    let (roots, mut groups, mut positions) = (connect(&traces), BTreeMap::<u32, Group>::new(), BTreeMap::new());
+    let (roots, mut groups, mut positions) =
+        (connected_components(&traces), BTreeMap::<u32, Group>::new(), BTreeMap::new());
     let mut index_positions = BTreeMap::new();
     for (id, (table, estimates)) in tables {
         let Group { members, indexes, .. } = groups.entry(roots[id]).or_default();
@@ -232,8 +234,8 @@ pub(super) fn split(
             let rows_per_value = rows / column.map_or(1.0, |column| column.distinct.max(1.0));
             indexes.push(MemberIndex { member, index: index.clone(), rows_per_value, choices: Vec::new() });
         }
-        let (table, present, indexes) = (table.clone(), Layout::of(table), first_index..indexes.len());
-        members.push(Member { table, rows, present, choices: Vec::new(), traces: Vec::new(), indexes });
+        let (table, current, indexes) = (table.clone(), Layout::of(table), first_index..indexes.len());
+        members.push(Member { table, rows, current, choices: Vec::new(), traces: Vec::new(), indexes });
     }
     for mut trace in traces {
         let group = groups.entry(roots[&trace.accesses[0].table]).or_default();
@@ -251,10 +253,10 @@ pub(super) fn split(
         group.traces.push(trace);
     }
     for group in groups.values_mut() {
-        for at in 0..group.members.len() {
-            let estimates = &tables[&group.members[at].table.id].1;
-            group.members[at].choices = group.choices(at, estimates, sets, constraints);
-            for index in group.members[at].indexes.clone().filter(|_| constraints.may_place_indexes) {
+        for ordinal in 0..group.members.len() {
+            let estimates = &tables[&group.members[ordinal].table.id].1;
+            group.members[ordinal].choices = group.choices(ordinal, estimates, sets, constraints);
+            for index in group.members[ordinal].indexes.clone().filter(|_| constraints.may_place_indexes) {
                 group.indexes[index].choices = group.index_choices(index, estimates, sets);
             }
         }

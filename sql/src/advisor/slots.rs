@@ -14,11 +14,11 @@ use crate::statistics::advice::SlotAdvice;
 /// A slot moves only if it occurs in at least this many traces. With fewer, its measured work is mostly sampling noise.
 const TRACES_MIN: u32 = 10;
 /// A move must relieve its set of this fraction of the mean work.
-const STEP_MIN: f64 = 0.05;
+const RELIEF_MIN: f64 = 0.05;
 /// All moves together must lower the busiest set's work to this fraction.
-const GAIN: f64 = 0.9;
-/// They must also lower it by this many standard errors of the sample.
-const ERRORS_MIN: f64 = 3.0;
+const COST_RATIO_MAX: f64 = 0.9;
+/// The moves must also lower that work by this many standard errors of the sample.
+const STANDARD_ERRORS_MIN: f64 = 3.0;
 const MOVES_MAX: usize = 256;
 const TRACES_PER_YIELD: usize = 256;
 
@@ -37,7 +37,7 @@ impl Work {
     }
 
     /// Adds one trace. `slots` are the slots that it accesses. Its work in each replica set is divided evenly among
-    /// those of them that the set owns.
+    /// the accessed slots that the set owns.
     fn add(&mut self, by_set: &[f64], slots: &BTreeSet<u16>, sets: &ReplicaSets) {
         for (set, work) in by_set.iter().enumerate().filter(|(_, work)| **work > 0.0) {
             self.by_set[set] += work;
@@ -67,7 +67,7 @@ fn balance(work: &Work, homes: &BTreeSet<u16>, sets: &ReplicaSets) -> Option<Slo
         let relief = |work: f64| work.min(after[from] - after[to] - work);
         let own = movable.iter().filter(|(slot, _)| sets.owner(**slot) == from);
         let best = own.max_by(|a, b| relief(*a.1).total_cmp(&relief(*b.1)));
-        let best = best.filter(|(_, work)| relief(**work) >= STEP_MIN * total / sets.count as f64);
+        let best = best.filter(|(_, work)| relief(**work) >= RELIEF_MIN * total / sets.count as f64);
         let Some((&slot, &moved)) = best else { break };
         after[from] -= moved;
         after[to] += moved;
@@ -76,19 +76,20 @@ fn balance(work: &Work, homes: &BTreeSet<u16>, sets: &ReplicaSets) -> Option<Slo
     }
     let busiest_now = busiest(&work.by_set);
     let (now, after) = (work.by_set[busiest_now], after[busiest(&after)]);
-    let is_clear = after < GAIN * now && now - after > ERRORS_MIN * work.variances[busiest_now].sqrt();
-    is_clear.then(|| SlotAdvice { moves, busiest_set_now: now / total, busiest_set_after: after / total })
+    let is_significant =
+        after < COST_RATIO_MAX * now && now - after > STANDARD_ERRORS_MIN * work.variances[busiest_now].sqrt();
+    is_significant.then(|| SlotAdvice { moves, busiest_set_now: now / total, busiest_set_after: after / total })
 }
 
 /// The slot moves for the tables as they are placed now. The slots in `homes` stay.
 pub(super) async fn propose(groups: &[Group], homes: &BTreeSet<u16>, sets: &ReplicaSets) -> Option<SlotAdvice> {
     let mut work = Work::new(sets.count);
     for group in groups {
-        let layouts = group.present();
-        for (at, trace) in group.traces.iter().enumerate() {
+        let layouts = group.current();
+        for (ordinal, trace) in group.traces.iter().enumerate() {
             let slots = trace.accesses.iter().filter_map(|it| cost::slot_of(it, &layouts.tables[it.table as usize]));
-            work.add(&cost::of_trace(group, at, &layouts, sets).work, &slots.collect(), sets);
-            if at % TRACES_PER_YIELD == 0 {
+            work.add(&cost::of_trace(group, ordinal, &layouts, sets).work, &slots.collect(), sets);
+            if ordinal % TRACES_PER_YIELD == 0 {
                 yield_now().await;
             }
         }

@@ -81,7 +81,7 @@ impl Locks {
     }
 }
 
-/// A session that has a row for a lock.
+/// A session that is stored as a holder of a lock.
 #[derive(Clone, Copy)]
 struct Holder {
     gateway: u32,

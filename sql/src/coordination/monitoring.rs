@@ -72,7 +72,6 @@ impl Coordination {
         all
     }
 
-    /// The sampled transactions.
     pub(crate) async fn traces(&self) -> Vec<Trace> {
         let responses = self.collect_responses(&RegistryRequest::Traces).await.into_iter();
         responses

@@ -20,11 +20,9 @@ use crate::storage::changes::Entry;
 use crate::storage::system_rows::{SystemRow, decode, encode};
 use crate::storage::{ReadMode, Transaction, with_retries};
 
-/// Batches in the ring.
 const RING_BATCHES: u64 = 16_384;
-/// The maximum size of a batch.
+/// The maximum size of a batch. Each row of the ring holds one batch of notifications.
 const BATCH_BYTES: usize = 32 << 10;
-/// Batches that a listener reads at once.
 const BATCHES_AT_ONCE: u64 = 128;
 /// The maximum size of a payload, as in PostgreSQL.
 const PAYLOAD_BYTES_MAX: usize = 7999;
@@ -39,11 +37,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A message sent by NOTIFY.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Notification {
-    /// The process id of its sender.
+    /// The sender's process id.
     pub process_id: i32,
-    /// Its channel.
+    /// The channel's name.
     pub channel: String,
-    /// Its payload; empty if there is none.
+    /// The payload; empty if there is none.
     pub payload: String,
 }
 
@@ -143,7 +141,7 @@ impl Coordination {
         self.state().outbox.subscriptions.push(Subscription::Unlisten(channel.map(str::to_owned)));
     }
 
-    /// A listener at the ring's current end, if the commit that follows makes the session start listening.
+    /// If `outbox` makes the session start listening, returns a listener at the ring's current end.
     pub(super) async fn new_listener(&self, outbox: &Outbox) -> Result<Option<Listener>, Error> {
         let listens = outbox.subscriptions.iter().any(|change| matches!(change, Subscription::Listen(_)));
         if !listens || self.is_listening() {
@@ -255,8 +253,9 @@ impl Coordination {
         let read = self.read_ring(batches_read).await;
         rearm.0 = None;
         let Ok((sent, batches)) = read else { return Ok(Vec::new()) };
-        let is_whole = |(batch, number): (&Option<Batch>, u64)| batch.as_ref().is_some_and(|(is, _)| *is == number);
-        if sent < batches_read || !batches.iter().zip(batches_read..).all(is_whole) {
+        let is_expected =
+            |(batch, number): (&Option<Batch>, u64)| batch.as_ref().is_some_and(|(stored, _)| *stored == number);
+        if sent < batches_read || !batches.iter().zip(batches_read..).all(is_expected) {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "notifications for this session were lost")
                 .with_detail(format!(
                     "Only the notifications of the last {RING_BATCHES} notifying transactions are retained, and they do \

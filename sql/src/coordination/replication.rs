@@ -24,18 +24,18 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct SlotState {
-    /// The calls with lasting effects that the statement's current attempt has made, with their results. `to_replay`
-    /// has the calls of earlier attempts that the current attempt has not made again yet.
-    done: Vec<(ReplicationCall, Vec<Row>)>,
+    /// The calls with lasting effects that the statement's current attempt has made, with their results.
+    completed: Vec<(ReplicationCall, Vec<Row>)>,
+    /// The calls of earlier attempts that the current attempt has not made again yet.
     to_replay: VecDeque<(ReplicationCall, Vec<Row>)>,
-    /// The creation of a slot has begun, and has not succeeded.
+    /// The session has begun to create a slot, and has not succeeded yet.
     is_creating: bool,
     has_temporary: bool,
 }
 
 impl SlotState {
     pub(super) fn undo_statement(&mut self) {
-        self.done.drain(..).rev().for_each(|call| self.to_replay.push_front(call));
+        self.completed.drain(..).rev().for_each(|call| self.to_replay.push_front(call));
     }
 }
 
@@ -83,7 +83,6 @@ impl Coordination {
         Ok(created)
     }
 
-    /// Runs a replication function, and returns its rows.
     pub(crate) async fn call_replication(
         &self,
         call: ReplicationCall,
@@ -99,7 +98,7 @@ impl Coordination {
                 let message =
                     Entry::Message { is_transactional: true, prefix: prefix.clone(), content: content.clone() };
                 self.state().outbox.messages.push(message);
-                return feed.earlier_position().await.map(position);
+                return feed.message_position().await.map(position);
             }
             ReplicationCall::Emit { .. } => {}
             _ => require_replication(&*context.rights()?)?,
@@ -128,7 +127,7 @@ impl Coordination {
             }
             (ReplicationCall::CurrentPosition, _) => position(feed.current_position().await?),
         };
-        self.state().slots.done.push((call, rows.clone()));
+        self.state().slots.completed.push((call, rows.clone()));
         Ok(rows)
     }
 
@@ -142,7 +141,8 @@ impl Coordination {
             old.is_creating || (is_ending && old.has_temporary)
         };
         if has_work {
-            with_timeout(&*self.timer, CLEANUP_TIMEOUT, self.feed().drop_own(self.as_holder(), is_ending)).await;
+            with_timeout(&*self.timer, CLEANUP_TIMEOUT, self.feed().drop_session_slots(self.as_holder(), is_ending))
+                .await;
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::storage::changes::{ChangeLog, HISTORY_PLACEMENT, RecordKey, history_r
 use crate::value::timestamp_from_system;
 
 impl State {
-    /// Stores the record of the transaction that commits now. `altered` is its catalog, if it has DDL.
+    /// Stores the record of the transaction that is committing. `altered` is its catalog, if it ran DDL.
     pub(super) fn add_record(&mut self, mut log: ChangeLog, altered: Option<&Catalog>) -> Result<(), Error> {
         let mut rows = Vec::new();
         if let Some(new) = altered {

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::storage::changes::append_ddl;
 use crate::storage::{CatalogAccess, Database as _, LockStrength, RowLock, current_catalog};
 
-/// A safeguard of concurrent DDL that a test leaves out.
+/// An injected fault that disables a safeguard of concurrent DDL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DdlFault {
     /// No DDL lock is held, as if constant leader changes dropped them all. The catalog must still stay consistent.
@@ -26,7 +26,7 @@ pub enum DdlFault {
 
 /// A transaction's own catalog, and the committed one that it was derived from.
 #[derive(Clone)]
-pub(super) struct Draft {
+pub(super) struct CatalogDraft {
     pub(super) base: Arc<Catalog>,
     pub(super) own: Arc<Catalog>,
 }
@@ -59,7 +59,8 @@ impl MemoryTransaction {
     /// Moves the transaction's edits to the newest catalog.
     pub(super) fn rebase(&mut self, state: &State) -> Result<(), Error> {
         let newest = state.catalog();
-        let Some(Draft { base, own }) = self.altered.as_ref().filter(|draft| draft.base.stamp() != newest.stamp())
+        let Some(CatalogDraft { base, own }) =
+            self.altered.as_ref().filter(|draft| draft.base.stamp() != newest.stamp())
         else {
             return Ok(());
         };
@@ -68,13 +69,13 @@ impl MemoryTransaction {
             Some(DdlFault::ConflictsAreIgnored) => Some(own.rebased_unchecked(base, newest)),
             _ => own.rebased(base, newest),
         };
-        self.altered = Some(Draft { base: newest.clone(), own: Arc::new(own.ok_or_else(conflict)?) });
+        self.altered = Some(CatalogDraft { base: newest.clone(), own: Arc::new(own.ok_or_else(conflict)?) });
         Ok(())
     }
 
     /// The catalog that the transaction commits, after [`Self::rebase`].
     pub(super) fn final_catalog(&mut self, state: &State) -> Option<Arc<Catalog>> {
-        let Draft { base, own } = self.altered.take()?;
+        let CatalogDraft { base, own } = self.altered.take()?;
         let renews = state.ddl_fault != Some(DdlFault::ShadowedTablesAreNotRenewed);
         Some(if renews { Arc::new(own.with_shadowed_renewed(&base)) } else { own })
     }
@@ -126,15 +127,15 @@ impl CatalogAccess for MemoryTransaction {
         }
         self.take_ddl_locks(objects.to_vec(), false).await?;
         let state = database.state.lock();
-        self.renew_catalog(&state);
+        self.refresh_catalog_cache(&state);
         if self.refresh_snapshot(&state) { self.rebase(&state) } else { Err(conflict()) }
     }
 
     async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let database = self.database.clone();
         let last_read = self.catalog.clone().unwrap_or_else(|| database.cached.lock().clone());
-        let Draft { base, own: old } =
-            self.altered.clone().unwrap_or(Draft { base: last_read.clone(), own: last_read });
+        let CatalogDraft { base, own: old } =
+            self.altered.clone().unwrap_or(CatalogDraft { base: last_read.clone(), own: last_read });
         self.snapshot(&database.state.lock());
         if database.state.lock().merges_ddl() {
             let footprint = new.footprint(&old);
@@ -145,7 +146,7 @@ impl CatalogAccess for MemoryTransaction {
                 return Err(conflict());
             }
         }
-        self.altered = Some(Draft { base, own: new.clone() });
+        self.altered = Some(CatalogDraft { base, own: new.clone() });
         append_ddl(self, &old, &new).await
     }
 

@@ -10,7 +10,6 @@ use crate::error::Error;
 use crate::storage::{AsOfTarget, Epoch, HistoricalSnapshot, History, Transaction, TransactionOptions};
 use crate::value::timestamp_from_system;
 
-/// A database as it was after one commit.
 pub(super) struct MemorySnapshot {
     pub database: MemoryDatabase,
     pub epoch: u64,

@@ -99,7 +99,7 @@ impl MemoryTransaction {
         set: usize,
         key: &Bytes,
         mode: RowLock,
-        is_seen: bool,
+        is_client_row: bool,
     ) -> Result<bool, Error> {
         if !self.lock(key.clone()..[key, &[0][..]].concat().into(), mode).await? {
             return Ok(false);
@@ -107,9 +107,9 @@ impl MemoryTransaction {
         let database = self.database.clone();
         let state = database.state.lock();
         let changed = state.newest(set, key).map_or(0, |(timestamp, _)| *timestamp);
-        let is_newer = is_seen
+        let is_newer = is_client_row
             && self.isolation == Some(Isolation::RepeatableRead)
-            && self.own(set, key).is_none()
+            && self.own_write(set, key).is_none()
             && self.read_view.is_some_and(|view| changed > view);
         if is_newer || (changed > self.snapshot(&state) && !self.refresh_snapshot(&state)) {
             return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
@@ -119,8 +119,8 @@ impl MemoryTransaction {
 
     pub(super) async fn lock(&mut self, range: Range<Bytes>, mode: RowLock) -> Result<bool, Error> {
         let (owner, age, state) = (self.owner, self.age, self.database.state.clone());
-        if let Some(watched) = &self.shared_id {
-            watched.store(owner, Ordering::Relaxed);
+        if let Some(shared_id) = &self.shared_id {
+            shared_id.store(owner, Ordering::Relaxed);
         }
         let request = LockRequest {
             owner,

@@ -12,14 +12,14 @@ use crate::storage::{WriteMark, WriteMarks};
 
 type Writes = BTreeMap<(usize, Bytes), Option<Bytes>>;
 
-pub(super) struct Marked {
+pub(super) struct MarkedWrites {
     pub mark: WriteMark,
     storage_ids: Vec<u32>,
     writes: Writes,
     log_length: usize,
 }
 
-impl Marked {
+impl MarkedWrites {
     fn watches(&self, key: &[u8]) -> bool {
         self.storage_ids.contains(&WriteMark::ALL_STORAGE)
             || key::storage_id(key).is_some_and(|id| self.storage_ids.contains(&id))
@@ -37,7 +37,7 @@ impl MemoryTransaction {
 impl WriteMarks for MemoryTransaction {
     fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
         let (mark, writes, log_length) = (WriteMark::unique(), self.writes.clone(), self.log.len());
-        self.marks.push(Marked { mark, storage_ids: storage_ids.to_vec(), writes, log_length });
+        self.marks.push(MarkedWrites { mark, storage_ids: storage_ids.to_vec(), writes, log_length });
         mark
     }
 

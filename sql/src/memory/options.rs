@@ -4,12 +4,12 @@ use super::MemoryDatabase;
 use crate::databases::Stemmers;
 
 impl MemoryDatabase {
-    /// Sets the database's option PLACEMENT, which at first is `hash`.
+    /// Sets the database's option PLACEMENT, which defaults to `hash`.
     pub fn set_auto_placement(&self, is_auto: bool) {
         self.state.lock().has_auto_placement = is_auto;
     }
 
-    /// Sets the number of replica sets that the placement advisor sees, which at first is 1.
+    /// Sets the number of replica sets that the placement advisor sees, which defaults to 1.
     pub fn set_replica_sets(&self, sets: usize) {
         self.state.lock().replica_sets = sets;
     }

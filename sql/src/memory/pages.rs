@@ -1,4 +1,4 @@
-//! The rows that one replica set contributes to a page of a scan. The work does not grow with the stored rows.
+//! The rows that one replica set contributes to a page of a scan. The cost is independent of the table's size.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

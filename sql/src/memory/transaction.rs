@@ -27,7 +27,7 @@ impl MemoryTransaction {
         *self.snapshot.get_or_insert(state.clock)
     }
 
-    pub(super) fn own(&self, set: usize, key: &Bytes) -> Option<&Option<Bytes>> {
+    pub(super) fn own_write(&self, set: usize, key: &Bytes) -> Option<&Option<Bytes>> {
         self.writes.get(&(set, key.clone()))
     }
 
@@ -37,7 +37,7 @@ impl MemoryTransaction {
     }
 
     /// Refreshes the gateway's catalog cache, so that a retry does not use the outdated catalog again.
-    pub(super) fn renew_catalog(&self, state: &State) {
+    pub(super) fn refresh_catalog_cache(&self, state: &State) {
         *self.database.cached.lock() = state.catalog().clone();
     }
 
@@ -49,7 +49,7 @@ impl MemoryTransaction {
             .tables_used
             .iter()
             .all(|(id, version)| catalog.table_by_id(*id).is_some_and(|table| table.version == *version));
-        let whole = ((self.altered.is_none() || state.merges_ddl()) && !self.catalog_read)
+        let whole_catalog = ((self.altered.is_none() || state.merges_ddl()) && !self.catalog_read)
             || state.catalogs.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot);
         let keys = self
             .keys_read
@@ -62,9 +62,9 @@ impl MemoryTransaction {
         };
         let sequences =
             self.sequences_used.iter().all(|used| catalog.sequence_by_id(used.id).is_some_and(|now| **now == *used));
-        let expected = self.expected.iter().all(|(key, value)| state.at(0, key, state.clock) == *value);
+        let expected = self.expected.iter().all(|(key, value)| state.value_at(0, key, state.clock) == *value);
         let rows = self.rows_used.iter().all(|(id, row)| catalog.descriptor(*id) == *row);
-        tables && sequences && rows && expected && whole && keys && self.ranges_read.iter().all(unchanged)
+        tables && sequences && rows && expected && whole_catalog && keys && self.ranges_read.iter().all(unchanged)
     }
 
     /// Advances the snapshot to the present if everything read so far is unchanged. Returns whether it did.
@@ -113,7 +113,7 @@ impl Transaction for MemoryTransaction {
             Isolation::ReadCommitted => self.read_view = Some(state.clock),
             Isolation::RepeatableRead => self.read_view = self.read_view.or(Some(state.clock)),
         }
-        self.renew_catalog(&state);
+        self.refresh_catalog_cache(&state);
         self.refresh_snapshot(&state);
         // If the transaction's DDL conflicts with the newest catalog, the commit reports that later.
         drop(self.rebase(&state));
@@ -167,7 +167,7 @@ impl Transaction for MemoryTransaction {
             }
             found.push(match self.visible_writes(mode == ReadMode::Client, key).get(&(set, key.clone())) {
                 Some(own) => own.clone(),
-                None => state.at(set, key, snapshot),
+                None => state.value_at(set, key, snapshot),
             });
         }
         self.reads.rows += found.iter().flatten().count() as u64;
@@ -230,7 +230,7 @@ impl Transaction for MemoryTransaction {
         let sets = if placement == Placement::Duplicate { 0..SETS } else { Self::sets(placement) };
         for set in sets {
             if insert {
-                match self.own(set, &key) {
+                match self.own_write(set, &key) {
                     Some(Some(_)) => return Err(self.duplicate_key(&key)),
                     // This transaction has deleted the row, so the key is free.
                     Some(None) => {}
@@ -297,7 +297,7 @@ impl Transaction for MemoryTransaction {
         if self.reads_are_valid(&state) {
             return Ok(());
         }
-        self.renew_catalog(&state);
+        self.refresh_catalog_cache(&state);
         Err(Error::serialization_failure("could not serialize access: what was read has changed"))
     }
 
@@ -314,7 +314,7 @@ impl Transaction for MemoryTransaction {
             return Err(Error::serialization_failure("could not serialize access: a test wanted this"));
         }
         let failure = if !self.reads_are_valid(&state) || self.rebase(&state).is_err() {
-            self.renew_catalog(&state);
+            self.refresh_catalog_cache(&state);
             Some(Error::serialization_failure("could not serialize access: what was read has changed"))
         } else {
             let existing = self

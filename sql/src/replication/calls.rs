@@ -12,7 +12,7 @@ use quorate_sql_types::extended::xid::Xid;
 use super::decoder::Decoder;
 use super::position::Position;
 use super::reader::{Event, Reader};
-use super::slots::{Holder, Slot, in_use};
+use super::slots::{Holder, Slot, in_use_error};
 use super::{Feed, is_conflict};
 use crate::cancel::yield_now;
 use crate::context::EvalContext;
@@ -35,8 +35,8 @@ impl Feed {
         }
     }
 
-    /// Reads the transactions that commit before `until`, as long as the decoder has fewer than `rows_max` rows.
-    /// Returns the boundary at which it has stopped, and the LSN up to which all transactions were read.
+    /// Reads the transactions that commit before `until`, while the decoder has fewer than `rows_max` rows. Returns the
+    /// position where reading stopped, and the LSN up to which all transactions were read.
     async fn read_until(
         &self,
         slot: &Slot,
@@ -47,7 +47,7 @@ impl Feed {
         let mut reader = self.with_retries(|| Reader::open(self, slot)).await?;
         while let Some(event) = self.next_event(&mut reader).await? {
             if let Event::Begin(header) = &event {
-                if rows_max.zip(decoder.as_ref()).is_some_and(|(most, it)| it.output.messages.len() >= most) {
+                if rows_max.zip(decoder.as_ref()).is_some_and(|(max, it)| it.output.messages.len() >= max) {
                     break;
                 }
                 if let Some(until) = until.filter(|until| header.commit >= *until) {
@@ -69,15 +69,15 @@ impl Feed {
         let holder = old.holder.filter(|_| old.lifetime != super::slots::Lifetime::Permanent);
         let new = Slot { restart, confirmed: confirmed.max(old.confirmed), holder, progress: None, ..old.clone() };
         let is_moved = new == *old || self.with_retries(|| self.replace_slot(old, Some(&new))).await?;
-        if is_moved { Ok(Lsn(new.confirmed)) } else { Err(in_use(&old.name, None)) }
+        if is_moved { Ok(Lsn(new.confirmed)) } else { Err(in_use_error(&old.name, None)) }
     }
 
     /// `pg_replication_slot_advance`.
-    pub(crate) async fn advance(&self, name: &str, to: Lsn, user: Holder) -> Result<Lsn, Error> {
+    pub(crate) async fn advance(&self, name: &str, to: Lsn, caller: Holder) -> Result<Lsn, Error> {
         if to == Lsn(0) {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
         }
-        let slot = self.with_retries(|| self.readable_slot(name, user)).await?;
+        let slot = self.with_retries(|| self.readable_slot(name, caller)).await?;
         if to.0 < slot.confirmed {
             let message = format!("cannot advance replication slot to {to}, minimum is {}", Lsn(slot.confirmed));
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -90,10 +90,10 @@ impl Feed {
     pub(crate) async fn changes(
         &self,
         request: &ChangesRequest,
-        user: Holder,
+        caller: Holder,
         context: Arc<dyn EvalContext>,
     ) -> Result<Vec<Row>, Error> {
-        let slot = self.with_retries(|| self.readable_slot(&request.slot, user)).await?;
+        let slot = self.with_retries(|| self.readable_slot(&request.slot, caller)).await?;
         let mut decoder = Decoder::new(self, context, &slot.plugin, &request.options, Lsn(slot.confirmed))?;
         if decoder.is_binary() && !request.is_binary {
             let message = format!("logical decoding output plugin \"{}\" produces binary output", slot.plugin);
@@ -135,7 +135,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Commits a record with nothing but messages.
+    /// Commits a record that contains only messages.
     pub(crate) async fn log_in_own_transaction(&self, messages: &[Entry]) -> Result<(), Error> {
         let attempt = || async {
             let mut transaction = self.begin()?;
@@ -147,7 +147,7 @@ impl Feed {
 
     /// The LSN that `pg_logical_emit_message` returns for a transactional message. It is a recent position of the feed,
     /// because the message's own is not known before the commit.
-    pub(crate) async fn earlier_position(&self) -> Result<Lsn, Error> {
+    pub(crate) async fn message_position(&self) -> Result<Lsn, Error> {
         Ok(self.recent_position().await?.unwrap_or(Lsn(Position::FIRST.lsn)))
     }
 }

@@ -20,9 +20,9 @@ use crate::storage::changes::Entry;
 use crate::value::Row;
 
 /// A table with the codec of its stored rows, and the ids of its columns.
-struct Layout(Arc<Table>, RowCodec, Vec<usize>);
+struct TableCodec(Arc<Table>, RowCodec, Vec<usize>);
 
-impl Layout {
+impl TableCodec {
     fn decode(&self, stored: &Bytes) -> Result<Row, Error> {
         let mut row = Vec::with_capacity(self.2.len());
         self.1.decode_columns(stored, &self.2, &mut row).map(|()| row)
@@ -40,7 +40,7 @@ pub(super) struct Decoder {
     open: Option<(Header, bool)>,
     /// The [`Catalog::stamp`] of the catalog that `layouts` and the plugin's caches belong to.
     stamp: u64,
-    layouts: HashMap<u32, Layout>,
+    layouts: HashMap<u32, TableCodec>,
     pub output: Output,
 }
 
@@ -90,30 +90,30 @@ impl Decoder {
             self.plugin.forget_catalog();
         }
         let (context, database, output) = (&*self.context, &*self.feed.database, &mut self.output);
-        let mut at = Environment { context, database, catalog, header: *header, lsn: header.first, output };
+        let mut env = Environment { context, database, catalog, header: *header, lsn: header.first, output };
         if let Some((_, Entry::Message { is_transactional: false, prefix, content })) = &entry {
             // A non-transactional message is the only entry of its record.
-            (at.lsn, at.header.xid, self.open) = (at.header.end, 0, None);
-            return self.plugin.message(&Message { is_transactional: false, prefix, content }, &mut at);
+            (env.lsn, env.header.xid, self.open) = (env.header.end, 0, None);
+            return self.plugin.message(&Message { is_transactional: false, prefix, content }, &mut env);
         }
         if !std::mem::replace(has_begun, true) {
-            self.plugin.begin(&mut at)?;
+            self.plugin.begin(&mut env)?;
         }
         let Some((lsn, entry)) = entry else {
-            at.lsn = header.end;
-            return self.plugin.commit(&mut at);
+            env.lsn = header.end;
+            return self.plugin.commit(&mut env);
         };
-        at.lsn = lsn;
+        env.lsn = lsn;
         let (id, old, new, is_insert) = match &entry {
             Entry::Insert { table, new } => (*table, None, Some(new), true),
             Entry::Update { table, old, new } => (*table, old.as_ref(), Some(new), false),
             Entry::Delete { table, old } => (*table, old.as_ref(), None, false),
             Entry::Truncate { tables, cascade, restart_identity } => {
                 let tables = tables.iter().map(|id| table_of(catalog, *id)).collect::<Result<Vec<_>, _>>()?;
-                return self.plugin.truncate(&tables, *cascade, *restart_identity, &mut at);
+                return self.plugin.truncate(&tables, *cascade, *restart_identity, &mut env);
             }
             Entry::Message { prefix, content, .. } => {
-                return self.plugin.message(&Message { is_transactional: true, prefix, content }, &mut at);
+                return self.plugin.message(&Message { is_transactional: true, prefix, content }, &mut env);
             }
             Entry::Catalog { .. } => return Ok(()),
         };
@@ -121,7 +121,7 @@ impl Decoder {
             std::collections::hash_map::Entry::Occupied(occupied) => occupied.into_mut(),
             std::collections::hash_map::Entry::Vacant(vacant) => {
                 let table = table_of(catalog, id)?;
-                vacant.insert(Layout(table.clone(), codec(table), table.columns.iter().map(|it| it.id).collect()))
+                vacant.insert(TableCodec(table.clone(), codec(table), table.columns.iter().map(|it| it.id).collect()))
             }
         };
         let old = old.map(|row| layout.decode(row)).transpose()?;
@@ -130,6 +130,6 @@ impl Decoder {
             Some(new) => RowChange::Update(old, new),
             None => RowChange::Delete(old),
         };
-        self.plugin.change(&layout.0, change, &mut at)
+        self.plugin.change(&layout.0, change, &mut env)
     }
 }

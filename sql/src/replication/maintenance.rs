@@ -16,21 +16,21 @@ use crate::storage::changes::{RecordKey, chunk_key, history_key};
 use crate::storage::{HistoricalSnapshot, Placement, ReadMode};
 
 /// When the disk is full, only slots that retain more than this are invalidated.
-const SPARED_BYTES: u64 = 16 << 20;
+const FULL_DISK_BYTES_MAX: u64 = 16 << 20;
 /// Starting and stopping the capture is DDL, so the capture continues for this many seconds after the last slot is
 /// gone.
 const CAPTURE_LINGER_SECONDS: i64 = 10;
 /// How long one attempt to stop the capture waits for open writers. Other DDL waits meanwhile.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state that one instance keeps between its rounds.
+/// The state that an instance keeps between rounds of maintenance.
 #[derive(Default)]
 pub struct Maintenance {
     /// The last epoch whose records were counted.
     epoch: u64,
     /// Change capture was already off at `epoch`, so there are no further records to count.
     has_ended: bool,
-    /// Since when no slot has needed the capture, in Unix seconds.
+    /// When change capture became unneeded, in Unix seconds.
     unused_since: Option<i64>,
 }
 
@@ -66,8 +66,8 @@ impl Maintenance {
 }
 
 impl Feed {
-    /// Moves the head to `end`, invalidates the slots that retain too much, and raises the floor. Returns whether any
-    /// slot is left that is not lost.
+    /// Moves the head to `end`, invalidates the slots that retain too much, and raises the floor. Returns whether a
+    /// valid slot remains.
     async fn move_head(&self, history: u64, end: Position, has_full_disk: bool) -> Result<bool, Error> {
         let mut transaction = self.begin()?;
         let Overview { slots, head, bytes_max, .. } = self.overview(ReadMode::Validated, &mut *transaction).await?;
@@ -82,8 +82,8 @@ impl Feed {
         let mut is_used = false;
         for slot in slots.into_iter().filter(|slot| slot.loss_in(history).is_none()) {
             let loss = match slot.retained_bytes(Some(&new)) {
-                bytes if bytes_max.is_some_and(|most| bytes > most) => Some(SlotLoss::SizeLimit),
-                bytes => (has_full_disk && bytes > SPARED_BYTES).then_some(SlotLoss::FullDisk),
+                bytes if bytes_max.is_some_and(|max| bytes > max) => Some(SlotLoss::SizeLimit),
+                bytes => (has_full_disk && bytes > FULL_DISK_BYTES_MAX).then_some(SlotLoss::FullDisk),
             };
             if loss.is_some() {
                 Slot { loss, ..slot }.write(&mut *transaction).await?;

@@ -118,17 +118,17 @@ pub(super) trait Plugin: Send + Sync {
     fn is_binary(&self) -> bool;
     /// Called when the catalog changes, to invalidate the plugin's caches.
     fn forget_catalog(&mut self) {}
-    fn begin(&mut self, at: &mut Environment<'_>) -> Result<(), Error>;
-    fn change(&mut self, table: &Arc<Table>, change: RowChange, at: &mut Environment<'_>) -> Result<(), Error>;
+    fn begin(&mut self, env: &mut Environment<'_>) -> Result<(), Error>;
+    fn change(&mut self, table: &Arc<Table>, change: RowChange, env: &mut Environment<'_>) -> Result<(), Error>;
     fn truncate(
         &mut self,
         tables: &[&Arc<Table>],
         cascade: bool,
         restart_identity: bool,
-        at: &mut Environment<'_>,
+        env: &mut Environment<'_>,
     ) -> Result<(), Error>;
-    fn message(&mut self, message: &Message<'_>, at: &mut Environment<'_>) -> Result<(), Error>;
-    fn commit(&mut self, at: &mut Environment<'_>) -> Result<(), Error>;
+    fn message(&mut self, message: &Message<'_>, env: &mut Environment<'_>) -> Result<(), Error>;
+    fn commit(&mut self, env: &mut Environment<'_>) -> Result<(), Error>;
 }
 
 fn unknown_plugin(name: &str) -> Error {

@@ -13,11 +13,11 @@ use crate::storage::changes::{Record, RecordKey};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog};
 
-/// `LEAD` is the LSN distance from a record's start to its first entry. `OVERHEAD` is the LSN space that a record takes
-/// in addition to its entries. Consumers rely on three LSNs being different: the previous transaction's commit, a
-/// transaction's first change, and its commit.
-const LEAD: u64 = 8;
-const OVERHEAD: u64 = 64;
+/// The LSN distance from a record's start to its first entry, and the LSN space that a record takes besides its
+/// entries. They keep three LSNs distinct, as consumers require: the previous transaction's commit, a transaction's
+/// first change, and its commit.
+const FIRST_ENTRY_OFFSET: u64 = 8;
+const RECORD_OVERHEAD: u64 = 64;
 /// The transaction ids below this one have special meanings in PostgreSQL.
 const FIRST_XID: u32 = 3;
 /// More bytes than any database logs in a second. When the history id changes (rows were lost or replaced without
@@ -57,7 +57,7 @@ impl Position {
 
     /// The header of the record that follows this position.
     pub(super) fn header_of(self, record: &Record) -> Header {
-        let (first, end) = (self.lsn + LEAD, self.behind(record).lsn);
+        let (first, end) = (self.lsn + FIRST_ENTRY_OFFSET, self.advanced_past(record).lsn);
         Header {
             xid: self.xid,
             time: record.time,
@@ -67,9 +67,9 @@ impl Position {
         }
     }
 
-    /// Advances this position past `record`, which must be the next record. The catalog version is not updated.
-    pub(super) fn behind(self, record: &Record) -> Position {
-        let (lsn, xid) = (self.lsn + record.size() + OVERHEAD, self.xid.checked_add(1).unwrap_or(FIRST_XID));
+    /// The position after `record`, which must be the next record. The catalog version is not updated.
+    pub(super) fn advanced_past(self, record: &Record) -> Position {
+        let (lsn, xid) = (self.lsn + record.size() + RECORD_OVERHEAD, self.xid.checked_add(1).unwrap_or(FIRST_XID));
         Position { after: record.key, lsn, xid, ..self }
     }
 }
@@ -77,11 +77,11 @@ impl Position {
 /// The row [`SystemRow::feed_head`]. A transaction locks it to create a slot, move the floor or stop the capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// The [history](crate::storage::History::history_id) that its positions belong to.
+    /// The [history](crate::storage::History::history_id) that the positions belong to.
     pub history: u64,
     /// A recent end of the feed.
     pub position: Position,
-    /// When that end was determined, in Unix seconds.
+    /// When `position` was determined, in Unix seconds.
     pub time: i64,
     /// The records before this position may have been removed.
     pub floor: Position,
@@ -162,7 +162,7 @@ impl Feed {
             let records;
             (records, is_complete) =
                 read_records(snapshot, scan_of(Placement::AllSlots, position.after.keys_after())).await?;
-            position = records.iter().fold(position, Position::behind);
+            position = records.iter().fold(position, Position::advanced_past);
         }
         if self.database.history().history_id(&catalog)? != head.history || !self.retains(head.position).await? {
             return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, "the change feed has moved on while it was read"));
@@ -170,7 +170,7 @@ impl Feed {
         Ok(Position { catalog_version: position.catalog_version.max(catalog.version()), ..position })
     }
 
-    /// A new epoch, and the end of the feed at it.
+    /// Creates an epoch. Returns the head, the end of the feed at that epoch, and the epoch's snapshot.
     pub(super) async fn end_now(&self) -> Result<(Head, Position, Arc<dyn HistoricalSnapshot>), Error> {
         let head = self.head().await?;
         let snapshot = self.snapshot().await?;

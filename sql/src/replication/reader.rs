@@ -12,7 +12,7 @@ use quorate_sql_catalog::replication::SlotLoss;
 
 use super::Feed;
 use super::position::{Header, Position, read_records, scan_of};
-use super::slots::{Slot, lost};
+use super::slots::{Slot, lost_error};
 use crate::catalog::{Catalog, ObjectDescriptor};
 use crate::error::Error;
 use crate::storage::changes::{Entry, HISTORY_PLACEMENT, Record, chunk_key, history_key, placement_of};
@@ -28,7 +28,7 @@ pub(super) enum Event {
 }
 
 /// The record whose entries are being read.
-struct Open {
+struct OpenRecord {
     record: Record,
     /// The number of chunks read so far. `record.tail` counts as one more chunk, after the others.
     chunks_read: u32,
@@ -50,7 +50,7 @@ pub(super) struct Reader {
     /// [`Reader::next`] has returned `None` for `epoch`, so its next call looks for a newer epoch.
     is_waiting: bool,
     records: VecDeque<Record>,
-    open: Option<Open>,
+    open: Option<OpenRecord>,
 }
 
 /// The catalog with these objects replaced or dropped.
@@ -93,10 +93,10 @@ impl Reader {
         reader.validate(&*snapshot).await.map(|()| reader)
     }
 
-    /// Fails if records that the last read should have returned may have been removed.
+    /// Fails if the last read may have missed records because they were removed.
     async fn validate(&self, snapshot: &dyn HistoricalSnapshot) -> Result<(), Error> {
         if self.feed.database.history().history_id(&snapshot.catalog())? != self.history {
-            return Err(lost(&self.slot, SlotLoss::OtherHistory));
+            return Err(lost_error(&self.slot, SlotLoss::OtherHistory));
         }
         if self.feed.retains(self.position).await? {
             return Ok(());
@@ -104,8 +104,8 @@ impl Reader {
         let overview = self.feed.read_overview().await?;
         let slot = overview.slots.iter().find(|slot| slot.name == self.slot);
         match slot.and_then(|slot| slot.loss_in(overview.history)) {
-            Some(loss) => Err(lost(&self.slot, loss)),
-            None => Err(super::slots::in_use(&self.slot, slot.and_then(|slot| slot.holder))),
+            Some(loss) => Err(lost_error(&self.slot, loss)),
+            None => Err(super::slots::in_use_error(&self.slot, slot.and_then(|slot| slot.holder))),
         }
     }
 
@@ -169,7 +169,7 @@ impl Reader {
                 open.unread.extend_from_slice(&open.record.tail);
             } else if open.unread.is_empty() {
                 self.position =
-                    Position { catalog_version: open.catalog_version, ..self.position.behind(&open.record) };
+                    Position { catalog_version: open.catalog_version, ..self.position.advanced_past(&open.record) };
                 self.open = None;
                 return Ok(Some(Event::Commit));
             } else {
@@ -182,7 +182,8 @@ impl Reader {
         self.is_waiting = self.records.is_empty();
         let (record, catalog_version) = (self.records.pop_front()?, self.position.catalog_version);
         let header = self.position.header_of(&record);
-        self.open = Some(Open { record, chunks_read: 0, unread: BytesMut::new(), next: header.first, catalog_version });
+        self.open =
+            Some(OpenRecord { record, chunks_read: 0, unread: BytesMut::new(), next: header.first, catalog_version });
         Some(Event::Begin(header))
     }
 }

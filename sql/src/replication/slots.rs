@@ -50,7 +50,7 @@ pub(super) enum Lifetime {
 pub(super) struct Slot {
     pub name: String,
     pub plugin: String,
-    /// The [history](crate::storage::History::history_id) that it follows.
+    /// The [history](crate::storage::History::history_id) that the slot's positions belong to.
     pub history: u64,
     /// Where the slot's next reader starts. Never after `confirmed`.
     pub restart: Position,
@@ -63,7 +63,6 @@ pub(super) struct Slot {
     pub progress: Option<ConsumerProgress>,
 }
 
-/// The arguments for creating a slot.
 pub(crate) struct NewSlot<'a> {
     pub name: &'a str,
     pub plugin: &'a str,
@@ -80,7 +79,7 @@ pub(super) struct Overview {
     pub bytes_max: Option<u64>,
 }
 
-pub(super) fn lost(name: &str, loss: SlotLoss) -> Error {
+pub(super) fn lost_error(name: &str, loss: SlotLoss) -> Error {
     Error::new(
         SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
         format!("cannot read from logical replication slot \"{name}\""),
@@ -89,12 +88,12 @@ pub(super) fn lost(name: &str, loss: SlotLoss) -> Error {
     .with_hint("Drop the slot, create a new one, and copy the tables again at its snapshot.")
 }
 
-pub(super) fn in_use(name: &str, holder: Option<Holder>) -> Error {
+pub(super) fn in_use_error(name: &str, holder: Option<Holder>) -> Error {
     let by = holder.map_or("in another session".to_owned(), |holder| format!("for PID {}", holder.process_id));
     Error::new(SqlState::OBJECT_IN_USE, format!("replication slot \"{name}\" is active {by}"))
 }
 
-fn missing(name: &str) -> Error {
+fn missing_error(name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("replication slot \"{name}\" does not exist"))
 }
 
@@ -112,8 +111,8 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 impl Slot {
     pub(super) async fn read(name: &str, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Slot, Error> {
-        check_name(name).map_err(|_| missing(name))?;
-        SystemRow::replication_slot(name).read(mode, transaction).await?.ok_or_else(|| missing(name))
+        check_name(name).map_err(|_| missing_error(name))?;
+        SystemRow::replication_slot(name).read(mode, transaction).await?.ok_or_else(|| missing_error(name))
     }
 
     pub(super) async fn write(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
@@ -193,7 +192,7 @@ impl Feed {
     }
 
     /// Creates a slot, and returns its start and a snapshot at that point. After an error or a cancellation, the caller
-    /// must call [`Feed::drop_own`].
+    /// must call [`Feed::drop_session_slots`].
     pub(crate) async fn create_slot(&self, new: &NewSlot<'_>) -> Result<(Lsn, Arc<dyn HistoricalSnapshot>), Error> {
         self.require_level()?;
         check_name(new.name)?;
@@ -271,10 +270,10 @@ impl Feed {
         let mut transaction = self.begin()?;
         let slot = Slot::read(new.name, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         if let Some(loss) = slot.loss_in(history) {
-            return Err(lost(new.name, loss));
+            return Err(lost_error(new.name, loss));
         }
         if slot.holder.is_some_and(|holder| holder != new.holder) {
-            return Err(in_use(new.name, slot.holder));
+            return Err(in_use_error(new.name, slot.holder));
         }
         let lifetime = if new.is_temporary { Lifetime::Temporary } else { Lifetime::Permanent };
         let holder = new.is_temporary.then_some(new.holder);
@@ -284,25 +283,25 @@ impl Feed {
 
     /// Returns a slot and the current history id, or fails if another session uses the slot. A permanent slot is free
     /// as soon as its holder's gateway stops responding.
-    async fn free_slot(&self, name: &str, user: Holder) -> Result<(Slot, u64), Error> {
-        self.require_level().map_err(|_| missing(name))?;
+    async fn available_slot(&self, name: &str, caller: Holder) -> Result<(Slot, u64), Error> {
+        self.require_level().map_err(|_| missing_error(name))?;
         let Overview { slots, history, .. } = self.read_overview().await?;
-        let slot = slots.into_iter().find(|slot| slot.name == name).ok_or_else(|| missing(name))?;
-        match slot.holder.filter(|holder| *holder != user) {
-            Some(_) if self.is_abandoned(&slot).await => Err(missing(name)),
+        let slot = slots.into_iter().find(|slot| slot.name == name).ok_or_else(|| missing_error(name))?;
+        match slot.holder.filter(|holder| *holder != caller) {
+            Some(_) if self.is_abandoned(&slot).await => Err(missing_error(name)),
             Some(holder) if slot.lifetime != Lifetime::Permanent || self.session_exists(holder).await == Some(true) => {
-                Err(in_use(name, slot.holder))
+                Err(in_use_error(name, slot.holder))
             }
             _ => Ok((slot, history)),
         }
     }
 
-    /// A slot that `user` may read from.
-    pub(super) async fn readable_slot(&self, name: &str, user: Holder) -> Result<Slot, Error> {
-        let (slot, history) = self.free_slot(name, user).await?;
+    /// A slot that `caller` may read from.
+    pub(super) async fn readable_slot(&self, name: &str, caller: Holder) -> Result<Slot, Error> {
+        let (slot, history) = self.available_slot(name, caller).await?;
         match slot.loss_in(history) {
-            Some(loss) => Err(lost(name, loss)),
-            None if slot.lifetime == Lifetime::Creating => Err(missing(name)),
+            Some(loss) => Err(lost_error(name, loss)),
+            None if slot.lifetime == Lifetime::Creating => Err(missing_error(name)),
             None => Ok(slot),
         }
     }
@@ -333,9 +332,9 @@ impl Feed {
     }
 
     /// Drops a slot. Errors: 42704, and 55006 unless it `waits` for the session that uses the slot.
-    pub(crate) async fn drop_slot(&self, name: &str, user: Holder, waits: bool) -> Result<(), Error> {
+    pub(crate) async fn drop_slot(&self, name: &str, caller: Holder, waits: bool) -> Result<(), Error> {
         loop {
-            match self.with_retries(|| self.free_slot(name, user)).await {
+            match self.with_retries(|| self.available_slot(name, caller)).await {
                 Ok((slot, _)) if self.with_retries(|| self.replace_slot(&slot, None)).await? => return Ok(()),
                 Err(error) if !waits || error.code != SqlState::OBJECT_IN_USE => return Err(error),
                 _ => self.timer.sleep(DROP_PAUSE).await,
@@ -344,7 +343,7 @@ impl Feed {
     }
 
     /// Drops the slots that a session has not finished creating, and with `is_ending` its temporary ones too.
-    pub(crate) async fn drop_own(&self, holder: Holder, is_ending: bool) -> Result<(), Error> {
+    pub(crate) async fn drop_session_slots(&self, holder: Holder, is_ending: bool) -> Result<(), Error> {
         let ends =
             |slot: &&Slot| slot.lifetime == Lifetime::Creating || (is_ending && slot.lifetime == Lifetime::Temporary);
         let slots = self.with_retries(|| self.read_overview()).await?.slots;

@@ -18,7 +18,7 @@ use quorate_sql_catalog::replication::ConsumerProgress;
 use super::decoder::Decoder;
 use super::position::Position;
 use super::reader::{Event, Reader};
-use super::slots::{Holder, Lifetime, Slot, in_use, lost};
+use super::slots::{Holder, Lifetime, Slot, in_use_error, lost_error};
 use super::{Feed, is_transient};
 use crate::cancel::{with_timeout, yield_now};
 use crate::context::EvalContext;
@@ -34,8 +34,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A batch ends at this size, or after this many events.
 const BATCH_BYTES: usize = 64 << 10;
 const BATCH_EVENTS: usize = 1000;
-/// The most unacknowledged transaction boundaries that are kept as possible restart positions. Dropping some is safe: a
-/// restarted reader then only reads more records again.
+/// The maximum number of unacknowledged transaction boundaries kept as possible restart positions. Dropping some is
+/// safe: a restarted reader only rereads more records.
 const BOUNDARIES_MAX: usize = 4096;
 
 /// The next messages of the output plugin, if any.
@@ -64,7 +64,7 @@ pub struct Consumer {
 }
 
 struct State {
-    /// The slot as it is to be stored.
+    /// The slot's row for the next store.
     slot: Slot,
     /// The unacknowledged boundaries that were sent, in order.
     boundaries: VecDeque<Position>,
@@ -90,7 +90,7 @@ impl Consumer {
         state.slot.confirmed = state.slot.confirmed.max(status.flushed.0.min(sent));
     }
 
-    /// Stores the acknowledgements from time to time. Returns only when the slot is lost or was taken over.
+    /// Stores the acknowledgements periodically. Returns only when the slot is lost or was taken over.
     pub async fn keep_storing(&self) -> Error {
         loop {
             self.feed.timer.sleep(STORE_INTERVAL).await;
@@ -117,10 +117,10 @@ impl Consumer {
         let mut transaction = self.feed.begin()?;
         let old = Slot::read(&new.name, ReadMode::Validated, &mut *transaction).await?;
         if old.holder != Some(self.holder) {
-            return Err(in_use(&old.name, old.holder));
+            return Err(in_use_error(&old.name, old.holder));
         }
         match old.loss {
-            Some(loss) if !releases => return Err(lost(&old.name, loss)),
+            Some(loss) if !releases => return Err(lost_error(&old.name, loss)),
             _ if old == new => {}
             loss => Slot { loss, ..new }.write(&mut *transaction).await?,
         }

@@ -79,7 +79,7 @@ fn groups<T: Ord>(cells: &[Cell<T>]) -> Vec<Group<'_, T>> {
     groups
 }
 
-/// The share of the table's rows that have a value, and differ in it from the preceding row.
+/// The fraction of the table's rows whose value is not NULL and differs from the preceding row's.
 fn run_start_fraction<T: Ord>(cells: &[Cell<T>]) -> f64 {
     let (mut pairs, mut starts, mut heaviest) = (0.0, 0.0, 0.0f64);
     for (before, cell) in cells.iter().zip(cells.iter().skip(1)).filter(|(_, cell)| cell.is_adjacent) {
@@ -126,7 +126,7 @@ fn width(value: &Value) -> usize {
     }
 }
 
-/// A histogram bound for a value: a wide string is cut to a prefix, and another wide value gives none.
+/// A histogram bound for a value. A wide string is truncated; `None` for any other wide value.
 fn bound(value: &Value) -> Option<Value> {
     let prefix = |text: &str| {
         let end = (0..=VALUE_BYTES_MAX).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! When a gateway samples which table in the background. The caller supplies the time.
+//! Schedules a gateway's background sampling of tables. The caller supplies the time.
 //!
 //! A table is sampled again when it is in use, the database has been written, and its interval has passed. Larger
 //! tables have longer intervals, because they take longer to double in size. Each sample that finds no change also
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use crate::table_statistics::{Purpose, Stored};
 
 /// A table stays in use for this long after a statement was planned with it, or a bulk write.
-const IN_USE: Duration = Duration::from_secs(60);
+const IN_USE_PERIOD: Duration = Duration::from_secs(60);
 /// The interval is the minimum plus one second for each `ROWS_PER_SECOND` rows.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const ROWS_PER_SECOND: f64 = 50_000.0;
 /// Each sample that finds no material change doubles the interval, up to this many times.
 const DOUBLINGS_MAX: u32 = 5;
-/// Sampling time is multiplied by these factors when it is charged to the budget. Samples that change plans thus get 10
-/// % of one thread's time, and all others 2 %.
+/// Sampling time is multiplied by these factors when it is charged to the budget. Samples that change plans thus get
+/// 10% of one thread's time, and all others 2%.
 const USEFUL_COST: u32 = 10;
 const ROUTINE_COST: u32 = 50;
 /// Unused budget accumulates for this long.
@@ -36,7 +36,7 @@ pub enum SampleKind {
 /// Limits the share of time spent on sampling: a token bucket for each [`SampleKind`].
 #[derive(Debug, Default)]
 pub struct Budget {
-    /// The moments at which the buckets are full again.
+    /// When each bucket is full again.
     full_at: [Option<Instant>; 2],
 }
 
@@ -75,7 +75,7 @@ struct TableState {
 
 impl TableState {
     fn is_in_use(&self, now: Instant) -> bool {
-        self.planned_at.is_some_and(|planned_at| now < planned_at + IN_USE)
+        self.planned_at.is_some_and(|planned_at| now < planned_at + IN_USE_PERIOD)
     }
 
     fn is_wanted(&self, now: Instant) -> bool {
@@ -97,7 +97,7 @@ impl Schedule {
         }
     }
 
-    /// Forgets the storage ids that do not exist.
+    /// Forgets the tables that no longer exist.
     pub fn retain(&mut self, exists: impl Fn(u32) -> bool) {
         self.tables.retain(|storage_id, _| exists(*storage_id));
     }

@@ -39,11 +39,10 @@ const BLOCK_ROWS: usize = 8;
 pub(super) struct Block {
     partition: usize,
     pub(super) rows: Vec<StoredRow>,
-    /// The number of table rows that each of them stands for.
+    /// The number of table rows that each row of the block represents.
     pub(super) weight: f64,
 }
 
-/// The result of a walk.
 #[derive(Default)]
 pub(super) struct Sample {
     /// The estimated number of rows, and the bytes of all their keys and of all their values.
@@ -60,7 +59,7 @@ pub(super) struct Sample {
 struct OpenRange {
     probe: Probe,
     weight: f64,
-    /// Its first and its last key, where known. The probe reads at an end that is not known.
+    /// The range's first and last key, if known. The probe reads from an end whose key is unknown.
     first: Option<Bytes>,
     last: Option<Bytes>,
 }
@@ -176,11 +175,11 @@ impl Walk {
             // The last row stays in the range, unless it is the only row read: the range must always shrink.
             let stays = rows.len() > 1;
             rows.truncate(rows.len() - usize::from(stays));
-            let cut = if stays == range.probe.reverse { successor(&reached) } else { reached.clone() };
+            let boundary = if stays == range.probe.reverse { key_after(&reached) } else { reached.clone() };
             if range.probe.reverse {
-                (range.probe.range.end, range.last) = (cut, Some(reached));
+                (range.probe.range.end, range.last) = (boundary, Some(reached));
             } else {
-                (range.probe.range.start, range.first) = (cut, Some(reached));
+                (range.probe.range.start, range.first) = (boundary, Some(reached));
             }
         }
         if range.probe.reverse {
@@ -200,7 +199,7 @@ impl Walk {
 }
 
 impl OpenRange {
-    /// Appends its two halves, or the range itself while one of its ends is unknown.
+    /// Appends the range's two halves to `out`, or the whole range while its first or last key is unknown.
     fn split_into(mut self, out: &mut Vec<OpenRange>) {
         let middle = self.first.as_ref().zip(self.last.as_ref()).and_then(|(first, last)| between(first, last));
         let Some(middle) = middle.filter(|middle| self.probe.range.start < *middle && *middle < self.probe.range.end)
@@ -218,7 +217,7 @@ impl OpenRange {
 }
 
 /// The smallest key above `key`.
-fn successor(key: &[u8]) -> Bytes {
+fn key_after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
@@ -230,7 +229,7 @@ fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
     Some([&last[..common], &[middle]].concat().into())
 }
 
-/// Reduces `ranges` to `limit`. Of each group of neighbours one is chosen by weight, and gets the group's weight.
+/// Keeps `limit` ranges. One range of each group of neighbours is chosen by weight, and gets the group's weight.
 fn downsample(ranges: Vec<OpenRange>, limit: usize, rng: &mut StdRng) -> Vec<OpenRange> {
     let count = ranges.len();
     if count <= limit {

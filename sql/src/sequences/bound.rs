@@ -19,7 +19,7 @@ const HEADROOM_RANGES: i64 = 4;
 /// The headroom is at most `1 / SHARE` of the sequence's remaining values, so that a recovery leaves most of them.
 const SHARE: i128 = 16;
 
-/// A position of a counter.
+/// A sequence's value within one of its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bound {
     pub(crate) epoch: u64,
@@ -50,8 +50,8 @@ impl Bound {
     pub(super) fn request(self, steps: SequenceParams) -> BoundRequest {
         let end = if steps.increment > 0 { steps.max } else { steps.min };
         let share = (i128::from(end) - i128::from(self.value)) / i128::from(steps.increment) / SHARE;
-        let most = HEADROOM.max(steps.cache.saturating_mul(HEADROOM_RANGES));
-        let headroom = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, most);
+        let headroom_max = HEADROOM.max(steps.cache.saturating_mul(HEADROOM_RANGES));
+        let headroom = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, headroom_max);
         // The sum is within the sequence's range, though the product may not be.
         let ahead = |count: i64| Bound { value: self.value.wrapping_add(count.wrapping_mul(steps.increment)), ..self };
         let [needed, threshold, target] = [0, headroom / 2, headroom].map(|count| ahead(count).encode(steps));

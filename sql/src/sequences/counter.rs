@@ -21,7 +21,7 @@ use crate::storage::{
 const GROWTH_WINDOW: Duration = Duration::from_millis(500);
 pub(super) const RANGE_MAX: i64 = 1 << 14;
 /// The minimum size of a range at durability 0, where each range costs an epoch.
-const RELAXED_RANGE_MIN: i64 = 1 << 12;
+const UNSYNCED_RANGE_MIN: i64 = 1 << 12;
 /// A gateway reserves at most `1 / SHARE` of the remaining values, so that other gateways do not run out while it has
 /// plenty.
 const SHARE: i128 = 256;
@@ -38,8 +38,7 @@ struct Counter {
 }
 
 impl Counter {
-    /// Reads the counter. If the gateway's `own` range is the last that was reserved, its unused values count as not
-    /// reserved.
+    /// Reads the counter. If the gateway's `own` range was the last one reserved, its unused values count as free.
     async fn read(
         sequence: &Sequence,
         own: Option<SequenceRange>,
@@ -108,8 +107,8 @@ async fn read(
     .await
 }
 
-/// Reserves the next range in place of `old`, which must no longer be drawn from. For an ordered sequence, the gateway
-/// that serves it passes the number of values that are `requested` from it.
+/// Reserves the next range in place of `old`, which must no longer be drawn from. The server of an ordered sequence
+/// passes the number of values that its client has `requested`.
 pub(super) async fn reserve_range(
     database: &dyn Database,
     sequence: &Sequence,
@@ -117,12 +116,14 @@ pub(super) async fn reserve_range(
     requested: Option<i64>,
 ) -> Result<SequenceRange, Error> {
     let steps @ SequenceParams { increment, min, max, cycle, cache } = sequence.params;
-    let (beginning, end, word) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
-    let is_fast =
+    let (beginning, end, limit) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
+    let quickly_used =
         old.filter(|old| (old.used == old.size || requested.is_some()) && old.reserved_at.elapsed() < GROWTH_WINDOW);
-    let least = if database.durability() == Durability::Synced { cache } else { cache.max(RELAXED_RANGE_MIN) };
-    let wanted =
-        is_fast.map_or(1, |old| old.size.saturating_mul(2).min(RANGE_MAX)).max(least).max(requested.unwrap_or(1));
+    let size_min = if database.durability() == Durability::Synced { cache } else { cache.max(UNSYNCED_RANGE_MIN) };
+    let wanted = quickly_used
+        .map_or(1, |old| old.size.saturating_mul(2).min(RANGE_MAX))
+        .max(size_min)
+        .max(requested.unwrap_or(1));
     let range = with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter = Counter::read(sequence, old, ReadMode::EXCLUSIVE, &mut *transaction).await?;
@@ -137,7 +138,7 @@ pub(super) async fn reserve_range(
             }
             None => {
                 transaction.validate().await?;
-                let message = format!("nextval: reached {word} value of sequence \"{}\" ({end})", sequence.name);
+                let message = format!("nextval: reached {limit} value of sequence \"{}\" ({end})", sequence.name);
                 return Err(Error::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message));
             }
         };
@@ -198,7 +199,7 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
     Ok(epoch)
 }
 
-/// Reads a counter, and has its bound raised in the background where it is absent or too low.
+/// Reads a counter, and raises its bound in the background in each replica set where the bound is missing or too low.
 ///
 /// # Errors
 /// Fails if the transaction that reads the counter fails.

@@ -1,4 +1,4 @@
-//! Ordered sequences: a value that is drawn after another was returned is greater, at whichever gateway.
+//! Ordered sequences: `nextval` returns values in real-time order across all gateways.
 //!
 //! One gateway, the *server*, holds the counter's range and allocates batches from it. Any gateway can become the
 //! server by reserving a range, which raises the counter's *serial*, the version number of its stored row. Requests go
@@ -6,7 +6,7 @@
 //! requesting gateway, the *client*. The check costs no further round trip:
 //!
 //! ```text
-//! client:  ┬ request a batch ──────────────────┬ the batch's serial is lower? → request again, above the stored one
+//! client:  ┬ request a batch ──────────────────┬ the batch's serial is lower? → retry with `serial_min`
 //!          └ read the counter's stored serial ─┘
 //! ```
 //!
@@ -125,7 +125,6 @@ impl Batch {
     }
 }
 
-/// Whether a sequence is ordered.
 pub(super) fn applies_to(database: &dyn Database, sequence: &Sequence) -> bool {
     sequence.params.cache == 1 && !sequence.is_temporary() && database.has_ordered_sequences()
 }

@@ -13,11 +13,11 @@ impl SequenceState {
     /// `nextval`. Errors: 2200H.
     pub(super) fn next_temporary(&mut self, sequence: &Sequence) -> Result<i64, Error> {
         let SequenceParams { increment, min, max, cycle, .. } = sequence.params;
-        let (beginning, end, word) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
+        let (beginning, end, limit) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
         let (last, called) = self.temporary_position(sequence);
         let next = last.checked_add(if called { increment } else { 0 }).filter(|next| (min..=max).contains(next));
         let next = next.or(cycle.then_some(beginning)).ok_or_else(|| {
-            let message = format!("nextval: reached {word} value of sequence \"{}\" ({end})", sequence.name);
+            let message = format!("nextval: reached {limit} value of sequence \"{}\" ({end})", sequence.name);
             Error::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message)
         })?;
         self.temporary.insert(sequence.counter, (next, true));

@@ -35,11 +35,11 @@ pub(super) struct Cursor {
     savepoints: u64,
     /// WITH HOLD.
     hold: bool,
-    /// The transaction in which it was declared has been committed.
+    /// The declaring transaction has committed.
     is_persisted: bool,
-    /// An error has ended its query.
+    /// The cursor's query has failed.
     failed: bool,
-    /// Its query has a locking clause.
+    /// The cursor's query has a locking clause, such as FOR UPDATE.
     locks: bool,
     /// Keeps routines from opening a cursor with the same name, and holds the position that WHERE CURRENT OF reads.
     shared: Arc<DeclaredCursor>,
@@ -140,7 +140,6 @@ impl Session {
         Ok(Execution::Done(CommandTag::counted("MOVE", passed)))
     }
 
-    /// The next rows of a cursor.
     pub(super) async fn cursor_rows(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         loop {
             let rows = self.rows_with_keys(name, max_rows).await?;

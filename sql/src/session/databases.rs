@@ -1,6 +1,6 @@
 //! CREATE, DROP and ALTER DATABASE with PostgreSQL's privileges and errors, and a database's rules for new sessions.
 //!
-//! Databases belong to the grid's management, so these statements are part of no transaction. The owner and the
+//! The management instances store the list of databases, so these statements are not transactional. The owner and the
 //! privileges of a database are in its own catalog: a statement that changes them for another database runs in that
 //! database.
 
@@ -33,8 +33,8 @@ use crate::settings::{Isolation, Settings};
 use crate::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
 
 /// Other sessions get five seconds to leave a database, as in PostgreSQL: their clients may have just disconnected.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-const LEAVE_POLL: Duration = Duration::from_millis(100);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const DISCONNECT_POLL: Duration = Duration::from_millis(100);
 
 fn find(databases: &dyn Databases, name: &str) -> Option<DatabaseInfo> {
     databases.list().into_iter().find(|database| database.name == name)
@@ -272,7 +272,7 @@ impl Session {
         let owner = rights.as_owner(create.owner.as_ref().unwrap_or(&RoleName::Current))?;
         let source = create.template.as_deref().unwrap_or("template1");
         let template = find(databases, source).ok_or_else(|| undefined_database("template database", source))?;
-        // An operator's own template1 stands in for the built-in one, which every role may copy.
+        // A user-created template1 replaces the built-in one, which every role may copy.
         let is_public = template.is_template || source == "template1";
         if !is_public && !owns(databases, &template, rights).await? {
             return Err(permission_denied(format!("permission denied to copy database \"{source}\"")));
@@ -368,14 +368,14 @@ impl Session {
         databases.change(database, DatabaseChange::Rename(to.to_owned()), &self.identity.user).await
     }
 
-    /// Waits for the database's other sessions to end. Fails with 55006 if, after [`LEAVE_TIMEOUT`], one remains or an
+    /// Waits for the other sessions to end. Fails with 55006 if, after [`DISCONNECT_TIMEOUT`], one remains or an
     /// instance is unreachable.
     async fn await_no_sessions(&mut self, databases: &dyn Databases, kind: &str, name: &str) -> Result<(), Error> {
         let are_none = |found: &DatabaseSessions| Ok(found.sessions.is_empty() && found.unreachable.is_none());
         self.await_sessions(databases, kind, name, are_none).await
     }
 
-    /// Fails with 55006 unless the database's other sessions are `acceptable` within [`LEAVE_TIMEOUT`].
+    /// Fails with 55006 unless the database's other sessions are `acceptable` within [`DISCONNECT_TIMEOUT`].
     async fn await_sessions(
         &mut self,
         databases: &dyn Databases,
@@ -395,11 +395,11 @@ impl Session {
                 (None, 1) => "There is 1 other session using the database.".to_owned(),
                 (None, count) => format!("There are {count} other sessions using the database."),
             };
-            if began.elapsed() >= LEAVE_TIMEOUT {
+            if began.elapsed() >= DISCONNECT_TIMEOUT {
                 let message = format!("{kind} \"{name}\" is being accessed by other users");
                 return Err(Error::new(SqlState::OBJECT_IN_USE, message).with_detail(detail));
             }
-            let pause = pin!(timer.sleep(LEAVE_POLL));
+            let pause = pin!(timer.sleep(DISCONNECT_POLL));
             interruptible(&self.cancel, deadline.as_mut(), None, pause).await.map_err(interrupt_error)?;
         }
     }
@@ -412,7 +412,7 @@ async fn other_sessions(databases: &dyn Databases, name: &str, own: i32) -> Data
     found
 }
 
-/// The rules of `pg_terminate_backend`.
+/// Fails with 42501 unless `pg_terminate_backend` would be allowed on a session of `user`.
 fn require_may_terminate(rights: &Rights, user: &str) -> Result<(), Error> {
     if rights.is_superuser {
         Ok(())

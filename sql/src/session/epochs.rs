@@ -1,4 +1,4 @@
-//! A session's use of epochs: it creates them, and resolves AS OF SYSTEM TIME to one for statements and blocks.
+//! Creates epochs, and resolves the AS OF SYSTEM TIME clause of a statement or block to an epoch.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -11,14 +11,6 @@ use crate::parse::{Explain, Parsed, Statement};
 use crate::print::explain::columns;
 use crate::types::Type;
 
-/// The statement, if it is EXPLAIN EXECUTE.
-pub(super) fn as_explain_execute(statement: &Statement) -> Option<&Explain> {
-    match statement {
-        Statement::Explain(explain) if matches!(*explain.statement, Statement::Execute { .. }) => Some(explain),
-        _ => None,
-    }
-}
-
 /// Describes EXPLAIN EXECUTE, whose columns do not depend on the prepared statement.
 pub(super) fn prepare(explain: &Explain, parsed: &Parsed, types: &[Option<Type>]) -> Prepared {
     let compiled = Some(Arc::new(CompiledStatement::new(parsed.clone(), types)));

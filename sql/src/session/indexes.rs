@@ -24,11 +24,11 @@ use crate::exec::maintenance::verify;
 use crate::exec::{Build, IndexReport, StatementContext};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
 
-/// The most rows that a build locks at once. A transaction that writes one of them waits until the build has committed
-/// that many index entries.
+/// The maximum number of rows that a build locks at once. A writer of one of them waits until the batch's index entries
+/// are committed.
 const BATCH_ROWS_MAX: usize = 512;
 const BATCH_ROWS_MIN: usize = 32;
-/// A step that takes longer is followed by one with fewer rows.
+/// If indexing a batch takes longer than this, the next batch is smaller.
 const STEP_DURATION: Duration = Duration::from_millis(100);
 /// The number of pages that a build reads from one snapshot. It is a compromise: taking a snapshot delays writers
 /// briefly, and holding it retains old row versions.
@@ -120,7 +120,7 @@ impl Session {
         self.end_build(&build, backfilled.map(drop), deadline).await
     }
 
-    /// Commits the end of a build. Its wait for open writers can be interrupted, and the commit cannot.
+    /// Commits the end of a build. The wait for open writers is interruptible, but the commit is not.
     async fn commit_end(
         &mut self,
         build: &Build,
@@ -150,7 +150,7 @@ impl Session {
         backfilled: Result<(), Error>,
         mut deadline: Option<&mut Deadline>,
     ) -> Result<(), Error> {
-        // A request that has cancelled the backfill must not cancel its rollback.
+        // The cancel request that stopped the backfill must not cancel its rollback too.
         self.cancel.clear();
         let has_table_locks = self.database.feature_level() >= Feature::TableLocks.level();
         let lock_timeout = match backfilled {

@@ -70,7 +70,7 @@ impl Session {
         }
     }
 
-    /// Returns the values of ordered sequences that statements have reserved and not used.
+    /// Gives back the unused values that statements have reserved from ordered sequences.
     pub(super) async fn return_sequence_values(&mut self) {
         if self.state.sequences.has_batches() {
             Box::pin(self.state.sequences.return_unused(&*self.database)).await;
@@ -79,17 +79,17 @@ impl Session {
 
     /// Opens the transaction for a change that the session defers until the commit, such as NOTIFY. An automatic retry
     /// would lose that change, so the transaction is no longer retried as a whole.
-    pub(super) fn enlist(&mut self) -> Result<(), Error> {
+    pub(super) fn open_for_session_change(&mut self) -> Result<(), Error> {
         self.open()?;
         if let Some(open) = &mut self.open {
-            open.is_enlisted = true;
+            open.has_session_changes = true;
         }
         Ok(())
     }
 
     pub(super) fn unlisten(&mut self, channel: Option<&str>) -> Result<(), Error> {
         if self.state.coordination.is_used() {
-            self.enlist()?;
+            self.open_for_session_change()?;
             self.state.coordination.unlisten(channel);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! VACUUM, and the wait of VACUUM and ANALYZE for tables that LOCK TABLE holds.
+//! VACUUM. Like ANALYZE, it waits for tables that are locked by LOCK TABLE.
 
 use super::Session;
 use super::statement::interrupt_error;

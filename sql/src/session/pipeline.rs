@@ -59,7 +59,7 @@ impl Prepared {
     }
 }
 
-/// Locks the row of the running statement, and those of the first following statements that qualify.
+/// Locks the rows of the running statement and of the `following` ones, up to the first that does not qualify.
 pub(super) async fn lock_ahead(
     run: &Run,
     following: &[PipelinedStatement],

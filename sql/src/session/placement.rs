@@ -31,16 +31,16 @@ const SPACE_FACTOR: i64 = 2;
 struct Policy {
     may_duplicate: bool,
     period: Duration,
-    /// In transactions per second.
+    /// The transactions per second at which a period counts as busy.
     rate: f64,
 }
 
-/// The progress of one instance with the automatic moves of one database.
+/// An instance's state for deciding on the automatic table moves of one database.
 #[derive(Default)]
 pub struct PlacementReviews {
-    /// The database's commits at the last review.
+    /// The database's commit count at the last review.
     commits: Option<u64>,
-    /// The start of the period, and the commits until then.
+    /// The start of the current period, and the commit count at that time.
     period: Option<(Instant, u64)>,
     /// The changes that were proposed after the previous period.
     proposed: Vec<String>,
@@ -54,7 +54,7 @@ impl PlacementReviews {
         (self.period, self.proposed) = (None, Vec::new());
     }
 
-    /// Whether a busy period has ended at `now`. A period that is over is followed by the next.
+    /// Whether a busy period has ended at `now`. If any period has ended, starts the next one.
     fn ends_busy_period(&mut self, now: Instant, commits: u64, policy: &Policy) -> bool {
         let (began, before) = *self.period.get_or_insert((now, commits));
         if now - began < policy.period {
@@ -90,8 +90,7 @@ fn may_move(table: &Table, estimates: &TableStatistics, free_disk: u64) -> bool 
 }
 
 impl Session {
-    /// The changes of placement that the sampled transactions suggest, for the database's replica sets or for this
-    /// number of them.
+    /// The placement changes that the sampled transactions suggest for `sets` replica sets, or for the current ones.
     ///
     /// # Errors
     /// The errors of the transactions that it runs.

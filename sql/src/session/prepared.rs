@@ -36,7 +36,7 @@ pub(super) struct CompiledStatement {
     pub(super) explicit_types: Vec<Option<Type>>,
     /// The result columns that were described to the client of a prepared statement.
     described_columns: Option<Arc<[Column]>>,
-    /// A cursor's query: its rows are followed by the keys of the rows that it locks.
+    /// Set for a cursor's query. Each result row then ends with the keys of the stored rows that the query locks.
     pub(super) with_row_keys: bool,
     /// The session's settings at PREPARE, which determine how the statement's literals are parsed.
     literal_format: Option<FormatSettings>,
@@ -58,7 +58,7 @@ impl CompiledStatement {
         }
     }
 
-    /// A statement within this one, with the same parameters.
+    /// A nested statement, such as the query of DECLARE, with the same parameter types.
     pub(super) fn for_inner(&self, statement: Arc<Statement>) -> CompiledStatement {
         CompiledStatement::new(Parsed::inner(statement, self.parsed.positions.clone()), &self.explicit_types)
     }
@@ -75,9 +75,9 @@ impl CompiledStatement {
     }
 
     /// The settings at PREPARE, if they read dates and times differently from the `present` ones.
-    fn former_format(&self, present: &FormatSettings) -> Option<&FormatSettings> {
-        self.literal_format.as_ref().filter(|then| {
-            (&then.time_zone, then.date_order, then.interval_style)
+    fn format_if_changed(&self, present: &FormatSettings) -> Option<&FormatSettings> {
+        self.literal_format.as_ref().filter(|earlier| {
+            (&earlier.time_zone, earlier.date_order, earlier.interval_style)
                 != (&present.time_zone, present.date_order, present.interval_style)
         })
     }
@@ -123,7 +123,7 @@ impl CompiledStatement {
         context: &dyn EvalContext,
         snapshots: &[Arc<dyn HistoricalSnapshot>],
     ) -> Result<Arc<Plan>, Error> {
-        let literal_format = self.former_format(context.format());
+        let literal_format = self.format_if_changed(context.format());
         // A session whose role was dropped has no search path, and must still be able to prepare RESET ROLE.
         if let Some(plan) = context.search_path().ok().and_then(|path| self.valid_plan(catalog, &path))
             && plan.has_current_statistics(context)
@@ -156,12 +156,12 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// The types of its parameters.
+    /// The types of the statement's parameters.
     pub fn parameter_types(&self) -> &[Type] {
         &self.parameters
     }
 
-    /// The columns of its result; `None` if it returns no rows.
+    /// The result columns; `None` if the statement returns no rows.
     pub fn columns(&self) -> Option<&[Column]> {
         self.columns.as_deref()
     }
@@ -178,15 +178,14 @@ impl Prepared {
 
     /// Whether the statement's literals would be parsed the same under these settings.
     pub(super) fn has_format(&self, format: &FormatSettings) -> bool {
-        self.compiled.as_ref().is_none_or(|compiled| compiled.former_format(format).is_none())
+        self.compiled.as_ref().is_none_or(|compiled| compiled.format_if_changed(format).is_none())
     }
 
-    /// Whether these columns match the described ones.
     pub(super) fn matches_columns(&self, columns: &[Column]) -> bool {
         same_wire_columns(self.columns.as_deref().unwrap_or_default(), columns)
     }
 
-    /// Whether there is nothing to run.
+    /// Whether the query text contained no statement.
     pub fn is_empty(&self) -> bool {
         self.compiled.is_none()
     }
@@ -211,15 +210,14 @@ fn same_wire_columns(described: &[Column], columns: &[Column]) -> bool {
     std::ptr::eq(columns, described) || (columns.len() == described.len() && columns.iter().zip(described).all(alike))
 }
 
-/// The statements of one text.
 type CompiledScript = Arc<[Arc<CompiledStatement>]>;
 /// The parameter types that the client declared.
 type ParameterTypes = Vec<Option<Type>>;
 
 /// An LRU cache of parsed statements, by query text.
 ///
-/// A text is cached only when it is seen a second time. Otherwise texts with inline data would fill the cache, and a
-/// session that holds much memory is the first to be refused more.
+/// A text is cached only when it is seen a second time. Otherwise texts with inline data would fill the cache, and the
+/// sessions that use the most memory are the first to get out-of-memory errors.
 #[derive(Default)]
 pub(super) struct Cache {
     scripts: HashMap<Arc<str>, Entry<CompiledScript>>,
@@ -230,7 +228,7 @@ pub(super) struct Cache {
 }
 
 struct Entry<T> {
-    used: u64,
+    last_used: u64,
     value: T,
 }
 
@@ -243,7 +241,7 @@ impl Cache {
         self.clear_if_low_on_memory();
         self.clock += 1;
         if let Some(entry) = self.scripts.get_mut(sql) {
-            entry.used = self.clock;
+            entry.last_used = self.clock;
             return Ok(entry.value.clone());
         }
         let statements: Arc<[Arc<CompiledStatement>]> = parse_in(sql, Some(database))?
@@ -261,7 +259,7 @@ impl Cache {
         self.clear_if_low_on_memory();
         self.clock += 1;
         let entry = self.prepared.get_mut(sql).filter(|entry| entry.value.0 == types)?;
-        entry.used = self.clock;
+        entry.last_used = self.clock;
         Some(entry.value.1.clone())
     }
 
@@ -296,13 +294,13 @@ impl Cache {
 fn insert_with_eviction<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, value: T) {
     if entries.len() >= TEXTS_MAX {
         // Half of the entries are evicted at once, so that the search for the oldest is rare.
-        let mut ages: Vec<u64> = entries.values().map(|entry| entry.used).collect();
+        let mut ages: Vec<u64> = entries.values().map(|entry| entry.last_used).collect();
         let middle = ages.len() / 2;
         let (_, median, _) = ages.select_nth_unstable(middle);
         let median = *median;
-        entries.retain(|_, entry| entry.used > median);
+        entries.retain(|_, entry| entry.last_used > median);
     }
-    entries.insert(Arc::from(sql), Entry { used: clock, value });
+    entries.insert(Arc::from(sql), Entry { last_used: clock, value });
 }
 
 /// The only statement of a text, `None` if there is none.

@@ -8,7 +8,7 @@
 //! | Deferred checks | A READ COMMITTED block | 40001 | [`check_deferred`] |
 //!
 //! An unknown outcome (40003) is never retried, because the commit may have succeeded. Neither is an error that a
-//! routine has raised, or a statement of which a routine has committed a part.
+//! routine has raised, or a statement in which a routine has committed.
 //!
 //! A statement that may be retried within its transaction runs under an internal savepoint, and its rows are held back.
 //! After a conflict, its writes are rolled back, and it runs again with a new read view. It keeps its locks, so each
@@ -31,11 +31,11 @@ use crate::value::Value;
 
 /// The attempts after which a conflict is reported to the client.
 const ATTEMPTS_MAX: u32 = 20;
-/// The first retry is immediate. The pauses before later ones double from the first of these up to the second.
+/// The first retry is immediate. Later pauses double from `PAUSE_MIN` up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Counts the retries of one unit after conflicts.
+/// Counts the retries of a transaction, a statement or its deferred checks.
 #[derive(Default)]
 pub(super) struct Retries(u32);
 

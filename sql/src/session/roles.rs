@@ -1,4 +1,4 @@
-//! A session's role: what it may connect to and run, and the statements that change the grid's roles.
+//! A session's role and privileges, and the statements that change the grid's roles.
 //!
 //! Roles are stored by the management instances, not in a database. A block stores its changes of roles just before it
 //! commits.

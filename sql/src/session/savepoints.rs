@@ -4,7 +4,7 @@
 //! savepoint, an error does not end the storage transaction, which keeps its locks and waits for ROLLBACK TO.
 //!
 //! Errors of the transaction itself do end it: a serialization conflict, or a replica set without a leader. ROLLBACK TO
-//! still succeeds then, as clients expect. But whatever needs the transaction, including the commit, fails with the
+//! still succeeds then, as clients expect. But any use of the transaction, including the commit, fails with the
 //! same error again.
 
 use futures::future::BoxFuture;
@@ -26,7 +26,7 @@ pub(super) struct Savepoint {
     /// Identifies the savepoint to the storage transaction. Numbers increase within a session.
     pub(super) number: u64,
     settings: Mark,
-    /// Whether the transaction was read-only. READ ONLY that is set later ends with the savepoint, also at RELEASE.
+    /// Whether the transaction was read-only. Both ROLLBACK TO and RELEASE undo a later READ ONLY.
     pub(super) read_only: bool,
     deferred: DeferredMark,
     coordination: coordination::Mark,
@@ -127,23 +127,23 @@ impl Session {
     /// RELEASE.
     pub(super) fn release(&mut self, name: &str) -> Result<CommandTag, Error> {
         self.refuse_outside_block("RELEASE SAVEPOINT")?;
-        let at = self.find_savepoint(name)?;
+        let index = self.find_savepoint(name)?;
         if let Some(open) = &mut self.open {
-            open.transaction.release(self.savepoints[at].number);
+            open.transaction.release(self.savepoints[index].number);
         }
-        let read_only = self.savepoints[at].read_only;
+        let read_only = self.savepoints[index].read_only;
         if read_only != self.settings.read_only() {
             self.settings.set_modes(TransactionModes { read_only: Some(read_only), ..TransactionModes::default() });
         }
-        self.savepoints.truncate(at);
+        self.savepoints.truncate(index);
         Ok(CommandTag::plain("RELEASE"))
     }
 
     /// ROLLBACK TO.
     pub(super) async fn roll_back_to(&mut self, name: &str) -> Result<CommandTag, Error> {
         self.refuse_outside_block("ROLLBACK TO SAVEPOINT")?;
-        let at = self.find_savepoint(name)?;
-        let number = self.savepoints[at].number;
+        let index = self.find_savepoint(name)?;
+        let number = self.savepoints[index].number;
         if let Some(open) = &mut self.open {
             open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;
             if !self.settings.snapshot().strict_locks() {
@@ -154,10 +154,10 @@ impl Session {
             // Statements that are prepared next must be described by the catalog after the rollback.
             open.catalog = Some(open.transaction.catalog().read().await?);
         }
-        self.savepoints.truncate(at + 1);
-        self.settings.restore(&self.savepoints[at].settings);
-        self.state.deferred().restore(&self.savepoints[at].deferred);
-        self.state.coordination.restore(self.savepoints[at].coordination);
+        self.savepoints.truncate(index + 1);
+        self.settings.restore(&self.savepoints[index].settings);
+        self.state.deferred().restore(&self.savepoints[index].deferred);
+        self.state.coordination.restore(self.savepoints[index].coordination);
         self.block = Block::Open;
         self.portal_cutoff = Some(self.portal_cutoff.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);

@@ -25,9 +25,8 @@ use crate::exec::statement::{
     validate_error,
 };
 use crate::exec::{Run, StatementContext};
-use crate::parse::Statement;
-use crate::parse::TableLock;
 use crate::parse::ddl::Change;
+use crate::parse::{Explain, Statement, TableLock};
 use crate::plan::Plan;
 use crate::response::{CommandTag, Notice};
 use crate::settings::{Mark, SettingsSnapshot};
@@ -227,7 +226,7 @@ impl Session {
             let Some(inner) = prepared.compiled.clone() else { return Ok(Execution::Empty) };
             return Box::pin(self.run_planned(&inner, values, commit_mode)).await;
         }
-        if let Some(explain) = super::explain::as_explain_execute(&statement) {
+        if let Some(explain) = as_explain_execute(&statement) {
             return Box::pin(self.explain_execute(explain, compiled, commit_mode)).await;
         }
         if let Statement::Declare(declare) = &*statement {
@@ -313,7 +312,7 @@ impl Session {
         }
         let commits = commit_mode == CommitMode::Commit && self.block == Block::None;
         let single_statement =
-            commits && self.open.as_ref().is_none_or(|open| open.statement_count == 0 && !open.is_enlisted);
+            commits && self.open.as_ref().is_none_or(|open| open.statement_count == 0 && !open.has_session_changes);
         self.state.routines.next_savepoint();
         let checkpoint = self.state.routines.checkpoint();
         let mut session_context =
@@ -374,7 +373,8 @@ impl Session {
         let Some(mut open) = self.open.take() else {
             return Err((Error::internal("a statement ran without a transaction"), None));
         };
-        let retry = (open.statement_count == 0 && !open.is_enlisted).then(|| (open.transaction.age(), open.began));
+        let retry =
+            (open.statement_count == 0 && !open.has_session_changes).then(|| (open.transaction.age(), open.began));
         let mut transaction_deadline = open.deadline.take();
         let result = {
             // Boxed, or every enclosing future would contain it and be copied with it.
@@ -566,6 +566,14 @@ pub(super) async fn plan(
                 commits: commits && (single_statement || isolation == Isolation::Serializable),
             }));
         }
+    }
+}
+
+/// The statement, if it is EXPLAIN EXECUTE.
+pub(super) fn as_explain_execute(statement: &Statement) -> Option<&Explain> {
+    match statement {
+        Statement::Explain(explain) if matches!(*explain.statement, Statement::Execute { .. }) => Some(explain),
+        _ => None,
     }
 }
 

@@ -29,7 +29,7 @@ use crate::response::{Column, CommandTag};
 use crate::storage::{Declarations, DetachedReadView};
 use crate::value::Row;
 
-/// A statement that was started.
+/// The result of starting a statement.
 pub enum Execution {
     /// The statement returns rows.
     Rows(RowStream),
@@ -39,7 +39,7 @@ pub enum Execution {
     CopyIn(CopyIn),
     /// COPY TO STDOUT returns data.
     CopyOut(CopyOut),
-    /// There was nothing to run.
+    /// The query text contained no statement.
     Empty,
 }
 
@@ -47,11 +47,11 @@ pub enum Execution {
 pub(super) struct SuspendedStatement {
     /// The serial number of the statement's transaction.
     pub(super) serial: u64,
-    /// `statement_timeout`, from the statement's beginning.
+    /// When `statement_timeout` expires.
     pub(super) deadline: Option<Deadline>,
     /// Whether the transaction commits at the statement's end.
     pub(super) commits: bool,
-    /// Whether it may leave out replica sets that are down.
+    /// Whether the result may omit replica sets that are down.
     pub(super) partial: bool,
     /// The statement's own read view, if it has one.
     pub(super) read_view: Option<DetachedReadView>,
@@ -73,7 +73,7 @@ async fn next_batch(
     }
 }
 
-/// Rows of a statement.
+/// A statement's result rows, which may be buffered, spooled or not computed yet.
 pub struct RowStream {
     columns: Arc<[Column]>,
     ready: std::vec::IntoIter<Row>,
@@ -114,9 +114,9 @@ impl RowStream {
         stream: SelectStream,
         suspended: SuspendedStatement,
     ) -> RowStream {
-        let mut held = RowStream::from_rows(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0));
-        held.remaining = Some(Box::new((run, stream, suspended)));
-        held
+        let mut result = RowStream::from_rows(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0));
+        result.remaining = Some(Box::new((run, stream, suspended)));
+        result
     }
 
     /// The columns of the rows.
@@ -130,12 +130,12 @@ impl RowStream {
     /// The statement's errors. Its transaction has then failed or ended.
     pub async fn next(&mut self, session: &mut Session, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         let Some((name, left)) = &mut self.cursor else { return self.next_from_query(session, max_rows).await };
-        let most = usize::try_from(*left).unwrap_or(usize::MAX).min(max_rows);
-        if most == 0 {
+        let limit = usize::try_from(*left).unwrap_or(usize::MAX).min(max_rows);
+        if limit == 0 {
             return Ok(None);
         }
         // Boxed, since few results come from cursors.
-        let Some(rows) = Box::pin(session.cursor_rows(name, most)).await? else { return Ok(None) };
+        let Some(rows) = Box::pin(session.cursor_rows(name, limit)).await? else { return Ok(None) };
         *left -= rows.len() as u64;
         self.returned += rows.len() as u64;
         Ok(Some(rows))
@@ -178,8 +178,8 @@ impl RowStream {
                 self.spooled.pop_if(|spool| spool.is_done());
                 continue;
             }
-            let Some(mut more) = self.remaining.take() else { return Ok(None) };
-            let (run, stream, suspended) = &mut *more;
+            let Some(mut query) = self.remaining.take() else { return Ok(None) };
+            let (run, stream, suspended) = &mut *query;
             let batch = session.resume_suspended(suspended, async |open: &mut OpenTransaction| {
                 let demand = if run.plan.effects.has_effects_per_row() { max_rows } else { usize::MAX };
                 next_batch(run, stream, open, demand).await
@@ -189,7 +189,7 @@ impl RowStream {
             match batch {
                 Some(batch) => {
                     self.ready = batch.into_iter();
-                    self.remaining = Some(more);
+                    self.remaining = Some(query);
                 }
                 None => {
                     Box::pin(session.finish_suspended(suspended)).await?;
@@ -243,8 +243,8 @@ impl RowStream {
     /// 53100 if they cannot be spooled, and as [`RowStream::next`]. The stream cannot be continued then.
     pub fn spool_remaining<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let Some(more) = &self.remaining else { return Ok(()) };
-            if session.open.as_ref().is_none_or(|open| open.serial != more.2.serial) {
+            let Some(query) = &self.remaining else { return Ok(()) };
+            if session.open.as_ref().is_none_or(|open| open.serial != query.2.serial) {
                 // The stream's transaction has ended, so no more rows can be fetched from the query.
                 return Ok(());
             }
@@ -266,20 +266,20 @@ impl RowStream {
         Ok(())
     }
 
-    /// Whether its query has ended, so that all remaining rows are in memory or spooled.
+    /// Whether the query has ended, so that all remaining rows are in memory or spooled.
     pub(super) fn is_query_finished(&self) -> bool {
         self.remaining.is_none()
     }
 
-    /// Whether its query is in progress and calls a VOLATILE routine.
+    /// Whether the query is in progress and calls a VOLATILE routine.
     pub(super) fn calls_volatile(&self) -> bool {
-        self.remaining.as_ref().is_some_and(|more| more.0.plan.effects.calls_volatile)
+        self.remaining.as_ref().is_some_and(|query| query.0.plan.effects.calls_volatile)
     }
 
     /// Sets the deadline of the statement that fetches the next rows.
     pub(super) fn set_deadline(&mut self, deadline: Option<Deadline>) {
-        if let Some(more) = &mut self.remaining {
-            more.2.deadline = deadline;
+        if let Some(query) = &mut self.remaining {
+            query.2.deadline = deadline;
         }
     }
 
@@ -341,7 +341,7 @@ impl CopyIn {
         })
     }
 
-    /// Ends the data.
+    /// Handles the client's CopyDone, and completes the COPY.
     ///
     /// # Errors
     /// As [`CopyIn::data`]; outside a block, also the commit's errors.

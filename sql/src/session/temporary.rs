@@ -59,7 +59,7 @@ impl Session {
     /// DISCARD TEMP, which a rollback undoes.
     pub(super) fn discard_temporary(&mut self) -> Result<(), Error> {
         if self.state.has_temporary() {
-            self.enlist()?;
+            self.open_for_session_change()?;
             self.state.temporary.discard();
             self.open.iter_mut().for_each(|open| open.catalog = None);
         }

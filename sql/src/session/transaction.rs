@@ -23,13 +23,11 @@ use crate::value::timestamp_from_system;
 pub(super) enum Block {
     /// No block. An open transaction is an implicit one.
     None,
-    /// In a block.
     Open,
     /// In a failed block. Its transaction is already rolled back, unless it has a savepoint.
     Failed,
 }
 
-/// An open storage transaction.
 pub(super) struct OpenTransaction {
     pub(super) transaction: Box<dyn Transaction>,
     /// Distinguishes the transactions of one session.
@@ -40,12 +38,12 @@ pub(super) struct OpenTransaction {
     pub(super) statement_count: u64,
     /// The transaction consists of one statement, which is retried together with the commit.
     pub(super) single_statement: bool,
-    /// A statement for which PostgreSQL takes a snapshot has started in it.
+    /// The transaction has started a statement for which PostgreSQL would take a snapshot.
     pub(super) has_queried: bool,
     /// A READ COMMITTED statement has returned before it was complete, and may still be running.
     pub(super) has_streamed: bool,
-    /// The session holds changes that take effect at the commit. See [`Session::enlist`].
-    pub(super) is_enlisted: bool,
+    /// The session holds changes that take effect at the commit. See [`Session::open_for_session_change`].
+    pub(super) has_session_changes: bool,
     /// The transaction can hold temporary objects.
     pub(super) is_wrapped: bool,
     /// The catalog that the last statement saw. Cached prepared statements are checked against it.
@@ -115,7 +113,7 @@ impl Session {
             single_statement: false,
             has_queried: false,
             has_streamed: false,
-            is_enlisted: false,
+            has_session_changes: false,
             is_wrapped,
             catalog: None,
             deadline: self
@@ -254,7 +252,7 @@ impl Session {
         }
         self.set_modes(modes)?;
         if self.block != Block::Open {
-            // An implicit transaction that has begun becomes the block's.
+            // An open implicit transaction becomes the block's transaction.
             self.block = Block::Open;
             self.block_began = Some(self.open.as_ref().map_or_else(|| self.now(), |open| open.began));
         }
@@ -304,9 +302,9 @@ impl Session {
         let (before, role) = (self.settings.mark(), self.settings.snapshot());
         self.change_and_check_modes(change).inspect_err(|_| self.settings.restore(&before))?;
         let now = self.settings.snapshot();
-        let is_other =
+        let changes_role =
             now.role().is_some_and(|new| role.role() != Some(new)) || now.authorization() != role.authorization();
-        if is_other {
+        if changes_role {
             self.rights().map(drop).inspect_err(|_| self.settings.restore(&before))?;
         }
         if [&role, &now].iter().any(|view| view.role().or(view.authorization()).is_some()) {
@@ -371,9 +369,8 @@ impl Session {
         Ok(CommandTag::plain(tag))
     }
 
-    /// The characteristics that AND CHAIN passes on. As in PostgreSQL, a rollback first undoes what was set after a
-    /// savepoint, and in a failed block without a savepoint, the modes from BEGIN and SET TRANSACTION are already
-    /// undone.
+    /// The characteristics that AND CHAIN passes on. As in PostgreSQL, a rollback first undoes modes set after a
+    /// savepoint. A failed block without a savepoint has already lost the modes from BEGIN and SET TRANSACTION.
     fn modes_to_chain(&self, commits: bool) -> TransactionModes {
         match self.savepoints.first() {
             None if self.block == Block::Failed => self.chained_modes,

@@ -57,12 +57,13 @@ impl Session {
                 done(Ok(()), "DEALLOCATE ALL")
             }
             Statement::Listen(channel) => {
-                done(self.enlist().and_then(|()| self.state.coordination.listen(channel)), "LISTEN")
+                done(self.open_for_session_change().and_then(|()| self.state.coordination.listen(channel)), "LISTEN")
             }
             Statement::Unlisten(channel) => done(self.unlisten(channel.as_deref()), "UNLISTEN"),
-            Statement::Notify { channel, payload } => {
-                done(self.enlist().and_then(|()| self.state.coordination.notify(channel, payload)), "NOTIFY")
-            }
+            Statement::Notify { channel, payload } => done(
+                self.open_for_session_change().and_then(|()| self.state.coordination.notify(channel, payload)),
+                "NOTIFY",
+            ),
             Statement::Role(statement) => Some(Box::pin(self.change_roles(statement)).await.map(Execution::Done)),
             Statement::Database(statement) => {
                 Some(Box::pin(self.manage_database(statement)).await.map(Execution::Done))
@@ -191,7 +192,7 @@ impl Session {
                 columns,
             });
         }
-        if let Some(explain) = super::explain::as_explain_execute(&parsed.statement) {
+        if let Some(explain) = super::statement::as_explain_execute(&parsed.statement) {
             return Ok(super::explain::prepare(explain, &parsed, types));
         }
         if let Statement::Fetch(fetch) = &*parsed.statement {

@@ -116,10 +116,11 @@ impl Snapshot {
         }
     }
 
-    /// As DROP TABLE … CASCADE: its sequences go too, with the foreign keys and defaults that refer to any of them.
+    /// As DROP TABLE … CASCADE: also drops the table's sequences, and the foreign keys and defaults that refer to the
+    /// table or those sequences.
     fn drop_table(&mut self, id: u32) {
         self.objects.remove_mut(&id);
-        // Views and routines that use the table go with it.
+        // Drop the views and routines that use the table.
         for object in self.objects.clone().values() {
             let is_dependent = match object {
                 Object::Table(view) => view.uses.iter().any(|(part, used)| *part == Part::Query && used.object == id),

@@ -21,7 +21,6 @@ use crate::storage::{
     WriteMark, WriteMarks,
 };
 
-/// The most rows of one page of a scan.
 const PAGE_ROWS: u64 = 1024;
 
 /// Adds a session's temporary objects to its transaction, which may be in progress.
@@ -31,7 +30,7 @@ pub(crate) fn wrap(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> B
 
 struct TemporaryTransaction {
     inner: Box<dyn Transaction>,
-    store: Guard,
+    store: RollbackOnDrop,
     /// The temporary state at each savepoint, oldest first. Savepoints from before the transaction was wrapped are not
     /// listed: a rollback to one of them restores the committed state.
     savepoints: Vec<(u64, Snapshot)>,
@@ -42,10 +41,9 @@ struct TemporaryTransaction {
     marks: Vec<(WriteMark, Vec<u32>, Snapshot)>,
 }
 
-/// Rolls the store back when the transaction is dropped.
-struct Guard(Arc<TemporaryStore>);
+struct RollbackOnDrop(Arc<TemporaryStore>);
 
-impl Drop for Guard {
+impl Drop for RollbackOnDrop {
     fn drop(&mut self) {
         self.0.state().end_transaction();
     }
@@ -67,7 +65,7 @@ impl TemporaryTransaction {
     fn new(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> TemporaryTransaction {
         TemporaryTransaction {
             inner,
-            store: Guard(store),
+            store: RollbackOnDrop(store),
             savepoints: Vec::new(),
             marks: Vec::new(),
             catalogs: None,

@@ -1,6 +1,6 @@
 //! `pgoutput`: the changes of some publications, as they were defined when each change was made.
 //!
-//! Transactions are sent whole in every protocol version, and not at all if nothing of them is published.
+//! No protocol version streams a transaction in parts. A transaction without published changes is not sent.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,33 +24,33 @@ use crate::virtual_tables::declared_type;
 
 /// The rows that are published for one kind of change.
 #[derive(Default)]
-struct Rows {
+struct RowFilter {
     has_all: bool,
     /// Unless `has_all` is set, a row is published if it passes one of these filters.
     filters: Vec<Expr>,
 }
 
-impl Rows {
-    fn has(&self, row: &[Value], at: &Environment<'_>) -> Result<bool, Error> {
+impl RowFilter {
+    fn has(&self, row: &[Value], env: &Environment<'_>) -> Result<bool, Error> {
         let mut has = self.has_all;
         for filter in &self.filters {
-            has = has || filter.eval(&Scope::of(at.context), row)? == Value::Bool(true);
+            has = has || filter.eval(&Scope::of(env.context), row)? == Value::Bool(true);
         }
         Ok(has)
     }
 }
 
 /// How the changes of one table are published.
-struct Published {
-    /// The table that the messages name.
+struct PublishedTable {
+    /// The table that the messages name: the changed table, or the ancestor that it is published as.
     named: Arc<Table>,
     /// Set for a partition that is published as its ancestor: the position in the partition of each column of `named`.
     positions: Option<Vec<usize>>,
     /// The positions in `named` of the columns that are sent.
     columns: Vec<usize>,
-    inserts: Rows,
-    updates: Rows,
-    deletes: Rows,
+    inserts: RowFilter,
+    updates: RowFilter,
+    deletes: RowFilter,
     truncates: bool,
     /// The consumer has the current Relation message.
     is_described: bool,
@@ -62,7 +62,7 @@ pub(super) struct PgOutput {
     is_binary: bool,
     has_messages: bool,
     has_begun: bool,
-    tables: HashMap<u32, Option<Published>>,
+    tables: HashMap<u32, Option<PublishedTable>>,
     /// The last Relation message for each table.
     described: HashMap<u32, Relation>,
 }
@@ -70,17 +70,17 @@ pub(super) struct PgOutput {
 fn sent_columns(table: &Table, membership: Option<&Membership>) -> Vec<usize> {
     let is_listed = |id| membership.is_none_or(|it| it.columns.is_empty() || it.columns.contains(&id));
     (0..table.columns.len())
-        .filter(|at| table.columns[*at].generation().is_none() && is_listed(table.columns[*at].id))
+        .filter(|ordinal| table.columns[*ordinal].generation().is_none() && is_listed(table.columns[*ordinal].id))
         .collect()
 }
 
 fn relation(table: &Table, columns: impl Iterator<Item = usize>) -> Relation {
     let identity = table.identity_columns().unwrap_or_default();
-    let column = |at: usize| {
-        let (type_oid, modifier) = declared_type(&table.columns[at]);
+    let column = |ordinal: usize| {
+        let (type_oid, modifier) = declared_type(&table.columns[ordinal]);
         pgoutput::Column {
-            name: table.columns[at].name.clone(),
-            is_identity: identity.contains(&at),
+            name: table.columns[ordinal].name.clone(),
+            is_identity: identity.contains(&ordinal),
             type_oid,
             modifier,
         }
@@ -94,32 +94,32 @@ fn relation(table: &Table, columns: impl Iterator<Item = usize>) -> Relation {
     }
 }
 
-fn send(message: &pgoutput::Message, lsn: Lsn, at: &mut Environment<'_>) {
-    at.send_at(lsn, message.encode());
+fn send(message: &pgoutput::Message, lsn: Lsn, env: &mut Environment<'_>) {
+    env.send_at(lsn, message.encode());
 }
 
-impl Published {
+impl PublishedTable {
     fn new(
         table: &Table,
         all: &[(PublishedActions, PublishedAs<'_>)],
-        at: &Environment<'_>,
-    ) -> Result<Option<Published>, Error> {
+        env: &Environment<'_>,
+    ) -> Result<Option<PublishedTable>, Error> {
         let Some((_, topmost)) = all.iter().max_by_key(|(_, published)| published.height) else { return Ok(None) };
         let named = topmost.table;
         let positions =
             (topmost.height > 0).then(|| named.columns.iter().map(|it| table.find_column(&it.name)).collect());
-        let mut new = Published {
+        let mut new = PublishedTable {
             named: named.clone(),
             positions: positions.transpose()?,
             columns: sent_columns(named, topmost.membership),
-            inserts: Rows::default(),
-            updates: Rows::default(),
-            deletes: Rows::default(),
+            inserts: RowFilter::default(),
+            updates: RowFilter::default(),
+            deletes: RowFilter::default(),
             truncates: topmost.height == 0 && all.iter().any(|(actions, _)| actions.truncate),
             is_described: false,
         };
         for (actions, published) in all {
-            // The lists and filters of tables below the named one do not apply.
+            // The column lists and row filters of partitions below `named` do not apply.
             let membership = if published.height == topmost.height { published.membership } else { topmost.membership };
             if sent_columns(named, membership) != new.columns {
                 let name = format!("{}.{}", named.schema.name, named.name);
@@ -127,7 +127,8 @@ impl Published {
                     format!("cannot use different column lists for table \"{name}\" in different publications");
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            let mut binder = Binder::new(at.catalog, at.context, Positions::NONE, &[]).for_table(named, Clause::Where);
+            let mut binder =
+                Binder::new(env.catalog, env.context, Positions::NONE, &[]).for_table(named, Clause::Where);
             let filter =
                 membership.and_then(|it| it.filter.as_deref()).map(|it| binder.stored_condition(it)).transpose()?;
             let kinds = [
@@ -145,19 +146,19 @@ impl Published {
 
     /// Converts a change to the columns of `named`, and applies the row filters. An update becomes an insert if only
     /// the new row passes them, and a delete if only the old row does.
-    fn filtered(&self, change: RowChange, at: &Environment<'_>) -> Result<Option<RowChange>, Error> {
+    fn filtered(&self, change: RowChange, env: &Environment<'_>) -> Result<Option<RowChange>, Error> {
         let named = |row: Row| match &self.positions {
-            Some(positions) => positions.iter().map(|at| row[*at].clone()).collect(),
+            Some(positions) => positions.iter().map(|ordinal| row[*ordinal].clone()).collect(),
             None => row,
         };
         Ok(match change {
             RowChange::Insert(new) => {
                 let new = named(new);
-                self.inserts.has(&new, at)?.then_some(RowChange::Insert(new))
+                self.inserts.has(&new, env)?.then_some(RowChange::Insert(new))
             }
             RowChange::Update(old, new) => {
                 let (old, new) = (old.map(named), named(new));
-                match (self.updates.has(old.as_ref().unwrap_or(&new), at)?, self.updates.has(&new, at)?) {
+                match (self.updates.has(old.as_ref().unwrap_or(&new), env)?, self.updates.has(&new, env)?) {
                     (true, true) => Some(RowChange::Update(old, new)),
                     (true, false) => Some(RowChange::Delete(old)),
                     (false, true) => Some(RowChange::Insert(new)),
@@ -166,14 +167,14 @@ impl Published {
             }
             RowChange::Delete(Some(old)) => {
                 let old = named(old);
-                self.deletes.has(&old, at)?.then_some(RowChange::Delete(Some(old)))
+                self.deletes.has(&old, env)?.then_some(RowChange::Delete(Some(old)))
             }
             RowChange::Delete(None) => None,
         })
     }
 
-    fn cells(&self, row: &[Value], is_binary: bool, at: &Environment<'_>) -> Result<Vec<Cell>, Error> {
-        let charset = at.context.format().client_encoding;
+    fn cells(&self, row: &[Value], is_binary: bool, env: &Environment<'_>) -> Result<Vec<Cell>, Error> {
+        let charset = env.context.format().client_encoding;
         let cell = |position: &usize| {
             let (value, ty, mut binary) = (&row[*position], &self.named.columns[*position].ty, BytesMut::new());
             if value.is_null() {
@@ -183,7 +184,7 @@ impl Published {
             if is_binary && encode_binary(value, ty, &mut binary).is_ok() {
                 return charset.encode_binary_tail(ty, 0, &mut binary).map(|()| Cell::Binary(binary.freeze()));
             }
-            let mut text = at.encode_text(value, ty);
+            let mut text = env.encode_text(value, ty);
             charset.encode_tail(0, &mut text).map(|()| Cell::Text(text.freeze()))
         };
         self.columns.iter().map(cell).collect()
@@ -226,7 +227,7 @@ impl PgOutput {
     }
 
     /// Makes sure that `tables` has an entry for a table.
-    fn look_up(&mut self, table: &Arc<Table>, at: &Environment<'_>) -> Result<(), Error> {
+    fn look_up(&mut self, table: &Arc<Table>, env: &Environment<'_>) -> Result<(), Error> {
         if self.tables.contains_key(&table.id) {
             return Ok(());
         }
@@ -234,33 +235,33 @@ impl PgOutput {
         for name in &self.publications {
             // The publication may have had another name when the change was made. As in PostgreSQL 18, changes from
             // before its creation are not published.
-            let publication = match at.catalog.find_publication(name) {
+            let publication = match env.catalog.find_publication(name) {
                 Ok(publication) => Some(publication),
-                Err(_) => at.catalog.publication_by_id(at.database.cached_catalog().find_publication(name)?.id),
+                Err(_) => env.catalog.publication_by_id(env.database.cached_catalog().find_publication(name)?.id),
             };
-            all.extend(publication.and_then(|it| Some((it.actions, at.catalog.published_as(it, table)?))));
+            all.extend(publication.and_then(|it| Some((it.actions, env.catalog.published_as(it, table)?))));
         }
-        self.tables.insert(table.id, Published::new(table, &all, at)?);
+        self.tables.insert(table.id, PublishedTable::new(table, &all, env)?);
         Ok(())
     }
 
-    fn send_begin(&mut self, at: &mut Environment<'_>) {
+    fn send_begin(&mut self, env: &mut Environment<'_>) {
         if !std::mem::replace(&mut self.has_begun, true) {
-            let header = at.header;
-            send(&pgoutput::Message::Begin { commit: header.commit, time: header.time, xid: header.xid }, at.lsn, at);
+            let header = env.header;
+            send(&pgoutput::Message::Begin { commit: header.commit, time: header.time, xid: header.xid }, env.lsn, env);
         }
     }
 
     /// Sends the definitions that the consumer needs for a change of a published table.
-    fn describe(&mut self, table: &Table, at: &mut Environment<'_>) {
-        self.send_begin(at);
+    fn describe(&mut self, table: &Table, env: &mut Environment<'_>) {
+        self.send_begin(env);
         let Some(Some(published)) = self.tables.get_mut(&table.id) else { return };
         if std::mem::replace(&mut published.is_described, true) {
             return;
         }
         let columns = || published.columns.iter().copied();
         let partition = published.positions.as_ref().map(|positions| {
-            let own = std::collections::BTreeSet::from_iter(columns().map(|at| positions[at]));
+            let own = std::collections::BTreeSet::from_iter(columns().map(|ordinal| positions[ordinal]));
             (table, relation(table, own.into_iter()))
         });
         for (table, relation) in
@@ -269,13 +270,13 @@ impl PgOutput {
             if self.described.get(&table.id) == Some(&relation) {
                 continue;
             }
-            for column in relation.columns.iter().filter(|column| at.catalog.type_by_oid(column.type_oid).is_some()) {
+            for column in relation.columns.iter().filter(|column| env.catalog.type_by_oid(column.type_oid).is_some()) {
                 // A domain is sent with the name of its base type.
                 let base = table.column(&column.name).map_or(column.type_oid, |it| table.columns[it].ty.oid());
-                let (schema, name) = at.internal_type_name(base);
-                send(&pgoutput::Message::Type { oid: column.type_oid, schema, name }, Lsn(0), at);
+                let (schema, name) = env.internal_type_name(base);
+                send(&pgoutput::Message::Type { oid: column.type_oid, schema, name }, Lsn(0), env);
             }
-            send(&pgoutput::Message::Relation(relation.clone()), Lsn(0), at);
+            send(&pgoutput::Message::Relation(relation.clone()), Lsn(0), env);
             self.described.insert(table.id, relation);
         }
     }
@@ -295,19 +296,19 @@ impl Plugin for PgOutput {
         Ok(())
     }
 
-    fn change(&mut self, table: &Arc<Table>, change: RowChange, at: &mut Environment<'_>) -> Result<(), Error> {
-        self.look_up(table, at)?;
+    fn change(&mut self, table: &Arc<Table>, change: RowChange, env: &mut Environment<'_>) -> Result<(), Error> {
+        self.look_up(table, env)?;
         let Some(Some(published)) = self.tables.get(&table.id) else { return Ok(()) };
-        let cells = |row: Row| published.cells(&row, self.is_binary, at);
-        let change = match published.filtered(change, at)? {
+        let cells = |row: Row| published.cells(&row, self.is_binary, env);
+        let change = match published.filtered(change, env)? {
             Some(RowChange::Insert(new)) => Change::Insert { new: cells(new)? },
             Some(RowChange::Update(old, new)) => Change::Update { old: old.map(cells).transpose()?, new: cells(new)? },
             Some(RowChange::Delete(Some(old))) => Change::Delete { old: cells(old)? },
             Some(RowChange::Delete(None)) | None => return Ok(()),
         };
         let (relation, is_whole) = (published.named.id, published.named.replica_identity == ReplicaIdentity::Full);
-        self.describe(table, at);
-        send(&pgoutput::Message::Change { relation, change, is_whole }, at.lsn, at);
+        self.describe(table, env);
+        send(&pgoutput::Message::Change { relation, change, is_whole }, env.lsn, env);
         Ok(())
     }
 
@@ -316,39 +317,43 @@ impl Plugin for PgOutput {
         tables: &[&Arc<Table>],
         cascade: bool,
         restart_identity: bool,
-        at: &mut Environment<'_>,
+        env: &mut Environment<'_>,
     ) -> Result<(), Error> {
         let mut relations = Vec::new();
         for table in tables {
-            self.look_up(table, at)?;
+            self.look_up(table, env)?;
             if matches!(self.tables.get(&table.id), Some(Some(published)) if published.truncates) {
-                self.describe(table, at);
+                self.describe(table, env);
                 relations.push(table.id);
             }
         }
         if !relations.is_empty() {
-            send(&pgoutput::Message::Truncate { relations, cascade, restart_identity }, at.lsn, at);
+            send(&pgoutput::Message::Truncate { relations, cascade, restart_identity }, env.lsn, env);
         }
         Ok(())
     }
 
-    fn message(&mut self, message: &Message<'_>, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn message(&mut self, message: &Message<'_>, env: &mut Environment<'_>) -> Result<(), Error> {
         if !self.has_messages {
             return Ok(());
         }
         let (is_transactional, prefix, content) =
             (message.is_transactional, message.prefix.to_owned(), message.content.clone());
         if is_transactional {
-            self.send_begin(at);
+            self.send_begin(env);
         }
-        send(&pgoutput::Message::Logical { is_transactional, position: at.lsn, prefix, content }, at.lsn, at);
+        send(&pgoutput::Message::Logical { is_transactional, position: env.lsn, prefix, content }, env.lsn, env);
         Ok(())
     }
 
-    fn commit(&mut self, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn commit(&mut self, env: &mut Environment<'_>) -> Result<(), Error> {
         if self.has_begun {
-            let header = at.header;
-            send(&pgoutput::Message::Commit { commit: header.commit, end: header.end, time: header.time }, at.lsn, at);
+            let header = env.header;
+            send(
+                &pgoutput::Message::Commit { commit: header.commit, end: header.end, time: header.time },
+                env.lsn,
+                env,
+            );
         }
         Ok(())
     }

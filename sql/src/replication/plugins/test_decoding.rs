@@ -23,19 +23,19 @@ pub(super) struct TestDecoding {
 }
 
 /// The columns of a row, each after a space. An old row is written without its NULLs.
-fn row_text(table: &Table, row: &[Value], is_old: bool, at: &Environment<'_>) -> Result<String, Error> {
+fn row_text(table: &Table, row: &[Value], is_old: bool, env: &Environment<'_>) -> Result<String, Error> {
     let mut line = String::new();
     for (column, value) in table.columns.iter().zip(row).filter(|(_, value)| !(is_old && value.is_null())) {
         let literal = match (value, &column.ty) {
             (Value::Null, _) => "null".to_owned(),
             (Value::Bool(value), _) if column.domain.is_none() => value.to_string(),
             (_, ty @ Type::Extended(Extended::Bit | Extended::VarBit, _)) if column.domain.is_none() => {
-                format!("B'{}'", at.text(value, ty))
+                format!("B'{}'", env.text(value, ty))
             }
-            (_, ty) if is_number(column) => at.text(value, ty),
-            (_, ty) => format!("'{}'", at.text(value, ty).replace('\'', "''")),
+            (_, ty) if is_number(column) => env.text(value, ty),
+            (_, ty) => format!("'{}'", env.text(value, ty).replace('\'', "''")),
         };
-        line += &format!(" {}[{}]:{literal}", quote_ident(&column.name), at.type_name(declared_type(column).0, None)?);
+        line += &format!(" {}[{}]:{literal}", quote_ident(&column.name), env.type_name(declared_type(column).0, None)?);
     }
     Ok(line)
 }
@@ -61,13 +61,13 @@ impl TestDecoding {
         Ok(plugin)
     }
 
-    fn with_xid(&self, word: &str, at: &Environment<'_>) -> String {
-        if self.has_xids { format!("{word} {}", at.header.xid) } else { word.to_owned() }
+    fn with_xid(&self, word: &str, env: &Environment<'_>) -> String {
+        if self.has_xids { format!("{word} {}", env.header.xid) } else { word.to_owned() }
     }
 
-    fn send_begin(&mut self, at: &mut Environment<'_>) {
+    fn send_begin(&mut self, env: &mut Environment<'_>) {
         if !std::mem::replace(&mut self.has_begun, true) {
-            at.send(self.with_xid("BEGIN", at));
+            env.send(self.with_xid("BEGIN", env));
         }
     }
 }
@@ -77,16 +77,16 @@ impl Plugin for TestDecoding {
         self.is_binary
     }
 
-    fn begin(&mut self, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn begin(&mut self, env: &mut Environment<'_>) -> Result<(), Error> {
         self.has_begun = false;
         if !self.skips_empty {
-            self.send_begin(at);
+            self.send_begin(env);
         }
         Ok(())
     }
 
-    fn change(&mut self, table: &Arc<Table>, change: RowChange, at: &mut Environment<'_>) -> Result<(), Error> {
-        let text = |row: &[Value], is_old| row_text(table, row, is_old, at);
+    fn change(&mut self, table: &Arc<Table>, change: RowChange, env: &mut Environment<'_>) -> Result<(), Error> {
+        let text = |row: &[Value], is_old| row_text(table, row, is_old, env);
         let line = match change {
             RowChange::Insert(new) => format!("INSERT:{}", text(&new, false)?),
             RowChange::Update(None, new) => format!("UPDATE:{}", text(&new, false)?),
@@ -96,8 +96,8 @@ impl Plugin for TestDecoding {
             RowChange::Delete(Some(old)) => format!("DELETE:{}", text(&old, true)?),
             RowChange::Delete(None) => "DELETE: (no-tuple-data)".to_owned(),
         };
-        self.send_begin(at);
-        at.send(format!("table {}: {line}", name_of(table)));
+        self.send_begin(env);
+        env.send(format!("table {}: {line}", name_of(table)));
         Ok(())
     }
 
@@ -106,7 +106,7 @@ impl Plugin for TestDecoding {
         tables: &[&Arc<Table>],
         cascade: bool,
         restart_identity: bool,
-        at: &mut Environment<'_>,
+        env: &mut Environment<'_>,
     ) -> Result<(), Error> {
         let flags = match (restart_identity, cascade) {
             (false, false) => "(no-flags)",
@@ -114,28 +114,31 @@ impl Plugin for TestDecoding {
             (false, true) => "cascade",
             (true, true) => "restart_seqs cascade",
         };
-        self.send_begin(at);
-        at.send(format!("table {}: TRUNCATE: {flags}", Vec::from_iter(tables.iter().map(|it| name_of(it))).join(", ")));
+        self.send_begin(env);
+        env.send(format!(
+            "table {}: TRUNCATE: {flags}",
+            Vec::from_iter(tables.iter().map(|it| name_of(it))).join(", ")
+        ));
         Ok(())
     }
 
-    fn message(&mut self, message: &Message<'_>, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn message(&mut self, message: &Message<'_>, env: &mut Environment<'_>) -> Result<(), Error> {
         let Message { is_transactional, prefix, content } = *message;
         if is_transactional {
-            self.send_begin(at);
+            self.send_begin(env);
         }
         let (flag, size) = (u8::from(is_transactional), content.len());
-        at.send(
+        env.send(
             [format!("message: transactional: {flag} prefix: {prefix}, sz: {size} content:").as_bytes(), content]
                 .concat(),
         );
         Ok(())
     }
 
-    fn commit(&mut self, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn commit(&mut self, env: &mut Environment<'_>) -> Result<(), Error> {
         if self.has_begun {
-            let time = if self.has_timestamps { format!(" (at {})", at.commit_time()) } else { String::new() };
-            at.send(self.with_xid("COMMIT", at) + &time);
+            let time = if self.has_timestamps { format!(" (at {})", env.commit_time()) } else { String::new() };
+            env.send(self.with_xid("COMMIT", env) + &time);
         }
         Ok(())
     }

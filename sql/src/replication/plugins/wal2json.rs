@@ -38,7 +38,7 @@ type TablePattern = [Option<String>; 2];
 
 #[derive(Default)]
 struct Config {
-    /// The flags that are set.
+    /// The Boolean options that are true.
     flags: Vec<&'static str>,
     actions: Option<Vec<String>>,
     filtered_tables: Vec<TablePattern>,
@@ -171,17 +171,17 @@ impl Config {
         }
     }
 
-    fn type_name(&self, column: &Column, at: &Environment<'_>) -> Result<String, Error> {
+    fn type_name(&self, column: &Column, env: &Environment<'_>) -> Result<String, Error> {
         let (oid, modifier) = self.type_of(column);
-        let name = at.type_name(oid, Some(modifier))?;
+        let name = env.type_name(oid, Some(modifier))?;
         // If the whole name is one quoted identifier, its quotes are removed, so that they are not escaped in JSON.
         Ok(quoted(
             name.strip_prefix('"').and_then(|it| it.strip_suffix('"')).filter(|it| !it.contains('"')).unwrap_or(&name),
         ))
     }
 
-    fn value(&self, column: &Column, value: &Value, at: &Environment<'_>) -> String {
-        let text = at.text(value, &column.ty);
+    fn value(&self, column: &Column, value: &Value, env: &Environment<'_>) -> String {
+        let text = env.text(value, &column.ty);
         match value {
             Value::Null => "null".to_owned(),
             Value::Bool(value) if column.domain.is_none() => value.to_string(),
@@ -193,9 +193,9 @@ impl Config {
     }
 }
 
-fn default_of(table: &Table, column: &Column, at: &Environment<'_>) -> String {
+fn default_of(table: &Table, column: &Column, env: &Environment<'_>) -> String {
     let default = column.default.as_ref().filter(|_| column.generated.is_none());
-    default.map_or("null".to_owned(), |text| quoted(&at.context.deparse(table, text, Some(&column.ty), false)))
+    default.map_or("null".to_owned(), |text| quoted(&env.context.deparse(table, text, Some(&column.ty), false)))
 }
 
 fn primary_key(table: &Table) -> Vec<usize> {

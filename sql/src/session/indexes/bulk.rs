@@ -12,11 +12,9 @@ use crate::exec::{Build, StatementContext};
 use crate::storage::Placement;
 
 /// Writing one chunk takes up to this many transactions.
-const OWN_COMMITS: u64 = 16;
+const COMMITS_PER_CHUNK: u64 = 16;
 
-/// How a pass has ended.
 pub(super) enum PassEnd {
-    /// The index is complete.
     Complete,
     /// The build's position has advanced, and more rows follow.
     Advanced,
@@ -26,7 +24,7 @@ pub(super) enum PassEnd {
     Unavailable,
 }
 
-/// One pass in progress.
+/// The state of a pass in progress.
 struct Driver<'a> {
     build: &'a mut Build,
     /// The progress that a resuming builder saw last. See [`super::backfill`].
@@ -69,7 +67,7 @@ pub(super) async fn backfill_pass(
         }
     }
     let entries = load.entries_left.max(1);
-    while let Some(left_out) = driver.paced(load.write_chunk(), OWN_COMMITS).await? {
+    while let Some(left_out) = driver.paced(load.write_chunk(), COMMITS_PER_CHUNK).await? {
         let rows_left = (load.rows as f64 * load.entries_left as f64 / entries as f64 / 2.0) as u64;
         if !driver.advance(&left_out, done_before + load.rows - rows_left).await? {
             return Ok(PassEnd::TakenOver);

@@ -30,7 +30,7 @@ impl PerTransaction {
         if self.is_pretty { format!("\n{}", "\t".repeat(depth)) } else { String::new() }
     }
 
-    /// The members of an object at some depth, without its braces.
+    /// The members of an object at nesting level `depth`, without its braces.
     fn members(&self, members: &Members, depth: usize) -> String {
         let (line, space) = (self.line(depth + 1), if self.is_pretty { " " } else { "" });
         Vec::from_iter(members.iter().map(|(name, value)| format!("{line}\"{name}\":{space}{value}"))).join(",")
@@ -41,7 +41,7 @@ impl PerTransaction {
     }
 
     fn array(&self, table: &Table, positions: &[usize], item: impl Fn(usize, &Column) -> String) -> String {
-        let items = Vec::from_iter(positions.iter().map(|at| item(*at, &table.columns[*at])));
+        let items = Vec::from_iter(positions.iter().map(|ordinal| item(*ordinal, &table.columns[*ordinal])));
         format!("[{}]", items.join(if self.is_pretty { ", " } else { "," }))
     }
 
@@ -51,17 +51,17 @@ impl PerTransaction {
         keys: [&'static str; 3],
         table: &Table,
         positions: &[usize],
-        at: &Environment<'_>,
+        env: &Environment<'_>,
     ) -> Result<Members, Error> {
         let config = &self.config;
         let mut members = vec![(keys[0], self.array(table, positions, |_, column| quoted(&column.name)))];
         if config.has("include-types") {
             let name = |column| match config.has("include-typmod") {
-                true => config.type_name(column, at),
-                false => Ok(quoted(&at.internal_type_name(config.type_of(column).0).1)),
+                true => config.type_name(column, env),
+                false => Ok(quoted(&env.internal_type_name(config.type_of(column).0).1)),
             };
             let names = table.columns.iter().map(name).collect::<Result<Vec<_>, _>>()?;
-            members.push((keys[1], self.array(table, positions, |at, _| names[at].clone())));
+            members.push((keys[1], self.array(table, positions, |ordinal, _| names[ordinal].clone())));
         }
         if config.has("include-type-oids") && !keys[2].is_empty() {
             members.push((keys[2], self.array(table, positions, |_, column| config.type_of(column).0.to_string())));
@@ -69,9 +69,9 @@ impl PerTransaction {
         Ok(members)
     }
 
-    fn new_row(&self, table: &Table, row: &[Value], at: &Environment<'_>) -> Result<Members, Error> {
+    fn new_row(&self, table: &Table, row: &[Value], env: &Environment<'_>) -> Result<Members, Error> {
         let (config, all) = (&self.config, Vec::from_iter(0..row.len()));
-        let mut members = self.definitions(["columnnames", "columntypes", "columntypeoids"], table, &all, at)?;
+        let mut members = self.definitions(["columnnames", "columntypes", "columntypeoids"], table, &all, env)?;
         if config.has("include-column-positions") {
             members.push(("columnpositions", self.array(table, &all, |_, column| column.number().to_string())));
         }
@@ -79,11 +79,11 @@ impl PerTransaction {
             members.push(("columnoptionals", self.array(table, &all, |_, column| (!column.not_null).to_string())));
         }
         if config.has("include-default") {
-            members.push(("columndefaults", self.array(table, &all, |_, column| default_of(table, column, at))));
+            members.push(("columndefaults", self.array(table, &all, |_, column| default_of(table, column, env))));
         }
         members.push((
             "columnvalues",
-            self.array(table, &all, |position, column| config.value(column, &row[position], at)),
+            self.array(table, &all, |position, column| config.value(column, &row[position], env)),
         ));
         Ok(members)
     }
@@ -103,15 +103,15 @@ impl PerTransaction {
         Ok(quorate_budget::admit(self.text.len())?)
     }
 
-    fn send_chunk(&mut self, at: &mut Environment<'_>) {
+    fn send_chunk(&mut self, env: &mut Environment<'_>) {
         if self.config.has("write-in-chunks") {
-            at.send(std::mem::take(&mut self.text).trim_start_matches('\n').to_owned());
+            env.send(std::mem::take(&mut self.text).trim_start_matches('\n').to_owned());
         }
     }
 
-    fn close(&mut self, at: &mut Environment<'_>) {
+    fn close(&mut self, env: &mut Environment<'_>) {
         let text = std::mem::take(&mut self.text) + &self.line(1) + "]" + &self.line(0) + "}";
-        at.send(text.strip_prefix('\n').map(str::to_owned).unwrap_or(text));
+        env.send(text.strip_prefix('\n').map(str::to_owned).unwrap_or(text));
     }
 }
 
@@ -120,41 +120,41 @@ impl Plugin for PerTransaction {
         false
     }
 
-    fn begin(&mut self, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn begin(&mut self, env: &mut Environment<'_>) -> Result<(), Error> {
         let members = [
-            self.config.has("include-xids").then(|| ("xid", at.header.xid.to_string())),
-            self.config.has("include-lsn").then(|| ("nextlsn", quoted(&at.header.end.to_string()))),
-            self.config.has("include-timestamp").then(|| ("timestamp", quoted(&at.commit_time()))),
+            self.config.has("include-xids").then(|| ("xid", env.header.xid.to_string())),
+            self.config.has("include-lsn").then(|| ("nextlsn", quoted(&env.header.end.to_string()))),
+            self.config.has("include-timestamp").then(|| ("timestamp", quoted(&env.commit_time()))),
             self.config.has("include-origin").then(|| ("origin", "0".to_owned())),
         ];
         self.open(members.into_iter().flatten().collect());
-        self.send_chunk(at);
+        self.send_chunk(env);
         Ok(())
     }
 
-    fn change(&mut self, table: &Arc<Table>, change: RowChange, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn change(&mut self, table: &Arc<Table>, change: RowChange, env: &mut Environment<'_>) -> Result<(), Error> {
         let Some(described) = self.config.describe(table, &change) else { return Ok(()) };
         let mut members = [vec![("kind", quoted(described.action))], self.config.names(table)].concat();
         if let Some(new) = described.new {
-            members.extend(self.new_row(table, new, at)?);
+            members.extend(self.new_row(table, new, env)?);
         }
         if self.config.has("include-pk")
             && table.primary_key.is_some()
             && table.replica_identity == ReplicaIdentity::Default
         {
-            let mut key = self.definitions(["pknames", "pktypes", ""], table, &primary_key(table), at)?;
+            let mut key = self.definitions(["pknames", "pktypes", ""], table, &primary_key(table), env)?;
             key.resize(2, ("pktypes", "[]".to_owned()));
             members.push(("pk", self.object(&key, 3)));
         }
         if let Some((old, mut identity)) = described.old {
             identity.retain(|position| !old[*position].is_null());
-            let mut key = self.definitions(["keynames", "keytypes", "keytypeoids"], table, &identity, at)?;
-            let value = |position: usize, column: &Column| self.config.value(column, &old[position], at);
+            let mut key = self.definitions(["keynames", "keytypes", "keytypeoids"], table, &identity, env)?;
+            let value = |position: usize, column: &Column| self.config.value(column, &old[position], env);
             key.push(("keyvalues", self.array(table, &identity, value)));
             members.push(("oldkeys", self.object(&key, 3)));
         }
         self.add(&members)?;
-        self.send_chunk(at);
+        self.send_chunk(env);
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Plugin for PerTransaction {
         Ok(())
     }
 
-    fn message(&mut self, message: &Message<'_>, at: &mut Environment<'_>) -> Result<(), Error> {
+    fn message(&mut self, message: &Message<'_>, env: &mut Environment<'_>) -> Result<(), Error> {
         if !self.config.includes_prefix(message.prefix) {
             return Ok(());
         }
@@ -171,15 +171,15 @@ impl Plugin for PerTransaction {
         }
         self.add(&[vec![("kind", quoted("message"))], content_of(message)].concat())?;
         if message.is_transactional {
-            self.send_chunk(at)
+            self.send_chunk(env)
         } else {
-            self.close(at)
+            self.close(env)
         }
         Ok(())
     }
 
-    fn commit(&mut self, at: &mut Environment<'_>) -> Result<(), Error> {
-        self.close(at);
+    fn commit(&mut self, env: &mut Environment<'_>) -> Result<(), Error> {
+        self.close(env);
         Ok(())
     }
 }
