@@ -27,7 +27,6 @@ pub(crate) fn begin_builder(database: &dyn Database) -> Result<Box<dyn Transacti
 }
 
 impl Build {
-    /// All builds in progress.
     pub(crate) async fn all(database: &dyn Database) -> Result<Vec<Build>, Error> {
         let (mut transaction, mut builds) = (begin_builder(database)?, Vec::new());
         let mut pages = Scan::of_prefix(BUILDS_PLACEMENT, crate::key::storage_prefix(INDEX_BUILDS).to_vec()).pages();

@@ -98,7 +98,7 @@ pub(crate) struct SessionState {
     /// The result of `pg_export_snapshot()`.
     pub exported_snapshot: Mutex<Option<String>>,
     pub scratch: Arc<Scratch>,
-    /// Bytes that each stage of a statement may hold.
+    /// The memory limit of each stage of a statement, in bytes.
     pub work_memory: usize,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
@@ -121,9 +121,9 @@ impl SessionState {
         work_memory: usize,
         runner: &'static dyn RoutineRunner,
     ) -> SessionState {
-        let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
+        let (sequences, temporary, cursor_rows, deferred, new_labels) = Default::default();
         SessionState {
-            sequences: numbers,
+            sequences,
             coordination,
             temporary,
             cursor_rows,
@@ -173,7 +173,6 @@ impl SessionState {
         self.has_transaction_state.load(Ordering::Relaxed) && self.deferred().has_pending_checks()
     }
 
-    /// Clears the state that lasts for one transaction.
     pub(crate) fn reset_transaction_state(&self) {
         self.sequences.invalidate_epochs();
         self.coordination.restore(Mark::default());
@@ -206,11 +205,10 @@ pub struct Identity {
     pub(crate) authenticated_role: OnceLock<u32>,
     pub(crate) system_user: OnceLock<String>,
     pub(crate) endpoints: OnceLock<Endpoints>,
-    /// The result of the last lookup of rights.
     rights: Mutex<Option<CachedRights>>,
 }
 
-/// The session authorization and the role that were set, and the rights that follow from them.
+/// The `session_authorization` and `role` settings, and the rights computed from them.
 type CachedRights = ([Option<String>; 2], Arc<Rights>);
 
 impl Identity {
@@ -250,15 +248,15 @@ impl Identity {
     }
 
     fn rights_as(&self, database: &dyn Database, user: Option<&str>, role: Option<&str>) -> Result<Arc<Rights>, Error> {
-        let (roles, mut kept) = (database.roles(), self.rights.lock());
-        if let Some((_, rights)) = kept.as_ref().filter(|(of, rights)| {
-            of[0].as_deref() == user && of[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
+        let (roles, mut cached) = (database.roles(), self.rights.lock());
+        if let Some((_, rights)) = cached.as_ref().filter(|(key, rights)| {
+            key[0].as_deref() == user && key[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
         }) {
             return Ok(rights.clone());
         }
         let rights = Rights::of_session(roles, &self.user, self.authenticated_role.get().copied(), None)?;
         let rights = Arc::new(rights.with_authorization(user)?.with_role(role)?);
-        *kept = Some(([user, role].map(|name| name.map(str::to_owned)), rights.clone()));
+        *cached = Some(([user, role].map(|name| name.map(str::to_owned)), rights.clone()));
         Ok(rights)
     }
 
@@ -416,7 +414,7 @@ impl SideEffects for StatementContext {
     }
 
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
-        let (numbers, database) = (&self.session_state.sequences, &*self.database);
+        let (sequences, database) = (&self.session_state.sequences, &*self.database);
         let find = |oid| {
             self.catalog.sequence_by_id(oid).ok_or_else(|| {
                 let name = self.relation_name(oid).unwrap_or_else(|| oid.to_string());
@@ -436,7 +434,7 @@ impl SideEffects for StatementContext {
                 // If this call is evaluated again (see `waits`), its value comes from the request below. It must not
                 // also take one from the cache.
                 if !self.is_retry()
-                    && let Some(number) = numbers.try_next(database, sequence)?
+                    && let Some(number) = sequences.try_next(database, sequence)?
                 {
                     return Ok(number.into());
                 }
@@ -451,13 +449,13 @@ impl SideEffects for StatementContext {
                     async move |it: Self| it.session_state.sequences.set(&*it.database, &sequence, value, called).await;
                 self.awaited(Request::Call, set)?.map(|()| value)
             }
-            SequenceCall::Current(oid) => Some(numbers.current(find(oid)?)?),
-            SequenceCall::Last => Some(numbers.last(&self.catalog)?),
-            SequenceCall::Position(oid, anyway) => {
+            SequenceCall::Current(oid) => Some(sequences.current(find(oid)?)?),
+            SequenceCall::Last => Some(sequences.last(&self.catalog)?),
+            SequenceCall::Position(oid, even_if_unused) => {
                 let sequence = find(oid)?.clone();
                 let read = async move |it: Self| it.session_state.sequences.position(&*it.database, &sequence).await;
                 let position = self.awaited(Request::SequencePosition(oid), read)?;
-                position.and_then(|(last, called)| (called || anyway).then_some(last))
+                position.and_then(|(last, called)| (called || even_if_unused).then_some(last))
             }
         };
         Ok(number.into())
@@ -680,7 +678,6 @@ impl StatementContext {
         Ok(())
     }
 
-    /// Adds to the usage counters of a table.
     pub(super) fn count(&self, table: &Table, used: TableCounters) {
         if table.is_temporary() {
             return;
@@ -688,14 +685,12 @@ impl StatementContext {
         *self.session_state.coordination.registry_entry.activity().tables.entry(table.id).or_default() += used;
     }
 
-    /// Counts a scan of an index of the table.
     pub(super) fn count_index_scan(&self, table: &Table, index: u32) {
         if !table.is_temporary() {
             self.session_state.coordination.registry_entry.activity().tables.entry(index).or_default().scans += 1;
         }
     }
 
-    /// Fails with 42501 unless the user has the privileges for this sequence function.
     fn check_sequence_privilege(&self, call: &SequenceCall) -> Result<(), Error> {
         let (oid, privileges) = match *call {
             SequenceCall::Next(oid) => (oid, Privileges::USAGE | Privileges::UPDATE),
@@ -712,16 +707,17 @@ impl StatementContext {
         let rights = self.rights()?;
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };
         // The right to write a table includes the use of its identity sequences.
-        let fills = |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
+        let may_write =
+            |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
         // A historical transaction has an old catalog, but current privileges apply. The cached catalog has them,
         // because the transaction has just refreshed it.
         let newer = Some(self.database.cached_catalog())
             .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
         rights.require(&acl, privileges, ObjectKind::Sequence, &sequence.name).or_else(|refusal| {
-            let is_drawn =
-                matches!(call, SequenceCall::Next(_)) && self.catalog.identity_of(sequence).is_some_and(fills);
-            if is_drawn { Ok(()) } else { Err(refusal) }
+            let is_identity_use =
+                matches!(call, SequenceCall::Next(_)) && self.catalog.identity_of(sequence).is_some_and(may_write);
+            if is_identity_use { Ok(()) } else { Err(refusal) }
         })
     }
 

@@ -75,7 +75,7 @@ pub(crate) async fn run(
     let catalog =
         if is_read_only { current_catalog(transaction).await? } else { locked_catalog(transaction, &[]).await? };
     context.session_state.sequences.invalidate_epochs();
-    let published = catalog.stamp();
+    let published_stamp = catalog.stamp();
     let context = StatementContext { catalog, ..context.clone() };
     let rights = context.rights()?;
     let semantics = context.grid_semantics();
@@ -85,7 +85,7 @@ pub(crate) async fn run(
         semantics,
         transaction,
         notices,
-        published,
+        published_stamp,
         single_statement,
         created: None,
         build: None,
@@ -120,7 +120,7 @@ pub(crate) async fn run(
                 let table = editor.table(editor.find_stored_table(name)?);
                 super::table_locks::await_maintenance_gate(&table, editor.transaction).await?;
             }
-            editor.ignore(feature);
+            editor.notice_ignored(feature);
         }
         Change::Analyze(names) => editor.analyze(&names.tables).await?,
         Change::Grant(grant) => editor.grant(grant)?,
@@ -157,8 +157,8 @@ struct Editor<'a> {
     semantics: Semantics,
     transaction: &'a mut dyn Transaction,
     notices: &'a mut Vec<Notice>,
-    /// The [`Catalog::stamp`] of the transaction's catalog. If the edited catalog has another, it must be published.
-    published: u64,
+    /// The [`Catalog::stamp`] of the transaction's catalog. An edited catalog with another stamp must be published.
+    published_stamp: u64,
     /// The statement is its whole transaction.
     single_statement: bool,
     /// The table that this statement creates, and that therefore has no rows.
@@ -240,7 +240,7 @@ impl Editor<'_> {
         self.context.database.feature_level() >= Feature::Descriptors.level()
     }
 
-    /// Whether every instance of the grid knows a feature.
+    /// Whether every instance of the grid supports a feature.
     fn allows(&self, feature: Feature) -> bool {
         self.context.database.feature_level() >= feature.level()
     }
@@ -250,7 +250,7 @@ impl Editor<'_> {
         self.require_level(Feature::Descriptors.level(), feature)
     }
 
-    /// 0A000 unless the grid works at this feature level or a higher one.
+    /// Fails with 0A000 if the grid's feature level is below `needed`.
     fn require_level(&self, needed: u32, feature: &str) -> Result<(), Error> {
         let level = self.context.database.feature_level();
         if level >= needed {
@@ -265,20 +265,18 @@ impl Editor<'_> {
 
     /// Replaces the transaction's catalog with the edited one.
     async fn publish(&mut self) -> Result<(), Error> {
-        if std::mem::replace(&mut self.published, self.context.catalog.stamp()) == self.published {
+        if std::mem::replace(&mut self.published_stamp, self.context.catalog.stamp()) == self.published_stamp {
             return Ok(());
         }
         let catalog = self.catalog();
         self.transaction.catalog().alter(catalog).await
     }
 
-    /// Blocks the writers of a table, and starts to read all its rows.
     async fn rows_with_writers_blocked(&mut self, table: &Table) -> Result<TableRows, Error> {
         self.block_writers(table).await?;
         Ok(TableRows::new(Access::whole_rows(Arc::new(table.clone()))))
     }
 
-    /// Keeps other transactions from changing the rows of a table.
     async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
         // The transaction needs the new catalog to name the constraint in a duplicate key error. Publishing also
         // refuses early any definition that the grid cannot store.
@@ -311,15 +309,15 @@ impl Editor<'_> {
         self.notices.push(Notice { severity: "NOTICE", code, message: message.into(), hint: None });
     }
 
-    /// Tells the client that a clause or statement which only tunes PostgreSQL was skipped.
-    fn ignore(&mut self, feature: &str) {
+    /// Sends a notice that a clause or statement was skipped because it only tunes PostgreSQL.
+    fn notice_ignored(&mut self, feature: &str) {
         self.notice("00000", format!("{feature} has no effect, and is not kept"));
     }
 
-    /// Turns the error for a missing object into a notice, if the statement has IF EXISTS (`written`).
-    fn if_exists<T>(&mut self, written: bool, found: Result<T, Error>) -> Result<Option<T>, Error> {
+    /// Turns the error for a missing object into a notice, if the statement has IF EXISTS.
+    fn if_exists<T>(&mut self, has_clause: bool, found: Result<T, Error>) -> Result<Option<T>, Error> {
         match found {
-            Err(error) if written && error.code != SqlState::INSUFFICIENT_PRIVILEGE => {
+            Err(error) if has_clause && error.code != SqlState::INSUFFICIENT_PRIVILEGE => {
                 self.notice("00000", format!("{}, skipping", error.message));
                 Ok(None)
             }

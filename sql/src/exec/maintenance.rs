@@ -1,5 +1,4 @@
-//! Works through the existing rows of a table without a plan: builds, verifies and repairs indexes, and finds orphaned
-//! rows.
+//! Scans the existing rows of a table without a plan, to build, verify or repair indexes and to find orphaned rows.
 
 pub(crate) mod index_build;
 pub(crate) mod old_rows;

@@ -28,7 +28,6 @@ struct PlanState {
     clocks: [Clock; 2],
 }
 
-/// The parts of a plan that are timed.
 #[derive(Clone, Copy)]
 pub(crate) enum Part {
     Source,
@@ -40,7 +39,7 @@ pub(crate) enum Part {
 #[derive(Default)]
 struct Clock {
     timing: Timing,
-    users: usize,
+    active_loops: usize,
     since: Option<Instant>,
 }
 
@@ -104,7 +103,7 @@ impl Meter {
     pub(super) fn time(&self, part: Part) -> Stopwatch {
         self.update(|plan| {
             let clock = &mut plan.clocks[part as usize];
-            clock.users += 1;
+            clock.active_loops += 1;
             clock.since.get_or_insert_with(Instant::now);
         });
         Stopwatch(self.clone(), part)
@@ -132,15 +131,14 @@ impl Meter {
     }
 }
 
-/// See [`Meter::time`].
 pub(crate) struct Stopwatch(Meter, Part);
 
 impl Drop for Stopwatch {
     fn drop(&mut self) {
         self.0.update(|plan| {
             let clock = &mut plan.clocks[self.1 as usize];
-            clock.users -= 1;
-            if clock.users == 0 {
+            clock.active_loops -= 1;
+            if clock.active_loops == 0 {
                 (clock.timing.total, clock.since) = (clock.elapsed(), None);
             }
         });

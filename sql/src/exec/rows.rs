@@ -2,13 +2,11 @@
 
 use crate::value::{Row, Value, row_memory};
 
-/// The limit on the rows of one batch.
 pub(crate) const BATCH_ROWS: usize = 1024;
 
 /// The size limit of a batch, in bytes. The row that reaches the limit is the batch's last.
 pub(crate) const BATCH_BYTES: usize = 4 << 20;
 
-/// An estimate of the bytes that rows take.
 pub(crate) fn memory(rows: &[Row]) -> usize {
     rows.iter().map(|row| row_memory(row)).sum()
 }

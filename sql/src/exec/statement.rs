@@ -31,7 +31,6 @@ use crate::storage::{
 };
 use crate::value::{Row, Value};
 
-/// The circumstances in which a plan runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Mode {
     /// The statement is its whole transaction.
@@ -41,7 +40,7 @@ pub(crate) struct Mode {
     pub start: Start,
 }
 
-/// The part of a query that [`perform`] runs.
+/// How much of a query [`perform`] runs before it returns.
 #[derive(Clone, Copy)]
 pub(crate) enum Start {
     /// Runs the query until its rows take more than this many bytes.
@@ -52,7 +51,7 @@ pub(crate) enum Start {
 
 /// The result of one attempt to run a statement.
 pub(crate) enum Outcome {
-    /// Rows so far, and the stream if there are more.
+    /// The first result rows, and the stream of the remaining ones, if any.
     Rows(Vec<Row>, Option<Box<SelectStream>>),
     /// All result rows of a finished statement, such as those of RETURNING, and its command tag.
     Written(Vec<Row>, CommandTag),
@@ -64,7 +63,6 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// Whether the statement has finished.
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
     }
@@ -79,20 +77,20 @@ pub(crate) async fn latest_catalog(database: &dyn Database) -> Result<Arc<Catalo
     .await
 }
 
-/// Fails with 42501 unless `rights` allow the plan. Current privileges apply even if the statement `is_historical`.
+/// Fails with 42501 unless `rights` allow the plan. Current privileges apply even to a historical read.
 pub(crate) async fn authorize(
     plan: &Plan,
     rights: &Rights,
     is_historical: bool,
     context: &StatementContext,
 ) -> Result<(), Error> {
-    let present = if is_historical { Some(latest_catalog(&*context.database).await?) } else { None };
-    let present = present.map(|stored| context.session_state.temporary.merge(stored));
+    let latest = if is_historical { Some(latest_catalog(&*context.database).await?) } else { None };
+    let latest = latest.map(|stored| context.session_state.temporary.merge(stored));
     plan.required_privileges
         .iter()
-        .try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(&context.catalog)))?;
-    let Some(present) = present else { return Ok(()) };
-    plan.require_current_policies(rights, &context.catalog, &present, context.nesting.is_historical)
+        .try_for_each(|required| required.check(rights, latest.as_deref().unwrap_or(&context.catalog)))?;
+    let Some(latest) = latest else { return Ok(()) };
+    plan.require_current_policies(rights, &context.catalog, &latest, context.nesting.is_historical)
 }
 
 /// Whether the result of planning is still valid. If not, the statement must be planned with the transaction's new
@@ -198,11 +196,10 @@ pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<
     }
 }
 
-/// Prepares the sequences that a statement may use.
 async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transaction) -> Result<(), Error> {
-    let (plan, numbers, database) = (&run.plan, &run.context.session_state.sequences, &*run.context.database);
+    let (plan, sequences, database) = (&run.plan, &run.context.session_state.sequences, &*run.context.database);
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
-    numbers.invalidate_epochs();
+    sequences.invalidate_epochs();
     plan.sequences.iter().for_each(|sequence| transaction.catalog().uses_sequence(sequence));
     if !plan.sequences.is_empty() && !transaction.table_locks().try_acquire_tables(&[], TableAccess::Read) {
         transaction.table_locks().acquire_tables(&[], TableAccess::Read).await?;
@@ -211,15 +208,15 @@ async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transact
         && let InsertSource::Rows(rows) = &insert.source
         && !plan.effects.calls_routines
     {
-        numbers.expect_rows(rows.count());
+        sequences.expect_rows(rows.count());
     }
     for sequence in &plan.sequences {
         if only_inserts && mode.single_statement && !mode.is_retry && !plan.effects.calls_routines {
-            numbers.assume_epoch(database, sequence, transaction);
+            sequences.assume_epoch(database, sequence, transaction);
         }
         // An exhausted sequence is reported only when a row needs a value.
         if !run.context.read_only
-            && let Err(error) = numbers.prepare(database, sequence).await
+            && let Err(error) = sequences.prepare(database, sequence).await
             && error.code != SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
         {
             return Err(error);
@@ -264,7 +261,7 @@ pub(crate) async fn perform(
     match &plan.body {
         Body::Select(select) => {
             let (frame, mut reader) = (Frame::new(run), Reader::Direct(transaction));
-            let hold = match mode.start {
+            let bytes_max = match mode.start {
                 Start::Buffered(bytes) => bytes,
                 Start::Lazy(rows) => {
                     return Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &frame, rows)?))));
@@ -272,12 +269,12 @@ pub(crate) async fn perform(
             };
             let mut stream = SelectStream::start(select, &frame, None)?;
             let mut rows = Vec::new();
-            let mut held = 0;
+            let mut buffered = 0;
             loop {
                 let Some(batch) = stream.pull(select, &frame, &mut reader, usize::MAX).await? else {
                     return Ok(Outcome::Rows(rows, None));
                 };
-                held += memory(&batch);
+                buffered += memory(&batch);
                 if rows.is_empty() {
                     rows = batch;
                 } else {
@@ -286,7 +283,7 @@ pub(crate) async fn perform(
                 if stream.is_done() {
                     return Ok(Outcome::Rows(rows, None));
                 }
-                if held > hold {
+                if buffered > bytes_max {
                     return Ok(Outcome::Rows(rows, Some(Box::new(stream))));
                 }
             }

@@ -11,7 +11,7 @@ use crate::parse::{LockTables, TableLock};
 use crate::storage::system_rows::SystemRow;
 use crate::storage::{IfLocked, LockStrength, Placement, ReadMode, RowLock, Transaction};
 
-/// LOCK TABLE. Errors: 55P03.
+/// Errors: 55P03.
 pub(crate) async fn lock_tables(
     statement: &LockTables,
     run: &Run,
@@ -47,8 +47,8 @@ pub(crate) async fn await_maintenance_gate(table: &Table, transaction: &mut dyn 
 /// that is locked in shared or exclusive mode. SHARE and stronger modes lock the range in shared mode. ROW EXCLUSIVE
 /// locks a random key in the range, as any writer does.
 ///
-/// Writers below SERIALIZABLE are waited for before the range is locked, because locking one replica set after another
-/// could deadlock with them.
+/// Before it locks the range, the statement waits for writers below SERIALIZABLE, because locking one replica set after
+/// another could deadlock with them.
 async fn lock_table(
     table: &Table,
     &LockTables { mode, waits, .. }: &LockTables,

@@ -1,6 +1,6 @@
 //! ADD, DROP, ALTER and RENAME ATTRIBUTE, and the size limits of composite types.
 //!
-//! Stored values and stored expressions are not converted, so only a type that none of them uses can change.
+//! Stored values and stored expressions are not converted, so a type can change only if none of them uses it.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ const MAX_DEPTH: usize = 16;
 /// The limit on the attributes of a composite type, including nested ones. Every use of the type stores a copy.
 const MAX_ATTRIBUTES: usize = 10_000;
 
-/// The depth of a type and the number of its attributes, with those of nested types.
+/// The nesting depth of a type and the number of its attributes, including nested ones.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Size {
     depth: usize,
@@ -37,7 +37,7 @@ pub(super) fn size(ty: &Type, changed: Option<(u32, Size)>) -> Size {
     })
 }
 
-/// 54000 for a composite type that is too large.
+/// Fails with 54000 if a composite type is too large.
 pub(super) fn check_size(size: Size) -> Result<(), Error> {
     if size.depth <= MAX_DEPTH && size.attributes <= MAX_ATTRIBUTES {
         return Ok(());
@@ -53,7 +53,7 @@ impl Editor<'_> {
         if old.kind != TypeKind::Composite {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a composite type")));
         }
-        let affected = self.require_unstored(&old.shape)?;
+        let affected = self.require_no_stored_use(&old.shape)?;
         // With a version above 0, errors are worded for an existing relation, not for one that is being created.
         let mut shape = Table { version: old.shape.version.max(1), ..old.shape.clone() };
         // As in PostgreSQL, drops come first and additions last.
@@ -99,7 +99,7 @@ impl Editor<'_> {
 
     /// The ids of a type and of the types and routines that use it, directly or not. Fails with 0A000 if a relation, or
     /// a domain's check or default, uses the type.
-    fn require_unstored(&self, shape: &Table) -> Result<BTreeSet<u32>, Error> {
+    fn require_no_stored_use(&self, shape: &Table) -> Result<BTreeSet<u32>, Error> {
         let catalog = &self.context.catalog;
         let (mut found, mut unvisited) = (BTreeSet::from([shape.id]), vec![shape.id]);
         while let Some(id) = unvisited.pop() {
@@ -154,7 +154,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// 42P16 if the attribute's type contains the composite type.
+    /// Fails with 42P16 if the attribute's type contains the composite type.
     fn refuse_recursion(&self, shape: &Table, attribute: &ColumnDefinition) -> Result<(), Error> {
         let (ty, _) = self.column_type(&attribute.ty)?;
         if let Type::User(member) = ty.element().unwrap_or(&ty)

@@ -23,16 +23,16 @@ impl Editor<'_> {
     /// The collation to record for a column: the one in its COLLATE clause, or else that of its domain.
     pub(super) fn column_collation(
         &self,
-        written: Option<&str>,
+        declared: Option<&str>,
         ty: &Type,
         domain: Option<u32>,
     ) -> Result<Option<Arc<str>>, Error> {
         let of_domain = || self.context.catalog.domain_chain(domain?).next()?.domain_value()?.collation.as_deref();
-        recorded_collation(written.or_else(of_domain), ty, self.has_descriptors())
+        recorded_collation(declared.or_else(of_domain), ty, self.has_descriptors())
     }
 
-    /// The order of a key whose definition has this COLLATE clause, before its collation is resolved.
-    pub(super) fn written_order(&self, name: Option<String>) -> Result<KeyOrder, Error> {
+    /// The order of a key with `COLLATE name`. Its `collation` is resolved later.
+    pub(super) fn declared_order(&self, name: Option<String>) -> Result<KeyOrder, Error> {
         if let Some(name) = name.as_deref().filter(|name| !is_byte_order(name)) {
             require_icu_collation(name)?;
             self.require_level(Feature::Collations.level(), "an ICU collation in a key")?;
@@ -41,7 +41,7 @@ impl Editor<'_> {
         Ok(KeyOrder { written: name.filter(has_effect), collation: None })
     }
 
-    /// The ICU collation that orders the values of a key, with their type.
+    /// The ICU collation that orders a key's values, and the key's type.
     fn collation_of(
         &self,
         table: &Table,
@@ -79,8 +79,8 @@ impl Editor<'_> {
     /// Gives a new primary key an index if it is collated. The caller must rewrite the table.
     pub(super) async fn collate_primary_key(&mut self, table: &mut Table) -> Result<(), Error> {
         let is_needed = self.context.database.default_collation().is_some();
-        let Some(of_rows) = table.row_index().filter(|_| is_needed) else { return Ok(()) };
-        let index = self.typed_index(table, of_rows)?;
+        let Some(row_index) = table.row_index().filter(|_| is_needed) else { return Ok(()) };
+        let index = self.typed_index(table, row_index)?;
         if index.keys.iter().any(|part| part.order.collation.is_some()) {
             let id = self.transaction.catalog().new_storage_id().await?;
             table.indexes.insert(0, Index { id, storage_id: id, ..index });

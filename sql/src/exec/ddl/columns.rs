@@ -66,8 +66,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Returns whether the column was added. Rows are rewritten only if they get different values, or a domain must
-    /// check them.
+    /// Returns whether the column was added. Rewrites the table only if the new value varies by row or has a domain.
     pub(super) async fn add_column(
         &mut self,
         id: u32,
@@ -120,8 +119,8 @@ impl Editor<'_> {
         let (old, mut table) = (self.table(id), self.table(id));
         let position = table.find_column(name)?;
         let (was, column) = (&old.columns[position], &mut table.columns[position]);
-        let unready = |what| column_error(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, &old, name, what);
-        let identity = self.identity_sequence(&old, was).ok_or_else(|| unready("is not an identity column"));
+        let invalid = |what| column_error(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, &old, name, what);
+        let identity = self.identity_sequence(&old, was).ok_or_else(|| invalid("is not an identity column"));
         match change {
             ColumnChange::Rename(to) if old.column(to).is_some() => {
                 return Err(column_error(SqlState::DUPLICATE_COLUMN, &old, to, "already exists"));
@@ -164,11 +163,13 @@ impl Editor<'_> {
                 }
             }
             ColumnChange::AddIdentity(..) if !was.not_null => {
-                return Err(unready("must be declared NOT NULL before identity can be added"));
+                return Err(invalid("must be declared NOT NULL before identity can be added"));
             }
-            ColumnChange::AddIdentity(..) if was.is_identity() => return Err(unready("is already an identity column")),
+            ColumnChange::AddIdentity(..) if was.is_identity() => {
+                return Err(invalid("is already an identity column"));
+            }
             ColumnChange::AddIdentity(..) if was.default.is_some() => {
-                return Err(unready("already has a default value"));
+                return Err(invalid("already has a default value"));
             }
             ColumnChange::AddIdentity(generated, options) => {
                 column.generated = Some(*generated);
@@ -185,19 +186,19 @@ impl Editor<'_> {
                 return self.drop_objects(&[sequence], false);
             }
             ColumnChange::SetExpression(text) => {
-                was.generation().ok_or_else(|| unready("is not a generated column"))?;
+                was.generation().ok_or_else(|| invalid("is not a generated column"))?;
                 self.set_default_or_generated(&mut table, position, Some(&ValueSource::Stored(text.clone()))).await?;
                 self.check_column_expressions(&table)?;
                 let placeholder = self.context.binder().default_of(&table, position)?;
                 Box::pin(self.rewrite(table, &[(position, placeholder)])).await?;
-                for (child, key) in super::types::foreign_keys_over(&old, &|ids| ids.contains(&was.id)) {
+                for (child, key) in super::types::foreign_keys_using(&old, &|ids| ids.contains(&was.id)) {
                     Box::pin(self.check_foreign_key(child, key)).await?;
                 }
                 return Ok(());
             }
             ColumnChange::DropExpression { if_exists } => {
                 if self
-                    .if_exists(*if_exists, was.generation().ok_or_else(|| unready("is not a stored generated column")))?
+                    .if_exists(*if_exists, was.generation().ok_or_else(|| invalid("is not a stored generated column")))?
                     .is_some()
                 {
                     (column.default, column.generated) = (None, None);

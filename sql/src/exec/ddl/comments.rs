@@ -16,7 +16,6 @@ fn has_home_marker(table: &Table) -> bool {
 }
 
 impl Editor<'_> {
-    /// Sets a comment, or removes it.
     pub(super) async fn comment(&mut self, target: &CommentTarget, text: Option<&str>) -> Result<(), Error> {
         if let CommentTarget::Database(_) = target {
             self.require_level(Feature::DatabaseComments.level(), "COMMENT ON DATABASE")?;
@@ -84,10 +83,10 @@ impl Editor<'_> {
             {
                 let mut new = Table::clone(&table);
                 if let Marker::Home(slot) = marker {
-                    self.pin(&mut new, Distribution::RowId);
+                    self.pin_to(&mut new, Distribution::RowId);
                     new.home = Some(slot);
                 } else {
-                    self.pin(&mut new, Distribution::Duplicate);
+                    self.pin_to(&mut new, Distribution::Duplicate);
                 }
                 match &table.view {
                     None => self.rewrite(new, &[]).await?,
@@ -133,8 +132,8 @@ impl Editor<'_> {
         Ok(rest)
     }
 
-    /// Distributes a table that is getting its primary key as its comment's marker says. A dump adds the key last, so
-    /// the marker has stayed in the comment until now.
+    /// Applies the hash distribution marker in a table's comment when the table gets its primary key. A dump adds the
+    /// key last, so the marker has stayed in the comment until now.
     pub(super) async fn apply_hash_marker(&mut self, table: &mut Table) -> Result<(), Error> {
         let Some(comment) = table.comments.get(&Part::Whole).cloned() else { return Ok(()) };
         // A dump puts the table's real marker last. If that marker has been applied already (DUPLICATE or HOME), the
@@ -144,12 +143,12 @@ impl Editor<'_> {
         }
         let Some((rest, marker)) = split_marker(table, &comment) else { return Ok(()) };
         if let Marker::Hash(columns) = marker {
-            if columns.iter().any(|at| !table.columns[*at].not_null) {
+            if columns.iter().any(|position| !table.columns[*position].not_null) {
                 return Ok(());
             }
-            check_key_types("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
+            check_key_types("a distribution key", columns.iter().map(|position| &table.columns[*position].ty))?;
             self.extend_row_key(table, &columns).await?;
-            self.pin(table, Distribution::Hash(columns));
+            self.pin_to(table, Distribution::Hash(columns));
         }
         match rest {
             Some(rest) => table.comments.insert(Part::Whole, rest.to_owned()),
@@ -161,11 +160,11 @@ impl Editor<'_> {
     fn address_of(&self, target: &CommentTarget) -> Result<Address, Error> {
         Ok(match target {
             CommentTarget::Database(_) => return Err(Error::internal("a database has no address")),
-            CommentTarget::Schema(name) => Address::whole(self.own_schema(name)?.id),
-            CommentTarget::Type(name) => Address::whole(self.own_type(name)?.shape.id),
-            CommentTarget::Extension(name) => Address::whole(self.own_extension(name)?.id),
-            CommentTarget::Publication(name) => Address::whole(self.own_publication(name)?.id),
-            CommentTarget::Routine(name) => Address::whole(self.own_routine(name)?.id),
+            CommentTarget::Schema(name) => Address::whole(self.owned_schema(name)?.id),
+            CommentTarget::Type(name) => Address::whole(self.owned_type(name)?.shape.id),
+            CommentTarget::Extension(name) => Address::whole(self.owned_extension(name)?.id),
+            CommentTarget::Publication(name) => Address::whole(self.owned_publication(name)?.id),
+            CommentTarget::Routine(name) => Address::whole(self.owned_routine(name)?.id),
             CommentTarget::Trigger(table, name) => {
                 let table = self.table(self.find_table_or_view(table)?);
                 Address { object: table.id, part: Part::Trigger(table.find_trigger(name)?.id) }
@@ -182,7 +181,9 @@ impl Editor<'_> {
                 let id = self.find_table_or_view(table).or_else(|error| {
                     let written = TypeName { name: table.clone(), is_domain: false };
                     match self.find_type(&written) {
-                        Ok(found) if found.kind == TypeKind::Composite => self.own_type(&written).map(|it| it.shape.id),
+                        Ok(found) if found.kind == TypeKind::Composite => {
+                            self.owned_type(&written).map(|it| it.shape.id)
+                        }
                         _ => Err(error),
                     }
                 })?;

@@ -66,8 +66,8 @@ impl Editor<'_> {
     /// The id of the column whose NOT NULL constraint is called `name`. Such constraints are found by name only if
     /// `quorate.postgres_version` is 18.
     pub(super) fn not_null_column(&self, table: &Table, name: &str) -> Option<usize> {
-        let may_be_meant = self.context.settings.reports_18() && table.constraint(name).is_none();
-        let found = table.not_null_constraints().find(|constraint| may_be_meant && constraint.name() == name)?;
+        let is_eligible = self.context.settings.reports_18() && table.constraint(name).is_none();
+        let found = table.not_null_constraints().find(|constraint| is_eligible && constraint.name() == name)?;
         found.columns(table).pop()
     }
 
@@ -119,7 +119,7 @@ impl Editor<'_> {
             Rule::PrimaryKey { columns, include } => {
                 include.iter().try_for_each(|(name, _)| table.find_column(name).map(drop))?;
                 if !include.is_empty() {
-                    self.ignore("INCLUDE for a primary key");
+                    self.notice_ignored("INCLUDE for a primary key");
                 }
                 let name = named(self, &table, &[], "pkey");
                 self.add_primary_key(table, name, columns).await
@@ -137,12 +137,12 @@ impl Editor<'_> {
                 refuse_duplicate_column(unique)?;
                 let index =
                     Index { timing: definition.timing, ..self.new_index(&table, name, Role::Unique, unique).await? };
-                let essence =
+                let signature =
                     |index: &Index| (index.keys.clone(), index.include.clone(), index.timing, index.nulls_not_distinct);
                 // CREATE TABLE merges duplicate constraints.
                 if self.created == Some(id)
                     && name.is_none()
-                    && table.visible_indexes().any(|other| essence(&other) == essence(&index))
+                    && table.visible_indexes().any(|other| signature(&other) == signature(&index))
                 {
                     return Ok(());
                 }
@@ -213,7 +213,6 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// UNIQUE USING INDEX.
     fn adopt_index(&mut self, mut table: Table, name: &str, constraint: Option<&str>) -> Result<(), Error> {
         let position = adoptable_index(&table, name)?;
         table.indexes[position].role = Role::Unique;
@@ -254,9 +253,9 @@ impl Editor<'_> {
             let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
-        let sets = on_update == Action::Cascade
+        let sets_columns = on_update == Action::Cascade
             || [on_update, on_delete].iter().any(|action| matches!(action, Action::SetNull | Action::SetDefault));
-        if sets && columns.iter().any(|id| child.column_by_id(*id).generation().is_some()) {
+        if sets_columns && columns.iter().any(|id| child.column_by_id(*id).generation().is_some()) {
             return Err(Error::syntax("invalid action for foreign key constraint containing generated column"));
         }
         let id = self.transaction.catalog().new_storage_id().await?;
@@ -314,7 +313,7 @@ impl Editor<'_> {
             .visible_indexes()
             .filter(|index| fits(index))
             .min_by_key(|index| index.timing != Timing::NotDeferrable);
-        let of_rows = match found {
+        let row_index = match found {
             None if columns.is_empty() => return refusal(SqlState::UNDEFINED_OBJECT, "there is no primary key"),
             None => return refusal(SqlState::INVALID_FOREIGN_KEY, "there is no unique constraint matching given keys"),
             Some(index) if index.timing != Timing::NotDeferrable => {
@@ -332,7 +331,7 @@ impl Editor<'_> {
         // The foreign key needs the anchor at once, so it cannot be built online.
         self.single_statement = false;
         let id = self.transaction.catalog().new_storage_id().await?;
-        Ok((id, Some(Index { id, storage_id: id, role: Role::Anchor, ..of_rows })))
+        Ok((id, Some(Index { id, storage_id: id, role: Role::Anchor, ..row_index })))
     }
 
     /// Checks that the column types of a foreign key are compatible, and that the existing rows satisfy it.
@@ -404,7 +403,7 @@ impl Editor<'_> {
         self.save(table)
     }
 
-    /// ALTER CONSTRAINT. A key that becomes enforced is validated.
+    /// ALTER CONSTRAINT. Validates a foreign key that becomes enforced.
     pub(super) async fn alter_foreign_key(
         &mut self,
         id: u32,
@@ -469,9 +468,9 @@ async fn refuse_violations(
 
 /// An index may name a column twice; a constraint may not.
 fn refuse_duplicate_column(unique: &IndexDefinition) -> Result<(), Error> {
-    for (at, part) in unique.keys.iter().enumerate() {
+    for (position, part) in unique.keys.iter().enumerate() {
         if let Indexed::Column(name) = &part.indexed
-            && unique.keys[..at].iter().any(|earlier| earlier.indexed == part.indexed)
+            && unique.keys[..position].iter().any(|earlier| earlier.indexed == part.indexed)
         {
             let message = format!("column \"{name}\" appears twice in unique constraint");
             return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));

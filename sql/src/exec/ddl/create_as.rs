@@ -49,7 +49,8 @@ pub(crate) async fn run(
     Ok(CommandTag::counted("SELECT", count))
 }
 
-/// DDL moves the transaction to the newest catalog, while the query was planned and authorized with an earlier one.
+/// Fails with 40001 if a table of the query has changed. The query was planned and authorized before DDL moved the
+/// transaction to the newest catalog.
 fn require_same_tables(run: &Run, after: &StatementContext, except: Option<u32>) -> Result<(), Error> {
     let mut used = run.plan.tables.iter().filter(|used| Some(used.id) != except);
     if used.any(|used| after.catalog.table_by_id(used.id) != run.context.catalog.table_by_id(used.id)) {
@@ -58,7 +59,6 @@ fn require_same_tables(run: &Run, after: &StatementContext, except: Option<u32>)
     Ok(())
 }
 
-/// The table that the statement has just created.
 fn new_table<'c>(name: &TableName, context: &'c StatementContext) -> Result<&'c Arc<Table>, Error> {
     let first_on_path = context.search_path()?.effective(&context.catalog, false).into_iter().next();
     let table = name.schema.clone().or(first_on_path).and_then(|schema| context.catalog.table(&schema, &name.name));
@@ -89,8 +89,8 @@ fn definition(create: &CreateTable, query: &SelectPlan, context: &StatementConte
         return Err(Error::syntax("too many column names were specified"));
     }
     let mut plain = CreateTable { query: None, ..create.clone() };
-    for (at, column) in query.columns.iter().enumerate() {
-        let name = names.get(at).map_or(&column.name, |(name, _)| name).clone();
+    for (ordinal, column) in query.columns.iter().enumerate() {
+        let name = names.get(ordinal).map_or(&column.name, |(name, _)| name).clone();
         // A domain cannot have an ICU collation.
         let domain = column.domain.filter(|_| column.collation.as_deref().is_none_or(crate::parse::is_byte_order));
         plain.columns.push(ColumnDefinition {

@@ -25,14 +25,13 @@ fn require_unused_check_name(domain: &Table, name: &str) -> Result<(), Error> {
     if find_check(domain, name).is_ok() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
 }
 
-/// Whether a record, or the records in an array, have a field of a matching domain at any depth.
+/// Whether a composite type, or an array of one, has a field at any depth whose domain `matches`.
 fn has_field_of(catalog: &Catalog, ty: &Type, matches: &dyn Fn(u32) -> bool) -> bool {
     let mut fields = catalog.field_domains(ty.element().unwrap_or(ty));
     fields.any(|(ty, domain)| domain.is_some_and(matches) || has_field_of(catalog, ty, matches))
 }
 
 impl Editor<'_> {
-    /// Gives a new domain its base type, default and constraints.
     pub(super) async fn define_domain(
         &mut self,
         domain: &mut Table,
@@ -63,12 +62,12 @@ impl Editor<'_> {
     /// Returns the name of the new check.
     async fn add_domain_check(&mut self, domain: &mut Table, written: &ConstraintDefinition) -> Result<String, Error> {
         let Rule::Check(text) = &written.rule else { return Err(Error::internal("a domain's constraint is no check")) };
-        let made_up = || {
+        let default_name = || {
             let labels = (0..).map(|number| if number == 0 { "check".to_owned() } else { format!("check{number}") });
             let mut names = labels.map(|label| self.choose_name(domain, &[], &label));
             names.find(|name| find_check(domain, name).is_err()).unwrap_or_default()
         };
-        let name = written.name.clone().unwrap_or_else(made_up);
+        let name = written.name.clone().unwrap_or_else(default_name);
         require_unused_check_name(domain, &name)?;
         let expression = self.context.binder().to_store(domain, Clause::Check, text)?;
         self.context.binder().domain_condition(domain, &expression)?;

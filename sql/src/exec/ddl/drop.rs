@@ -13,7 +13,7 @@ use crate::functions::{routine_signature, user_type_name};
 use crate::parse::TableName;
 use crate::parse::ddl::{RelationKind, RoutineKind};
 
-pub(super) fn required(dropped: &str, by: &str) -> Error {
+pub(super) fn required_by_error(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))
         .with_hint(format!("You can drop {by} instead."))
 }
@@ -67,7 +67,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Refuses to drop a dependent object without CASCADE, and otherwise sends the notice about it.
+    /// With CASCADE, sends the notice that `dependent` is dropped too. Without it, fails with 2BP01.
     pub(super) fn cascade_to(&mut self, dependent: Address, dropped: &str, cascade: bool) -> Result<(), Error> {
         let dependent = self.describe(dependent);
         if cascade {
@@ -113,7 +113,7 @@ impl Editor<'_> {
             let dropped = self.describe(Address { object: table.id, part: Part::Index(index.id) });
             if index.is_constraint() {
                 let part = Part::Constraint(Constraint::Key(index).id());
-                return Err(required(&dropped, &self.describe(Address { object: table.id, part })));
+                return Err(required_by_error(&dropped, &self.describe(Address { object: table.id, part })));
             }
             self.drop_index(table.id, index.id, &dropped, cascade)
         })
@@ -125,7 +125,7 @@ impl Editor<'_> {
         self.drop_all(dropped, cascade)
     }
 
-    /// As [`Editor::drop_objects`], for objects of any kind: columns may depend on them too.
+    /// As [`Editor::drop_objects`], but also drops dependent columns, so it suits objects of any kind.
     pub(super) async fn drop_with_columns(&mut self, named: &[u32], cascade: bool) -> Result<(), Error> {
         let (catalog, dropped) = (self.catalog(), self.objects_to_drop(named, cascade)?);
         let edges = dropped.iter().flat_map(|id| catalog.dependents(*id));
@@ -198,7 +198,7 @@ impl Editor<'_> {
         };
         for edge in named.iter().filter_map(|id| owner_of(*id)) {
             if edge.kind == DependencyKind::Internal && !dropped.contains(&edge.referenced.object) {
-                return Err(required(&self.describe(edge.dependent), &self.describe(edge.referenced)));
+                return Err(required_by_error(&self.describe(edge.dependent), &self.describe(edge.referenced)));
             }
         }
         for edge in cascades {
@@ -227,7 +227,6 @@ impl Editor<'_> {
             .collect()
     }
 
-    /// Drops a part that depends on another object.
     fn drop_dependent_part(&mut self, Address { object, part }: Address) -> Result<(), Error> {
         match part {
             Part::Default(id) => self.edit(object, |table| {
@@ -302,9 +301,10 @@ impl Editor<'_> {
             Constraint::Check(_) => self.edit(id, |table| table.checks.retain(|check| check.name != name)),
             Constraint::Foreign(key) => self.drop_foreign_key(id, key.id),
             Constraint::NotNull { .. } => Err(Error::internal("a NOT NULL constraint is dropped at its column")),
-            Constraint::Trigger(trigger) => {
-                Err(required(&dropped, &self.describe(Address { object: id, part: Part::Trigger(trigger.id) })))
-            }
+            Constraint::Trigger(trigger) => Err(required_by_error(
+                &dropped,
+                &self.describe(Address { object: id, part: Part::Trigger(trigger.id) }),
+            )),
         }
     }
 
@@ -323,7 +323,7 @@ impl Editor<'_> {
     }
 
     async fn drop_one_column(&mut self, id: u32, name: &str, cascade: bool) -> Result<(), Error> {
-        self.refuse_key_column(id, name, "drop")?;
+        self.refuse_partition_key(id, name, "drop")?;
         let table = self.table(id);
         let position = table.find_column(name)?;
         let column = table.columns[position].id;

@@ -82,7 +82,6 @@ impl Editor<'_> {
         self.add_index(table, Index { timing: constraint.timing, temporal_role: Some(role), ..index }).await
     }
 
-    /// The index of an exclusion constraint with these operators.
     pub(super) async fn exclusion_index(
         &mut self,
         table: &Table,

@@ -11,7 +11,7 @@ use crate::parse::roles::RoleName;
 
 impl Editor<'_> {
     /// An installed extension. Errors: 42704, and 42501 unless the user owns it.
-    pub(super) fn own_extension(&self, name: &str) -> Result<Arc<Extension>, Error> {
+    pub(super) fn owned_extension(&self, name: &str) -> Result<Arc<Extension>, Error> {
         let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
         let extension = self.context.catalog.extension(name).ok_or_else(missing)?;
         self.rights.require_owner(&extension.acl, "extension", name).map(|()| extension.clone())
@@ -89,7 +89,7 @@ impl Editor<'_> {
     ) -> Result<(), Error> {
         let mut ids = Vec::new();
         for name in names {
-            ids.extend(self.if_exists(if_exists, self.own_extension(name))?.map(|extension| extension.id));
+            ids.extend(self.if_exists(if_exists, self.owned_extension(name))?.map(|extension| extension.id));
         }
         self.drop_with_columns(&ids, cascade).await
     }

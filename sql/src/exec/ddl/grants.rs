@@ -18,24 +18,23 @@ fn invalid_grant(message: &str) -> Error {
     Error::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
 
-/// Applies the `changes` of a statement. Unless `has_withheld` is set (see `Feature::WithheldPrivileges`), the owner
-/// keeps all its privileges.
-fn apply(acl: &mut Acl, grant: &Grant, changes: &[AclItem], has_withheld: bool) {
+/// The owner keeps all its privileges, unless `owner_is_revocable` (see `Feature::WithheldPrivileges`).
+fn apply(acl: &mut Acl, grant: &Grant, changes: &[AclItem], owner_is_revocable: bool) {
     for change in changes {
         if grant.is_grant {
             acl.grant(change.clone());
         } else {
             acl.revoke(change);
         }
-        if has_withheld {
+        if owner_is_revocable {
             acl.change_owner_privileges(change, grant.is_grant);
         }
     }
 }
 
 impl Editor<'_> {
-    /// The changes that a statement asks for on one object, as the owner would make them.
-    fn requested(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<AclItem>, Error> {
+    /// The ACL changes that a statement requests for one object, before the user's grant options restrict them.
+    fn requested_changes(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<AclItem>, Error> {
         let mut all = Vec::new();
         let all_with_maintain =
             !grant.is_grant || (self.context.settings.reports_18() && self.allows(Feature::GrantOptions));
@@ -47,7 +46,7 @@ impl Editor<'_> {
                 RoleName::Public => None,
                 // Superusers have every privilege anyway, but dumps name them.
                 role if self.rights.name(role) == self.rights.first_superuser() => continue,
-                // A dropped role may have left privileges behind.
+                // REVOKE accepts a dropped role, which may have left privileges behind.
                 role if !grant.is_grant => Some(self.rights.name(role).to_owned()),
                 role => Some(self.rights.existing_role(role)?),
             };
@@ -112,14 +111,13 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The privileges on one object after the statement.
     fn changed_acl(
         &mut self,
         grant: &Grant,
         object: (&Acl, ObjectKind, &str),
         table: Option<&Table>,
     ) -> Result<Acl, Error> {
-        let (mut acl, mut changes) = (object.0.clone(), self.requested(grant, object.1, table)?);
+        let (mut acl, mut changes) = (object.0.clone(), self.requested_changes(grant, object.1, table)?);
         if !self.rights.owns(&acl) {
             self.restrict_to_options(grant, object, &mut changes)?;
         }
@@ -148,7 +146,9 @@ impl Editor<'_> {
         };
         let objects: Result<Vec<(ObjectKind, u32)>, Error> = match &grant.on {
             Objects::Relations(names) => names.iter().map(|name| self.find(name).map(of_relation)).collect(),
-            Objects::All(kind, schemas) => Ok(self.all_of(*kind, schemas)?.into_iter().map(of_relation).collect()),
+            Objects::All(kind, schemas) => {
+                Ok(self.relations_in(*kind, schemas)?.into_iter().map(of_relation).collect())
+            }
             Objects::Nothing => Ok(Vec::new()),
             Objects::Schemas(names) => {
                 names.iter().map(|name| Ok((ObjectKind::Schema, self.find_schema(name)?.id))).collect()
@@ -196,7 +196,7 @@ impl Editor<'_> {
         if matches!(kind, ObjectKind::Schema | ObjectKind::Function) && !self.has_descriptors() {
             return Ok(());
         }
-        let changes = self.requested(grant, kind, None)?;
+        let changes = self.requested_changes(grant, kind, None)?;
         let mut owners = owners.iter().map(|owner| self.rights.as_owner(owner)).collect::<Result<Vec<_>, _>>()?;
         // Default privileges that were set while the grid was open (not yet secured) have no owner, and apply to every
         // superuser. So revoke from those too.
@@ -204,12 +204,12 @@ impl Editor<'_> {
         if !grant.is_grant && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
             owners.push(None);
         }
-        // The defaults of a schema only add privileges.
-        let has_withheld = schemas.is_empty() && self.allows(Feature::WithheldPrivileges);
+        // A schema's default privileges can only add to the database's.
+        let owner_is_revocable = schemas.is_empty() && self.allows(Feature::WithheldPrivileges);
         self.edit_defaults(schemas, kind, grant.is_grant, |defaults| {
             for owner in &owners {
                 edit_default(defaults, kind, owner, schemas.is_empty(), |acl| {
-                    apply(acl, grant, &changes, has_withheld)
+                    apply(acl, grant, &changes, owner_is_revocable)
                 });
             }
         })

@@ -18,7 +18,7 @@ use crate::virtual_tables::operator_class_name;
 /// change of an online build would.
 const SMALL_TABLE: usize = 500;
 
-/// The notice for an index whose access method is served by another structure.
+/// The notice for an index that is not stored as its access method implies.
 fn substitute_method_notice(index: &Index) -> Option<String> {
     let served = match index.method.kind {
         method if method.is_for_vectors() => "stores nothing: searches are exact, and scan the table",
@@ -30,7 +30,7 @@ fn substitute_method_notice(index: &Index) -> Option<String> {
     Some(format!("{} index \"{}\" {served}", index.method.kind.name(), index.name))
 }
 
-/// Refuses the clauses that the index's access method lacks.
+/// Refuses the clauses that the index's access method does not support.
 fn check_method(index: &Index) -> Result<(), Error> {
     use AccessMethod::{Btree, Gist, Hash, SpGist};
     let method = index.method.kind;
@@ -92,7 +92,7 @@ impl Editor<'_> {
                 descending,
                 nulls_first,
                 class,
-                order: self.written_order(collation)?,
+                order: self.declared_order(collation)?,
             })
         };
         let mut index = Index {
@@ -123,11 +123,11 @@ impl Editor<'_> {
             Role::Exclusion => "excl",
             _ => "idx",
         };
-        let made_up = || self.choose_name(table, &columns, label);
-        self.typed_index(table, Index { name: name.map_or_else(made_up, str::to_owned), ..index })
+        let default_name = || self.choose_name(table, &columns, label);
+        self.typed_index(table, Index { name: name.map_or_else(default_name, str::to_owned), ..index })
     }
 
-    /// Checks an index against `table`, and returns it with the types of its keys.
+    /// Checks an index against `table`, and resolves the types and collations of its keys.
     pub(super) fn typed_index(&self, table: &Table, mut index: Index) -> Result<Index, Error> {
         let mut binder = self.context.binder().for_table(table, Clause::Index);
         for part in &mut index.keys {
@@ -162,7 +162,7 @@ impl Editor<'_> {
         Ok(index)
     }
 
-    /// Checks an index against its access method, and leaves out the operator classes that are defaults.
+    /// Checks an index against its access method, and clears default operator classes.
     fn resolve_classes(&self, index: &mut Index) -> Result<(), Error> {
         let class = |method, part: &IndexKey| match (method, &part.class) {
             (AccessMethod::Btree, Some(written)) => operator_class_name(written.clone(), &part.ty),
@@ -198,11 +198,11 @@ impl Editor<'_> {
     /// Whether an online build is possible, and the table is large enough for one. The rows are counted at a separate
     /// snapshot, because correctness does not depend on the count.
     pub(super) async fn should_build_online(&mut self, table: &Table) -> Result<bool, Error> {
-        let Some(mut apart) = self.snapshot()? else { return Ok(false) };
+        let Some(mut snapshot) = self.snapshot()? else { return Ok(false) };
         let mut pages = Scan { limit: Some(SMALL_TABLE as u64), ..Scan::of_all(table, table.storage_id) }.pages();
         let mut rows = 0;
         while rows < SMALL_TABLE {
-            match pages.next(&mut *apart).await {
+            match pages.next(&mut *snapshot).await {
                 Ok(Some(page)) => rows += page.len(),
                 Ok(None) => return Ok(false),
                 // After a retryable error, assume that the table is busy, and build online.
@@ -252,15 +252,15 @@ impl Editor<'_> {
     /// REINDEX of one index, or of all of a table.
     pub(super) async fn reindex(&mut self, name: &TableName) -> Result<(), Error> {
         let catalog = self.catalog();
-        let one = catalog.index(self.find(name)?.1);
-        let id = one.as_ref().map_or_else(|| self.find_stored_table(name), |(table, _)| Ok(table.id))?;
-        for (at, old) in self.table(id).indexes.into_iter().enumerate() {
-            let is_named = |one: &Index| one.id == old.id || (one.is_row_index() && old.role == Role::Anchor);
+        let named = catalog.index(self.find(name)?.1);
+        let id = named.as_ref().map_or_else(|| self.find_stored_table(name), |(table, _)| Ok(table.id))?;
+        for (position, old) in self.table(id).indexes.into_iter().enumerate() {
+            let is_named = |named: &Index| named.id == old.id || (named.is_row_index() && old.role == Role::Anchor);
             // Skip an index that is being built to replace another, because its online build removes it from the table.
-            if old.replaces.is_none() && one.as_ref().is_none_or(|(_, one)| is_named(one)) {
+            if old.replaces.is_none() && named.as_ref().is_none_or(|(_, named)| is_named(named)) {
                 let mut index = Index { building: false, ..old };
                 index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);
-                self.edit(id, |table| table.indexes[at] = index.clone())?;
+                self.edit(id, |table| table.indexes[position] = index.clone())?;
                 let table = self.table(id);
                 Box::pin(self.fill(&table, &index)).await.map_err(|error| reword_for_existing_row(&table, error))?;
             }

@@ -30,7 +30,7 @@ fn default_text(value_source: &ValueSource) -> Option<&str> {
 }
 
 impl Editor<'_> {
-    /// A table that the user may inherit from.
+    /// Finds a table, and checks that the user may inherit from it.
     fn find_inheritable(&self, name: &TableName) -> Result<Table, Error> {
         self.require_level(Feature::Inheritance.level(), "table inheritance")?;
         let parent = self.table(self.find_table(name)?);
@@ -42,7 +42,6 @@ impl Editor<'_> {
         Ok(parent)
     }
 
-    /// The tables that INHERITS names.
     pub(super) fn find_parents(&self, create: &CreateTable) -> Result<Vec<Table>, Error> {
         if create.partition_by.is_some() && !create.inherits.is_empty() {
             let message = "cannot create partitioned table as inheritance child";
@@ -59,7 +58,7 @@ impl Editor<'_> {
         Ok(parents)
     }
 
-    /// 42804 or 42P21 unless two definitions of a column can be merged. `kind` begins the message.
+    /// Fails with 42804 or 42P21 unless two definitions of a column can be merged. `kind` begins the message.
     fn require_same_type(&self, kind: &str, columns: [&ColumnDefinition; 2]) -> Result<(), Error> {
         let mut scratch = [Table::new(0, ""), Table::new(0, "")];
         scratch.iter_mut().zip(columns).try_for_each(|(table, column)| self.append_column(table, column))?;
@@ -78,7 +77,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The columns of a new child: those of its parents, and then the `own` ones that have other names.
+    /// The columns of a new child table: its parents' columns, then the `own` columns that have other names.
     pub(super) fn merge_columns(
         &mut self,
         parents: &[Table],
@@ -88,44 +87,45 @@ impl Editor<'_> {
         let is_generated = |column: &ColumnDefinition| matches!(column.value_source, Some(ValueSource::Stored(_)));
         for column in parents.iter().flat_map(|parent| &parent.columns) {
             let (new, name) = (self.inherited_column(column), &column.name);
-            let Some(known) = merged.iter_mut().find(|known| known.name == *name) else {
+            let Some(existing) = merged.iter_mut().find(|existing| existing.name == *name) else {
                 merged.push(new);
                 continue;
             };
             self.notice("00000", format!("merging multiple inherited definitions of column \"{name}\""));
-            self.require_same_type("inherited column", [known, &new])?;
-            if is_generated(known) != is_generated(&new) {
+            self.require_same_type("inherited column", [existing, &new])?;
+            if is_generated(existing) != is_generated(&new) {
                 let message = format!("inherited column \"{name}\" has a generation conflict");
                 return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
             }
-            known.not_null |= new.not_null;
-            match (&known.value_source, new.value_source) {
+            existing.not_null |= new.not_null;
+            match (&existing.value_source, new.value_source) {
                 (Some(old), Some(new)) if default_text(old) != default_text(&new) => drop(conflicts.insert(name)),
-                (None, value_source) => known.value_source = value_source,
+                (None, value_source) => existing.value_source = value_source,
                 _ => {}
             }
         }
         let (inherited, mut seen) = (merged.len(), BTreeSet::new());
-        for (written, new) in own.into_iter().enumerate() {
-            let at = merged[..inherited].iter().position(|known| known.name == new.name);
+        for (own_position, new) in own.into_iter().enumerate() {
+            let position = merged[..inherited].iter().position(|existing| existing.name == new.name);
             // A column that the statement lists twice is not merged again, so that creating the table reports the
             // duplicate.
-            let Some(at) = at.filter(|_| seen.insert(new.name.clone())) else {
+            let Some(position) = position.filter(|_| seen.insert(new.name.clone())) else {
                 merged.push(new);
                 continue;
             };
-            let (known, verb) = (&mut merged[at], if at == written { "merging" } else { "moving and merging" });
+            let (existing, verb) =
+                (&mut merged[position], if position == own_position { "merging" } else { "moving and merging" });
             self.notice("00000", format!("{verb} column \"{}\" with inherited definition", new.name));
-            self.require_same_type("column", [known, &new])?;
-            known.not_null |= new.not_null;
+            self.require_same_type("column", [existing, &new])?;
+            existing.not_null |= new.not_null;
             if new.value_source.is_some() {
-                if is_generated(known) {
+                if is_generated(existing) {
                     let message =
                         format!("column \"{}\" inherits from generated column but specifies default", new.name);
                     return Err(Error::new(SqlState::new("42611"), message));
                 }
                 conflicts.remove(&new.name);
-                known.value_source = new.value_source;
+                existing.value_source = new.value_source;
             }
         }
         conflicts.first().map_or(Ok(merged), |name| {
@@ -154,10 +154,10 @@ impl Editor<'_> {
         parents.iter().try_for_each(|parent| self.link_to_parent(id, parent))
     }
 
-    /// Gives a child a parent's check, unless it has an equal one. Returns whether it is new.
+    /// Adds a parent's check to a child, unless the child has an equal one. Returns whether it was added.
     async fn propagate_check(&mut self, id: u32, check: &crate::catalog::Check) -> Result<bool, Error> {
         let child = self.table(id);
-        if let Some(own) = self.has_check(&child, check) {
+        if let Some(own) = self.matching_check(&child, check) {
             if child.inheritance.private_checks.contains(&own) {
                 let message = format!(
                     "constraint \"{}\" conflicts with non-inherited constraint on relation \"{}\"",
@@ -171,7 +171,7 @@ impl Editor<'_> {
         self.edit(id, |child| child.inheritance.nonlocal_checks.push(own)).map(|()| true)
     }
 
-    /// Whether a new check repeats an inherited one, which then also counts as the table's own.
+    /// If a new check equals an inherited one, marks the inherited check as local too, and returns true.
     pub(super) fn merge_with_inherited_check(
         &mut self,
         table: &Table,
@@ -232,7 +232,9 @@ impl Editor<'_> {
         self.require_same_generation(&parent, &child)?;
         self.require_parent_checks(&parent, &child)?;
         let is_private = |own: u32| child.inheritance.private_checks.contains(&own);
-        if let Some(check) = parent.inheritable_checks().find(|it| self.has_check(&child, it).is_some_and(is_private)) {
+        if let Some(check) =
+            parent.inheritable_checks().find(|it| self.matching_check(&child, it).is_some_and(is_private))
+        {
             let message = format!(
                 "constraint \"{}\" conflicts with non-inherited constraint on child table \"{}\"",
                 check.name, child.name
@@ -251,11 +253,11 @@ impl Editor<'_> {
         }
         self.edit(parent.id, |parent| parent.inheritance.children.retain(|child| *child != id))?;
         self.edit(id, |child| child.inheritance.parents.retain(|known| *known != parent.id))?;
-        self.adopt_orphaned_parts(id)
+        self.mark_orphans_local(id)
     }
 
     /// Marks inherited columns and checks as local to the table if none of its parents has them any longer.
-    fn adopt_orphaned_parts(&mut self, id: u32) -> Result<(), Error> {
+    fn mark_orphans_local(&mut self, id: u32) -> Result<(), Error> {
         let (catalog, old) = (self.catalog(), self.table(id));
         self.edit(id, |table| {
             table.inheritance.nonlocal_columns.retain(|id| {

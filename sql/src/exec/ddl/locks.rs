@@ -14,8 +14,8 @@ use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
 use crate::storage::{Declarations, ExcludedReaders, locked_catalog};
 
-/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on every table that it changes. Those are not only its
-/// targets: a drop reaches the tables of dependent objects, and the parents of foreign keys and partitions.
+/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on every table that it changes. Besides its targets, a
+/// drop changes the tables of dependent objects, and the parents of foreign keys and partitions.
 fn excludes_all_readers(ddl: &Ddl) -> bool {
     let may_drop = |operation: &AlterOperation| {
         matches!(
@@ -37,10 +37,10 @@ fn excludes_all_readers(ddl: &Ddl) -> bool {
 /// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on its targets. Such a statement must exclude readers
 /// from the start, even if it changes no query's result. Otherwise later DDL in the same transaction block could
 /// deadlock with a reader that goes on to write.
-fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
+fn excludes_readers(ddl: &Ddl, single_statement: bool) -> bool {
     let concerns_readers = |operation: &AlterOperation| match operation {
         AlterOperation::AddConstraint(constraint) => !matches!(constraint.rule, Rule::ForeignKey(_)),
-        AlterOperation::Partition(PartitionAction::Detach(_, concurrently)) => !(*concurrently && alone),
+        AlterOperation::Partition(PartitionAction::Detach(_, concurrently)) => !(*concurrently && single_statement),
         AlterOperation::Partition(PartitionAction::Attach(..)) | AlterOperation::Inherit(_) => true,
         AlterOperation::Partition(_)
         | AlterOperation::ValidateConstraint(_)
@@ -81,7 +81,7 @@ impl Editor<'_> {
                 return if keeps_moves { Ok(()) } else { self.cancel_moves(&affected) };
             }
             self.context.catalog = locked_catalog(self.transaction, &targets).await?;
-            (self.published, locked) = (self.context.catalog.stamp(), targets);
+            (self.published_stamp, locked) = (self.context.catalog.stamp(), targets);
         }
     }
 
@@ -92,7 +92,7 @@ impl Editor<'_> {
         if !excludes_readers(ddl, self.single_statement) {
             return ExcludedReaders::None;
         }
-        // A table that gains a child stays open to readers.
+        // Gaining a partition or child table does not block the parent's readers.
         let parent = match &ddl.change {
             Change::AlterTable { name, operations, .. } => match &operations[..] {
                 [AlterOperation::Partition(PartitionAction::Attach(..))] => self.find_table(name).ok(),
@@ -104,7 +104,7 @@ impl Editor<'_> {
         ExcludedReaders::Of(affected.iter().copied().filter(|id| Some(*id) != parent).collect())
     }
 
-    /// Adds the tables that TRUNCATE names to a statement's targets, and the partitions and children of all of them.
+    /// The statement's `targets` and the tables that it truncates, with all their partitions and child tables.
     fn affected_tables(&self, change: &Change, mut targets: Vec<u32>) -> Vec<u32> {
         let catalog = &self.context.catalog;
         if let Change::Truncate { names, cascade, .. } = change {
@@ -126,10 +126,10 @@ impl Editor<'_> {
     fn targets(&self, change: &Change) -> Vec<u32> {
         let catalog = &self.context.catalog;
         let relation = |name: &TableName| Some(catalog.relation_address(self.find(name).ok()?.1)?.object);
-        let schema = |name: &String| self.own_schema(name).ok().map(|schema| schema.id);
-        let own_type = |name: &TypeName| self.own_type(name).ok().map(|found| found.shape.id);
-        let routine = |name: &RoutineName| self.own_routine(name).ok().map(|found| found.id);
-        let publication = |name: &String| self.own_publication(name).ok().map(|found| found.id);
+        let schema = |name: &String| self.owned_schema(name).ok().map(|schema| schema.id);
+        let owned_type = |name: &TypeName| self.owned_type(name).ok().map(|found| found.shape.id);
+        let routine = |name: &RoutineName| self.owned_routine(name).ok().map(|found| found.id);
+        let publication = |name: &String| self.owned_publication(name).ok().map(|found| found.id);
         match change {
             Change::Publication(PublicationStatement::Alter(name, _))
             | Change::Comment(CommentTarget::Publication(name), _) => Vec::from_iter(publication(name)),
@@ -178,10 +178,10 @@ impl Editor<'_> {
             Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
             Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),
             Change::Type(TypeStatement::Alter(name, _)) | Change::Comment(CommentTarget::Type(name), _) => {
-                Vec::from_iter(own_type(name))
+                Vec::from_iter(owned_type(name))
             }
             Change::Type(TypeStatement::Drop { names, .. })
-            | Change::Grant(Grant { on: Objects::Types(names), .. }) => names.iter().filter_map(own_type).collect(),
+            | Change::Grant(Grant { on: Objects::Types(names), .. }) => names.iter().filter_map(owned_type).collect(),
             // The other statements create objects, or check privileges only when they reach each object.
             _ => Vec::new(),
         }

@@ -12,14 +12,13 @@ use crate::parse::privileges::OwnerTarget;
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
 use crate::virtual_tables::{Resolved, VirtualTable, resolve};
 
-/// The OID of a relation that was `found`, or 42809 if it is of another kind.
+/// The OID of the `found` relation. Fails with 42809 if it is of another kind.
 pub(super) fn of_kind(kind: RelationKind, name: &TableName, found: (RelationKind, u32)) -> Result<u32, Error> {
     let article = if kind == RelationKind::Index { "an" } else { "a" };
     let message = format!("\"{}\" is not {article} {}", name.name, kind.word());
     if found.0 == kind { Ok(found.1) } else { Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message)) }
 }
 
-/// 42710 if the table has a constraint of this name.
 pub(super) fn require_unused_constraint_name(table: &Table, name: &str) -> Result<(), Error> {
     let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
     if table.constraint(name).is_some() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
@@ -69,7 +68,7 @@ impl Editor<'_> {
         }
     }
 
-    /// 42809 if the relation that ALTER names is of another kind.
+    /// Fails with 42809 if the relation that ALTER names is of another kind.
     pub(super) fn require_kind(&self, kind: RelationKind, change: &Change) -> Result<(), Error> {
         let (Change::AlterTable { name, .. }
         | Change::Rename { name, .. }
@@ -81,8 +80,7 @@ impl Editor<'_> {
         self.find(name).map_or(Ok(()), |found| of_kind(kind, name, found).map(drop))
     }
 
-    /// Whether no relation in the schema has this name. If one has, this fails with 42P07 unless IF NOT EXISTS is
-    /// given.
+    /// Whether no relation in the schema has this name. A used name fails with 42P07, except with IF NOT EXISTS.
     pub(super) fn is_name_available(
         &mut self,
         schema: &SchemaName,
@@ -101,7 +99,11 @@ impl Editor<'_> {
     }
 
     /// The schema for a new table or sequence; `None` if IF NOT EXISTS skips it.
-    pub(super) fn may_create(&mut self, name: &TableName, if_not_exists: bool) -> Result<Option<SchemaName>, Error> {
+    pub(super) fn schema_for_new(
+        &mut self,
+        name: &TableName,
+        if_not_exists: bool,
+    ) -> Result<Option<SchemaName>, Error> {
         let schema = self.creation_schema(name.schema.as_deref()).map_err(|error| error.located(name.position))?;
         if VirtualTable::find(None, &name.name).is_some() || name.name.starts_with("pg_") {
             return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable table name \"{}\"", name.name))

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub(super) use columns::require_parent_columns;
 
-use self::inheritance::Scope as InheritanceScope;
+use self::inheritance::Propagation;
 use super::Editor;
 use crate::catalog::{Partition, PartitionParent, Partitioning, Table};
 use crate::error::{Error, SqlState};
@@ -45,7 +45,6 @@ fn partitioning_of(table: &Table) -> Result<&Partitioning, Error> {
 }
 
 impl Editor<'_> {
-    /// The partitioned table that PARTITION OF names.
     pub(super) fn find_parent(&self, name: &TableName) -> Result<Table, Error> {
         let parent = self.table(self.find_table(name)?);
         self.rights.require_owner(&parent.acl, "table", &parent.name)?;
@@ -55,7 +54,7 @@ impl Editor<'_> {
         Ok(parent)
     }
 
-    /// An action of ALTER TABLE or ALTER INDEX on the relation `name`.
+    /// ATTACH or DETACH PARTITION, on the table or index `name`.
     pub(super) async fn partition_action(&mut self, name: &TableName, action: &PartitionAction) -> Result<(), Error> {
         self.single_statement = false;
         match action {
@@ -91,7 +90,7 @@ impl Editor<'_> {
                 if !references.is_empty() {
                     self.propagate_references(detached).await?;
                 }
-                self.check_references(&references).await
+                self.recheck_foreign_keys(&references).await
             }
         }
     }
@@ -123,7 +122,7 @@ impl Editor<'_> {
         if let Some(default) = partitioning_of(&old)?.default_partition() {
             self.check_partition_rows(default, true).await?;
         }
-        self.inherit(None, &self.table(parent), child, InheritanceScope::default()).await
+        self.inherit(None, &self.table(parent), child, Propagation::default()).await
     }
 
     fn detach(&mut self, parent: &Table, mut child: Table) -> Result<(), Error> {
@@ -159,7 +158,7 @@ impl Editor<'_> {
         self.catalog().descendants_of(&self.table(id)).iter().try_for_each(|table| self.edit(table.id, |_| {}))
     }
 
-    /// 23514 unless all rows in or below a partition meet their partition constraint.
+    /// Fails with 23514 if a row in or below a partition violates its partition constraint.
     async fn check_partition_rows(&mut self, id: u32, is_default: bool) -> Result<(), Error> {
         let (catalog, top) = (self.catalog(), Arc::new(self.table(id)));
         for table in [&top].into_iter().chain(catalog.descendants_of(&top)) {
@@ -189,7 +188,6 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// ALTER INDEX ... ATTACH PARTITION.
     fn attach_index(&mut self, name: &TableName, partition: &TableName) -> Result<(), Error> {
         let catalog = self.catalog();
         let find = |name: &TableName| {
@@ -205,18 +203,18 @@ impl Editor<'_> {
             .with_detail("This operation is not supported for indexes."));
         }
         self.rights.require_owner(&child.acl, "index", &index.name)?;
-        let (unready, invalid) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState::INVALID_OBJECT_DEFINITION);
+        let (bad_state, invalid) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState::INVALID_OBJECT_DEFINITION);
         let (code, detail) = if child.inherited_from(index.id) == Some(source.id) {
             return Ok(());
         } else if child.parent.as_ref().is_none_or(|link| link.table != parent.id) {
             (
-                unready,
+                bad_state,
                 format!("Index \"{}\" is not an index on any partition of table \"{}\".", index.name, parent.name),
             )
         } else if child.inherited_part_of(source.id).is_some() {
-            (unready, format!("Another index is already attached for partition \"{}\".", child.name))
+            (bad_state, format!("Another index is already attached for partition \"{}\".", child.name))
         } else if child.inherited_from(index.id).is_some() {
-            (unready, format!("Index \"{}\" is already attached to another index.", index.name))
+            (bad_state, format!("Index \"{}\" is already attached to another index.", index.name))
         } else if !self.is_same_index((parent, &source), (child, &index))? {
             (invalid, "The index definitions do not match.".to_owned())
         } else {

@@ -27,7 +27,7 @@ fn home_slot(slot: u32) -> Result<u16, Error> {
 }
 
 impl Editor<'_> {
-    /// The home of a table that has no DISTRIBUTE clause. Temporary tables are in no replica set.
+    /// The home slot of a table that has no DISTRIBUTE clause. Temporary tables are in no replica set.
     pub(super) fn default_home(&self, table: &Table) -> Option<u16> {
         (self.context.database.has_auto_placement() && !table.is_temporary()).then_some(HOME_SLOT)
     }
@@ -52,14 +52,13 @@ impl Editor<'_> {
         moving.into_iter().try_for_each(|table| self.edit(table.id, |table| table.shadow_table = None))
     }
 
-    /// The home that DISTRIBUTE BY HOME gives a table.
-    pub(super) fn chosen_home(&self, table: &Table, slot: u32) -> Result<Option<u16>, Error> {
+    pub(super) fn explicit_home(&self, table: &Table, slot: u32) -> Result<Option<u16>, Error> {
         self.require_level(Feature::HomePlacement.level(), "DISTRIBUTE BY HOME")?;
         Ok(Some(home_slot(slot)?).filter(|_| !table.is_temporary()))
     }
 
-    /// Gives a table the distribution that a user has chosen.
-    pub(super) fn pin(&self, table: &mut Table, distribution: Distribution) {
+    /// Sets a distribution that a user has chosen. The table is pinned, so the placement advisor does not move it.
+    pub(super) fn pin_to(&self, table: &mut Table, distribution: Distribution) {
         (table.distribution, table.home, table.is_pinned) = (distribution, None, self.default_home(table).is_some());
     }
 
@@ -84,19 +83,21 @@ impl Editor<'_> {
                     (default_distribution(&old), self.default_home(&old), false)
             }
             Some(DistributeBy::Home(slot)) => {
-                self.pin(&mut new, default_distribution(&old));
-                new.home = self.chosen_home(&old, *slot)?;
+                self.pin_to(&mut new, default_distribution(&old));
+                new.home = self.explicit_home(&old, *slot)?;
             }
-            Some(DistributeBy::Duplicate) => self.pin(&mut new, Distribution::Duplicate),
-            Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin(&mut new, default_distribution(&old)),
-            Some(DistributeBy::Hash(names)) => self.pin(&mut new, Distribution::Hash(old.distribution_columns(names)?)),
+            Some(DistributeBy::Duplicate) => self.pin_to(&mut new, Distribution::Duplicate),
+            Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin_to(&mut new, default_distribution(&old)),
+            Some(DistributeBy::Hash(names)) => {
+                self.pin_to(&mut new, Distribution::Hash(old.distribution_columns(names)?))
+            }
             Some(DistributeBy::Reference(_)) if old.is_partitioned() || old.parent.is_some() => {
                 let hint = "Use DISTRIBUTE BY HASH with the columns of the foreign key.";
                 return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a partitioned table or a partition", hint));
             }
             Some(DistributeBy::Reference(key)) => {
                 let (columns, home) = self.distribute_by_reference(&mut new, key.as_deref()).await?;
-                self.pin(&mut new, Distribution::Hash(columns));
+                self.pin_to(&mut new, Distribution::Hash(columns));
                 new.home = home;
                 // An online move needs each shadow row to have the same key as its original, so a new key needs a
                 // rewrite.
@@ -151,8 +152,8 @@ impl Editor<'_> {
         }
     }
 
-    /// ALTER INDEX … DISTRIBUTE BY. An online change builds a replacement beside the index. The original index then
-    /// takes over the replacement's entries.
+    /// ALTER INDEX … DISTRIBUTE BY. An online change builds a replacement index. The original index then takes over the
+    /// replacement's entries.
     pub(super) async fn distribute_index(&mut self, name: &TableName, by: Option<&DistributeBy>) -> Result<(), Error> {
         self.require_level(Feature::IndexPlacement.level(), "changing the distribution of an index")?;
         let (oid, catalog) = (of_kind(RelationKind::Index, name, self.find(name)?)?, self.catalog());

@@ -36,11 +36,11 @@ impl Editor<'_> {
                     using: None,
                     check: None,
                 };
-                Some(self.with_clauses(&mut table, new, clauses)?)
+                Some(self.apply_clauses(&mut table, new, clauses)?)
             }
             PolicyAction::Alter(clauses) => {
                 let old = table.find_policy(name)?.clone();
-                Some(self.with_clauses(&mut table, old, clauses)?)
+                Some(self.apply_clauses(&mut table, old, clauses)?)
             }
             PolicyAction::Rename(to) => {
                 check_policy_name(&table, to)?;
@@ -61,8 +61,8 @@ impl Editor<'_> {
         self.save(table)
     }
 
-    /// The policy with the clauses that were written. Records its dependencies in `table`.
-    fn with_clauses(
+    /// Applies the clauses of CREATE or ALTER POLICY to `policy`, and records its dependencies in `table`.
+    fn apply_clauses(
         &mut self,
         table: &mut Table,
         mut policy: Policy,
@@ -107,7 +107,6 @@ impl Editor<'_> {
         Ok(policy)
     }
 
-    /// ENABLE, DISABLE, FORCE or NO FORCE ROW LEVEL SECURITY.
     pub(super) fn set_row_security(
         &mut self,
         id: u32,
@@ -122,7 +121,7 @@ impl Editor<'_> {
         self.save(table)
     }
 
-    /// DROP OWNED: takes the roles out of all policies, and drops the policies that named no other.
+    /// DROP OWNED: removes the roles from all policies, and drops the policies that name no other role.
     pub(super) fn remove_from_policies(&mut self, roles: &[String]) -> Result<(), Error> {
         for old in self.catalog().tables().filter(|table| !table.policies.is_empty()) {
             let mut table = Table::clone(old);

@@ -8,7 +8,6 @@ use crate::parse::ddl::{Change, CommentTarget, RelationKind, TriggerAction};
 use crate::parse::privileges::{Grant, ObjectKind, Objects, OwnerTarget, Privileges};
 use crate::parse::roles::RoleName;
 
-/// Changes the default privileges of one owner for one kind of object.
 pub(super) fn edit_default(
     defaults: &mut Vec<(ObjectKind, Acl)>,
     kind: ObjectKind,
@@ -16,12 +15,12 @@ pub(super) fn edit_default(
     is_global: bool,
     change: impl FnOnce(&mut Acl),
 ) {
-    let at = defaults.iter().position(|(of, known)| *of == kind && known.owner == *owner);
-    // The defaults of a schema only add to those of the database.
+    let position = defaults.iter().position(|(of, known)| *of == kind && known.owner == *owner);
+    // A schema's default privileges only add to the database's.
     let initial = if is_global { Acl::initial(kind, owner.clone()) } else { Acl::owned_by(owner.clone()) };
-    let mut acl = at.map_or(initial, |at| defaults.remove(at).1);
+    let mut acl = position.map_or(initial, |position| defaults.remove(position).1);
     change(&mut acl);
-    defaults.insert(at.unwrap_or(defaults.len()), (kind, acl));
+    defaults.insert(position.unwrap_or(defaults.len()), (kind, acl));
 }
 
 impl Editor<'_> {
@@ -59,7 +58,7 @@ impl Editor<'_> {
             Change::Hint { table, .. } => table.iter().try_for_each(maintains),
             // The owner of a schema may drop everything in it.
             Change::Drop { names, .. } => names.iter().filter(|name| !self.owns_schema_of(name)).try_for_each(owns),
-            // These check each object when they look it up.
+            // These statements check privileges when they look up each object.
             Change::CreateTable(_)
             | Change::CreateSequence { .. }
             | Change::Truncate { .. }
@@ -99,16 +98,15 @@ impl Editor<'_> {
         self.context.catalog.acl_of(id).map_or(Ok(()), |acl| self.rights.require_owner(acl, kind.word(), name))
     }
 
-    /// 42501 unless a foreign key may refer to these columns, by their ids.
+    /// Fails with 42501 unless the user has REFERENCES on the columns with these ids.
     pub(super) fn require_references(&self, parent: &Table, columns: &[usize]) -> Result<(), Error> {
-        let may = |column: &usize| self.rights.has(&parent.acl, Privileges::REFERENCES, |id| id == *column);
-        if columns.iter().all(may) {
+        let is_granted = |column: &usize| self.rights.has(&parent.acl, Privileges::REFERENCES, |id| id == *column);
+        if columns.iter().all(is_granted) {
             return Ok(());
         }
         self.rights.require(&parent.acl, Privileges::REFERENCES, ObjectKind::Table, &parent.name)
     }
 
-    /// The privileges of an object that the current user creates.
     pub(super) fn new_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>) -> Acl {
         let mut acl = self.default_acl(kind, schema, self.rights.existing_role(&RoleName::Current).ok());
         // Defaults that were set before the grid was secured have no owner, and are shared by all superusers.
@@ -132,7 +130,7 @@ impl Editor<'_> {
     }
 
     /// ALL TABLES or ALL SEQUENCES IN SCHEMA.
-    pub(super) fn all_of(&self, kind: ObjectKind, schemas: &[String]) -> Result<Vec<(RelationKind, u32)>, Error> {
+    pub(super) fn relations_in(&self, kind: ObjectKind, schemas: &[String]) -> Result<Vec<(RelationKind, u32)>, Error> {
         let relation = if kind == ObjectKind::Table { RelationKind::Table } else { RelationKind::Sequence };
         let mut all = Vec::new();
         for name in schemas {
@@ -144,7 +142,7 @@ impl Editor<'_> {
         Ok(all)
     }
 
-    /// An object whose privileges stay the same is not written: that would abort the transactions that use it.
+    /// Stores the object only if its privileges change, because a write aborts the transactions that use it.
     pub(super) fn edit_acl(&mut self, id: u32, change: impl FnOnce(&mut Acl)) -> Result<(), Error> {
         let old = self.context.catalog.object(id).map(Object::acl).or_else(|| self.context.catalog.acl_of(id));
         let old = old.cloned().unwrap_or_default();
@@ -173,7 +171,7 @@ impl Editor<'_> {
         acl.schema.owner.clone_from(&acl.database.owner);
         acl.defaults.retain(|(kind, default)| *default != Acl::initial(*kind, default.owner.clone()));
         if old.has_implicit_schema() && old.acl().schema.grants_more_than(&acl.schema, Privileges::USAGE) {
-            self.edit_contents(Schema::INITIAL, None)?;
+            self.resave_contents(Schema::INITIAL, None)?;
         }
         if acl != *old.acl() {
             self.store(ObjectDescriptor::Acl(acl));
@@ -186,7 +184,7 @@ impl Editor<'_> {
         &mut self,
         schemas: &[String],
         kind: ObjectKind,
-        gives: bool,
+        is_grant: bool,
         change: impl Fn(&mut Vec<(ObjectKind, Acl)>),
     ) -> Result<(), Error> {
         if schemas.is_empty() {
@@ -194,8 +192,9 @@ impl Editor<'_> {
         }
         for name in schemas {
             let id = self.find_schema(name)?.id;
-            // Below feature level 3, IN SCHEMA public is stored with the database, so REVOKE has to look there too.
-            if id == Schema::INITIAL && kind != ObjectKind::Function && !(gives && self.has_descriptors()) {
+            // Below feature level 3, IN SCHEMA public is stored with the database, so REVOKE must edit the database
+            // too.
+            if id == Schema::INITIAL && kind != ObjectKind::Function && !(is_grant && self.has_descriptors()) {
                 self.edit_database(|acl| change(&mut acl.defaults))?;
             }
             if self.has_descriptors() {
@@ -228,7 +227,7 @@ impl Editor<'_> {
             }
             OwnerTarget::Database(_) => (Vec::new(), true),
             OwnerTarget::Schema(name) => {
-                let id = self.own_schema(name)?.id;
+                let id = self.owned_schema(name)?.id;
                 self.require_schema_creation()?;
                 (vec![id], false)
             }

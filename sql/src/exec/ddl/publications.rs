@@ -136,7 +136,7 @@ impl Editor<'_> {
             PublicationStatement::Drop { names, if_exists } => {
                 let mut ids = Vec::new();
                 for name in names {
-                    ids.extend(self.if_exists(*if_exists, self.own_publication(name))?.map(|it| it.id));
+                    ids.extend(self.if_exists(*if_exists, self.owned_publication(name))?.map(|it| it.id));
                 }
                 self.drop_objects(&ids, false)
             }
@@ -144,7 +144,7 @@ impl Editor<'_> {
     }
 
     /// Finds a publication that the user owns. Errors: 42704 if it does not exist, 42501 if the user does not own it.
-    pub(super) fn own_publication(&self, name: &str) -> Result<Arc<Publication>, Error> {
+    pub(super) fn owned_publication(&self, name: &str) -> Result<Arc<Publication>, Error> {
         let publication = self.context.catalog.find_publication(name)?;
         self.rights.require_owner(&publication.acl, "publication", name).map(|()| publication.clone())
     }
@@ -164,7 +164,7 @@ impl Editor<'_> {
     }
 
     async fn alter_publication(&mut self, name: &str, action: &PublicationAction) -> Result<(), Error> {
-        let (catalog, mut publication) = (self.catalog(), Publication::clone(&*self.own_publication(name)?));
+        let (catalog, mut publication) = (self.catalog(), Publication::clone(&*self.owned_publication(name)?));
         publication.schemas.retain(|id, _| catalog.schema_by_id(*id).is_some());
         match action {
             PublicationAction::Rename(to) => {
@@ -214,7 +214,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The ids and names of the schemas in a list, each once.
+    /// The ids and names of the listed schemas, without duplicates.
     fn published_schemas(&self, objects: &PublishedObjects) -> Result<BTreeSet<(u32, String)>, Error> {
         let find = |name: &Option<String>| match name.as_deref() {
             Some(name) if name == "pg_catalog" || is_temporary_schema(name) => Err(invalid(
@@ -227,7 +227,7 @@ impl Editor<'_> {
         objects.schemas.iter().map(find).collect()
     }
 
-    /// The tables in a list with the tables that inherit from them, each once.
+    /// The listed tables and their child tables, without duplicates.
     fn published_tables<'o>(&self, objects: &'o PublishedObjects) -> Result<Vec<(u32, &'o PublishedTable)>, Error> {
         let is_plain = |item: &PublishedTable| item.filter.is_none() && item.columns.is_empty();
         let mut tables = std::collections::BTreeMap::new();
@@ -285,12 +285,12 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The stored form of a row filter. It is evaluated long after its row has changed, and outside any transaction.
+    /// Checks a row filter, and returns the text to store. Filters run outside any transaction, long after the write.
     fn row_filter(&self, table: &Table, text: &str) -> Result<String, Error> {
         let stored = self.context.binder().to_store(table, Clause::Where, text)?;
         let filter = self.context.binder().for_table(table, Clause::Where).stored_condition(&stored)?;
-        let has_own_type = |at: &usize| {
-            let column = &table.columns[*at];
+        let has_own_type = |position: &usize| {
+            let column = &table.columns[*position];
             column.domain.is_some() || self.context.catalog.type_by_oid(column.ty.oid()).is_some()
         };
         let detail = if filter.calls_routine() || !filter.is_immutable() {
@@ -343,7 +343,7 @@ impl Editor<'_> {
     }
 }
 
-/// The id of an index that identifies every row of its table at all times.
+/// The id of the index `name`. Fails unless the index identifies every row of its table at all times.
 fn identity_index(table: &Table, name: &str) -> Result<u32, Error> {
     let Some(index) = table.visible_indexes().find(|index| index.name == name) else {
         let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);

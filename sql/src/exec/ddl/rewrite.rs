@@ -22,10 +22,10 @@ const SHORT_ROW_BYTES: usize = 64 << 10;
 
 /// Whether the stored rows of `old` are valid in `new` as they are, unless a column of the new primary key is NULL.
 fn only_gains_key(old: &Table, new: &Table) -> bool {
-    let is_same = |(at, (old, column)): (usize, (&Column, &Column))| {
+    let is_same = |(position, (old, column)): (usize, (&Column, &Column))| {
         old.missing.is_none()
-            && (old.id, column.id) == (at, at)
-            && (old.not_null || !column.not_null || new.key_columns().contains(&at))
+            && (old.id, column.id) == (position, position)
+            && (old.not_null || !column.not_null || new.key_columns().contains(&position))
     };
     old.primary_key.is_none()
         && new.primary_key.is_some()
@@ -145,7 +145,7 @@ impl Editor<'_> {
             self.spill_or_flush(&mut sort).await?;
         }
         self.write_sorted(&mut sort).await?;
-        // The writer rejects this row. It comes last because PostgreSQL reports a duplicate before a NULL.
+        // The writer rejects this row for its NULL key. It comes last because PostgreSQL reports duplicates first.
         if let Some(value) = null_key {
             writer.change(None, Some(&mut codec.decode(&value)?), &as_owner, self.transaction).await?;
         }

@@ -28,7 +28,7 @@ fn refuse_predefined(name: &str) -> Result<(), Error> {
         .with_detail("A predefined role cannot be changed or dropped."))
 }
 
-/// 2BP01 if another database depends on a role that is to be dropped.
+/// Fails with 2BP01 if another database depends on a role that is to be dropped.
 async fn refuse_dependents_elsewhere(change: &RoleChange, context: &StatementContext) -> Result<(), Error> {
     if let (RoleChange::Drop { names, .. }, Some(databases)) = (change, context.database.databases()) {
         let (owners, rights) = (databases.owners().await, context.rights()?);
@@ -39,7 +39,7 @@ async fn refuse_dependents_elsewhere(change: &RoleChange, context: &StatementCon
             if database.is_builtin || database.name == context.identity.database {
                 continue;
             }
-            // A database that is closed or unavailable cannot be asked.
+            // A database that is closed or unavailable cannot be checked.
             let Ok(mut other) = databases.open(&database.name).and_then(|other| other.begin(&Default::default()))
             else {
                 continue;
@@ -102,7 +102,6 @@ pub(crate) async fn store(staged: &StagedRoles, database: &dyn Database, user: &
 struct RoleEditor<'a> {
     rights: &'a Rights,
     roles: Roles,
-    /// The grid's feature level.
     level: u32,
     notices: Vec<String>,
 }
@@ -118,7 +117,7 @@ impl RoleEditor<'_> {
                 if self.roles.all.contains_key(name) {
                     return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
                 }
-                self.put(name, GridRole { inherits: true, ..GridRole::default() }, options, format)?;
+                self.store_role(name, GridRole { inherits: true, ..GridRole::default() }, options, format)?;
                 options.in_roles.iter().try_for_each(|role| self.set_member(role, name, Some(false)))?;
                 options
                     .members
@@ -151,18 +150,18 @@ impl RoleEditor<'_> {
                         "must be superuser to change the SUPERUSER, REPLICATION or BYPASSRLS attribute",
                     ));
                 }
-                self.put(&name, self.roles.all[&name].clone(), options, format)
+                self.store_role(&name, self.roles.all[&name].clone(), options, format)
             }
             RoleChange::Drop { names, if_exists } => {
                 names.iter().try_for_each(|name| self.drop(name, *if_exists, catalog))
             }
-            RoleChange::Membership { is_grant: gives, roles, members, admin } => {
+            RoleChange::Membership { is_grant: grants, roles, members, admin } => {
                 for (role, member) in
                     roles.iter().flat_map(|role| members.iter().map(move |member| (role, rights.name(member))))
                 {
                     let had = self.roles.find(member)?.member_of.get(role).copied();
                     let new =
-                        if *gives { Some(*admin || had == Some(true)) } else { had.filter(|_| *admin).map(|_| false) };
+                        if *grants { Some(*admin || had == Some(true)) } else { had.filter(|_| *admin).map(|_| false) };
                     self.set_member(role, member, new)?;
                 }
                 Ok(())
@@ -170,7 +169,7 @@ impl RoleEditor<'_> {
         }
     }
 
-    fn put(
+    fn store_role(
         &mut self,
         name: &str,
         mut role: GridRole,

@@ -129,8 +129,8 @@ impl Editor<'_> {
         self.rights.require_owner(&routine.acl, routine.kind.word(), &routine.name)
     }
 
-    /// As [`Editor::find_routine`], and 42501 unless the user owns it.
-    pub(super) fn own_routine(&self, name: &RoutineName) -> Result<Arc<Routine>, Error> {
+    /// As [`Editor::find_routine`], but fails with 42501 unless the user owns the routine.
+    pub(super) fn owned_routine(&self, name: &RoutineName) -> Result<Arc<Routine>, Error> {
         let routine = self.find_routine(name)?;
         self.require_routine_owner(&routine).map(|()| routine)
     }
@@ -159,7 +159,7 @@ impl Editor<'_> {
     }
 
     /// The routine in `schema` that has this name and the same input types as `routine`.
-    fn overload_like(&self, routine: &Routine, schema: &SchemaName, name: &str) -> Option<Arc<Routine>> {
+    fn find_same_signature(&self, routine: &Routine, schema: &SchemaName, name: &str) -> Option<Arc<Routine>> {
         self.context
             .catalog
             .routines_in(schema.id, name)
@@ -205,15 +205,15 @@ impl Editor<'_> {
                 SettingClause::FromCurrent(name) => (name, Some(current.current_as_default(name)?)),
             };
             check_privilege(name, self.rights.is_superuser)?;
-            let at = routine.settings.iter().position(|(known, _)| known == name);
-            let place = at.map_or(routine.settings.len()..routine.settings.len(), |at| at..at + 1);
-            routine.settings.splice(place, value.map(|value| (name.clone(), value)));
+            let position = routine.settings.iter().position(|(known, _)| known == name);
+            let replaced = position.map_or(routine.settings.len()..routine.settings.len(), |i| i..i + 1);
+            routine.settings.splice(replaced, value.map(|value| (name.clone(), value)));
         }
         Ok(())
     }
 
     fn alter_routine(&mut self, name: &RoutineName, action: &RoutineAction) -> Result<(), Error> {
-        let (before, old) = (self.catalog(), self.own_routine(name)?);
+        let (before, old) = (self.catalog(), self.owned_routine(name)?);
         let mut new = Routine::clone(&old);
         match action {
             RoutineAction::Options(_) if old.composition.is_some() => return Err(not_a_function(&old)),
@@ -245,7 +245,7 @@ impl Editor<'_> {
             RoutineAction::Options(options) => self.apply_options(&mut new, options)?,
         }
         let is_moved = new.schema != old.schema || matches!(action, RoutineAction::Rename(_));
-        if is_moved && self.overload_like(&old, &new.schema, &new.name).is_some() {
+        if is_moved && self.find_same_signature(&old, &new.schema, &new.name).is_some() {
             let types = self.type_list(old.inputs().map(|parameter| &parameter.ty))?;
             return Err(Error::new(
                 DUPLICATE_FUNCTION,

@@ -14,7 +14,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 
 impl Editor<'_> {
-    /// A schema that is to be changed or filled. Errors: 3F000, and 42501 for a system schema.
+    /// Finds a schema to alter or to create objects in. Errors: 3F000, and 42501 for a system schema.
     pub(super) fn find_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
         if system_schema(name).is_some() {
             return Err(
@@ -24,13 +24,13 @@ impl Editor<'_> {
         self.context.catalog.schema(name).cloned().ok_or_else(|| undefined_schema(name))
     }
 
-    /// As [`Editor::find_schema`], and 42501 unless the user owns it.
-    pub(super) fn own_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
+    /// As [`Editor::find_schema`], but fails with 42501 unless the user owns the schema.
+    pub(super) fn owned_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
         let schema = self.find_schema(name)?;
         self.rights.require_owner(&schema.acl, "schema", name).map(|()| schema)
     }
 
-    /// The schema that was written, else the first on the search path. The user needs CREATE on it.
+    /// The schema for a new object: the `written` one, or else the first on the search path. Requires CREATE on it.
     pub(super) fn creation_schema(&self, written: Option<&str>) -> Result<SchemaName, Error> {
         let path = self.context.search_path()?;
         let name =
@@ -59,7 +59,7 @@ impl Editor<'_> {
         }
         self.require_descriptors("changing a schema")?;
         if old.acl.grants_more_than(&new.acl, Privileges::USAGE) {
-            self.edit_contents(id, None)?;
+            self.resave_contents(id, None)?;
         }
         self.store(ObjectDescriptor::Schema(new));
         Ok(())
@@ -68,15 +68,15 @@ impl Editor<'_> {
     /// Writes a new version of each relation in a schema, with the schema's `new` name if it has one. A statement
     /// checks the gateway's cached catalog only against the catalog rows of the relations that it uses, so it would not
     /// notice a change of the schema alone.
-    pub(super) fn edit_contents(&mut self, schema: u32, new: Option<&SchemaName>) -> Result<(), Error> {
+    pub(super) fn resave_contents(&mut self, schema: u32, new: Option<&SchemaName>) -> Result<(), Error> {
         let catalog = self.catalog();
         catalog.dependent_objects(schema).try_for_each(|object| match new.or(object.schema()) {
-            Some(schema) => self.place_in(object, schema),
+            Some(schema) => self.move_to_schema(object, schema),
             None => Ok(()),
         })
     }
 
-    fn place_in(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
+    fn move_to_schema(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
         match object {
             Object::Schema(_) | Object::Publication(_) => {}
             Object::Routine(routine) => self.edit_routine(routine, |it| it.schema = schema.clone()),
@@ -88,13 +88,11 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// 42501 unless the user may create schemas.
     pub(super) fn require_schema_creation(&self) -> Result<(), Error> {
         let acl = &self.context.catalog.acl().database;
         self.rights.require(acl, Privileges::CREATE, ObjectKind::Database, self.context.database())
     }
 
-    /// 42939 or 42P06 unless a schema may take this name.
     fn check_schema_name(&self, name: &str) -> Result<(), Error> {
         if name.starts_with("pg_") {
             return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
@@ -129,7 +127,7 @@ impl Editor<'_> {
                 self.notice("42P06", format!("{}, skipping", error.message));
                 return Ok(());
             }
-            admitted => admitted?,
+            checked => checked?,
         }
         self.require_descriptors("CREATE SCHEMA")?;
         let id = self.transaction.catalog().new_storage_id().await?;
@@ -153,21 +151,21 @@ impl Editor<'_> {
         }
         for SchemaElement { statement, offset } in elements {
             let mut statement = statement.clone();
-            place_in_schema(&mut statement.change, &schema.name)?;
+            qualify_element(&mut statement.change, &schema.name)?;
             let done = Box::pin(super::run(&statement, false, &context, self.transaction, self.notices)).await;
             done.map_err(|error| SchemaElement::locate(*offset, error))?;
         }
         self.context.catalog = self.transaction.catalog().read().await?;
-        self.published = self.context.catalog.stamp();
+        self.published_stamp = self.context.catalog.stamp();
         Ok(())
     }
 
     pub(super) fn rename_schema(&mut self, name: &str, to: &str) -> Result<(), Error> {
-        let (before, id) = (self.catalog(), self.own_schema(name)?.id);
+        let (before, id) = (self.catalog(), self.owned_schema(name)?.id);
         self.require_schema_creation()?;
         self.check_schema_name(to)?;
         self.edit_schema(id, |schema| schema.name = to.into())?;
-        self.edit_contents(id, Some(&SchemaName { id, name: to.into() }))?;
+        self.resave_contents(id, Some(&SchemaName { id, name: to.into() }))?;
         self.follow_changes(&before, before.dependent_objects(id).map(Object::id))
     }
 
@@ -178,7 +176,7 @@ impl Editor<'_> {
                 let message = format!("cannot drop schema {name} because it is required by the database system");
                 return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
             }
-            ids.extend(self.if_exists(if_exists, self.own_schema(name))?.map(|schema| schema.id));
+            ids.extend(self.if_exists(if_exists, self.owned_schema(name))?.map(|schema| schema.id));
         }
         if !ids.is_empty() {
             self.require_descriptors("DROP SCHEMA")?;
@@ -226,13 +224,13 @@ impl Editor<'_> {
             return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
         }
         before.table_by_id(id).map(|table| self.require_unused_type_name(&schema, &table.name)).transpose()?;
-        moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.place_in(object, &schema))?;
+        moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.move_to_schema(object, &schema))?;
         self.follow_changes(&before, moved.iter().copied())
     }
 }
 
-/// Qualifies the name in an element of CREATE SCHEMA. 42P15 if it names another schema.
-fn place_in_schema(change: &mut Change, schema: &str) -> Result<(), Error> {
+/// Qualifies the name in an element of CREATE SCHEMA. Fails with 42P15 if it names another schema.
+fn qualify_element(change: &mut Change, schema: &str) -> Result<(), Error> {
     let name = match change {
         Change::CreateTable(create) => &mut create.name,
         Change::CreateView(create) => &mut create.name,

@@ -8,7 +8,7 @@ use crate::parse::ddl::{RelationKind, SequenceOptions};
 use crate::parse::privileges::ObjectKind;
 use crate::parse::{TableName, stored};
 
-fn other_schema() -> Error {
+fn schema_mismatch() -> Error {
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "sequence must be in same schema as table it is linked to")
 }
 
@@ -19,13 +19,13 @@ impl Editor<'_> {
         if_not_exists: bool,
         options: &SequenceOptions,
     ) -> Result<(), Error> {
-        let Some(schema) = self.may_create(name, if_not_exists)? else { return Ok(()) };
+        let Some(schema) = self.schema_for_new(name, if_not_exists)? else { return Ok(()) };
         let sequence = Sequence::new(self.transaction.catalog().new_storage_id().await?, name.name.clone(), options)?;
         let acl = self.new_acl(ObjectKind::Sequence, Some(&schema));
         self.save_with_owner(Sequence { acl, schema, ..sequence }, options)
     }
 
-    /// Makes a column draw from a new sequence of its own.
+    /// Creates a sequence that a column owns, and makes its `nextval` the column's default.
     pub(super) async fn create_owned_sequence(
         &mut self,
         table: &mut Table,
@@ -47,11 +47,11 @@ impl Editor<'_> {
                 ));
             }
             Some(name) if name.schema.as_ref().is_some_and(|schema| **schema != *table.schema.name) => {
-                return Err(other_schema());
+                return Err(schema_mismatch());
             }
             Some(name) => {
                 let qualified = TableName { schema: Some(table.schema.name.to_string()), ..name.clone() };
-                self.may_create(&qualified, false).map(|_| qualified.name)?
+                self.schema_for_new(&qualified, false).map(|_| qualified.name)?
             }
             None => self.choose_name(table, std::slice::from_ref(&column.name), "seq"),
         };
@@ -113,7 +113,7 @@ impl Editor<'_> {
                 let table = self.table(self.find_table(table)?);
                 self.rights.require_owner(&table.acl, "table", &table.name)?;
                 if table.schema != sequence.schema {
-                    return Err(other_schema());
+                    return Err(schema_mismatch());
                 }
                 sequence.owner = Some((table.id, table.columns[table.find_column(column)?].id));
             }

@@ -28,7 +28,7 @@ fn constraint_order(constraint: &ConstraintDefinition) -> u8 {
 
 impl Editor<'_> {
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
-        let Some(schema) = self.may_create(&create.name, create.if_not_exists)? else { return Ok(()) };
+        let Some(schema) = self.schema_for_new(&create.name, create.if_not_exists)? else { return Ok(()) };
         self.require_unused_type_name(&schema, &create.name.name)?;
         let (mut definitions, likes) = self.expand_likes(create)?;
         let mut parent = None;
@@ -96,7 +96,7 @@ impl Editor<'_> {
             }
             Some(DistributeBy::Duplicate) => Distribution::Duplicate,
             Some(DistributeBy::Home(slot)) => {
-                home = self.chosen_home(&table, *slot)?;
+                home = self.explicit_home(&table, *slot)?;
                 table.distribution.clone()
             }
             Some(DistributeBy::Hash(columns)) => Distribution::Hash(table.distribution_columns(columns)?),
@@ -106,7 +106,7 @@ impl Editor<'_> {
                 Distribution::Hash(columns)
             }
         };
-        self.pin(&mut table, distribution);
+        self.pin_to(&mut table, distribution);
         table.home = home;
         self.save(table)
     }
@@ -134,7 +134,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// A foreign key needs a parent whose rows are visible to the same sessions, and last as long, as the child's.
+    /// The rows of a foreign key's parent must be visible to the same sessions as the child's, and last as long.
     fn check_lifetimes(&self, child: &Table, parent: &Table) -> Result<(), Error> {
         if child.is_temporary() != parent.is_temporary() || (parent.is_unlogged && !child.is_unlogged) {
             let kind = if child.is_temporary() { "temporary" } else { "permanent" };
@@ -193,7 +193,7 @@ impl Editor<'_> {
         self.extend_row_key(table, &hash).await.map(|()| (hash, parent.home))
     }
 
-    /// Adds the hashed columns that the primary key lacks to the rows' key.
+    /// Adds to the row key the distribution columns that the primary key lacks.
     pub(super) async fn extend_row_key(&mut self, table: &mut Table, hash: &[usize]) -> Result<(), Error> {
         let (Some(declared), Some(key)) = (table.row_index(), &mut table.primary_key) else { return Ok(()) };
         let lacking: Vec<usize> = hash.iter().copied().filter(|column| !key.columns.contains(column)).collect();
@@ -222,8 +222,8 @@ impl Editor<'_> {
         if self.if_exists(if_exists, self.find(name))?.is_none() {
             return Ok(());
         }
-        let of_columns = self.not_null_constraints_as_columns(name, operations);
-        let operations = of_columns.as_deref().unwrap_or(operations);
+        let rewritten = self.not_null_constraints_as_columns(name, operations);
+        let operations = rewritten.as_deref().unwrap_or(operations);
         let (only, operations) = match operations {
             [AlterOperation::Partition(PartitionAction::Only), rest @ ..] => (true, rest),
             [AlterOperation::Partition(action)] => return Box::pin(self.partition_action(name, action)).await,
@@ -241,7 +241,7 @@ impl Editor<'_> {
         let id = self.find_table_or_view(name)?;
         let table = self.table(id);
         operations.iter().try_for_each(|operation| check_operation(&table, operation))?;
-        operations.iter().try_for_each(|operation| self.check_allowed_in_tree(&table, operation, only))?;
+        operations.iter().try_for_each(|operation| self.check_partition_tree(&table, operation, only))?;
         operations.iter().try_for_each(|operation| self.check_allowed_with_children(&table, operation, only))?;
         self.single_statement &= !table.is_partitioned()
             && (!table.has_children() || matches!(operations, [AlterOperation::Distribute(_)]))
@@ -282,7 +282,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// One pass over a partitioned table, and the same changes of columns in all partitions below it.
+    /// Runs one pass of ALTER TABLE on a partitioned table, and repeats its column changes in all its partitions.
     async fn alter_with_partitions(&mut self, id: u32, operations: Vec<&AlterOperation>) -> Result<(), Error> {
         let (catalog, mut old) = (self.catalog(), self.table(id));
         let partitions = catalog.descendants_of(&old);
@@ -362,7 +362,7 @@ impl Editor<'_> {
                         let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
                         return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
                     }
-                    self.ignore("CLUSTER ON");
+                    self.notice_ignored("CLUSTER ON");
                 }
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
                 AlterOperation::Ignored { column: None }
@@ -385,14 +385,14 @@ impl Editor<'_> {
     ) -> Result<(), Error> {
         let catalog = self.catalog();
         let mut ids = names.iter().map(|name| self.find_table(name)).collect::<Result<Vec<_>, _>>()?;
-        if only.iter().any(|at| self.table(ids[*at]).is_partitioned()) {
+        if only.iter().any(|i| self.table(ids[*i]).is_partitioned()) {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
         // The privilege on a partitioned table or a parent covers the tables below it.
         let (mut done, mut visited, mut covered) = (0, 0, Vec::new());
-        let whole = (0..names.len()).filter(|at| !only.contains(at)).filter_map(|at| catalog.table_by_id(ids[at]));
-        for child_table in Vec::from_iter(whole.flat_map(|table| catalog.child_tables_of(table))) {
+        let with_children = (0..names.len()).filter(|i| !only.contains(i)).filter_map(|i| catalog.table_by_id(ids[i]));
+        for child_table in Vec::from_iter(with_children.flat_map(|table| catalog.child_tables_of(table))) {
             if !ids.contains(&child_table.id) {
                 ids.push(child_table.id);
                 covered.push(child_table.id);

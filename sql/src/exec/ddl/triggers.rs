@@ -16,8 +16,7 @@ fn duplicate(table: &Table, name: &str) -> Error {
     Error::new(SqlState::DUPLICATE_OBJECT, format!("trigger \"{name}\" for relation \"{}\" already exists", table.name))
 }
 
-/// Checks that the relation can have a trigger with this timing and level.
-fn check_form(table: &Table, create: &CreateTrigger) -> Result<(), Error> {
+fn check_trigger_kind(table: &Table, create: &CreateTrigger) -> Result<(), Error> {
     let (is_instead, truncates) =
         (create.time == TriggerTime::InsteadOf, create.events.contains(&TriggerEvent::Truncate));
     let wrong_kind = |detail: &str| {
@@ -117,7 +116,7 @@ impl Editor<'_> {
     async fn create_trigger(&mut self, table: &mut Table, name: &str, create: &CreateTrigger) -> Result<(), Error> {
         self.rights.require(&table.acl, Privileges::TRIGGER, ObjectKind::Table, &table.name)?;
         self.require_descriptors("CREATE TRIGGER")?;
-        check_form(table, create)?;
+        check_trigger_kind(table, create)?;
         let referenced = create.referenced.as_ref().map(|name| self.find_table(name)).transpose()?;
         if let Some(other) = referenced.map(|id| self.table(id)) {
             self.rights.require(&other.acl, Privileges::TRIGGER, ObjectKind::Table, &other.name)?;
@@ -174,7 +173,6 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The id of the function that a new trigger names.
     fn trigger_function(&self, name: &TableName) -> Result<u32, Error> {
         let built_in = BuiltInTrigger::ALL.into_iter().find(|function| function.name() == name.name);
         let built_in = built_in.filter(|_| name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog"));
@@ -203,7 +201,7 @@ impl Editor<'_> {
         Ok(function.id)
     }
 
-    /// 55006 if the statement has dropped, emptied or altered a table whose rows are in deferred trigger events.
+    /// Fails with 55006 if the statement has dropped, emptied or altered a table with pending trigger events.
     pub(super) fn refuse_pending_events(&self, ddl: &Ddl, before: &Catalog) -> Result<(), Error> {
         let alters =
             matches!(ddl.change, Change::AlterTable { .. } | Change::Truncate { .. } | Change::CreateIndex { .. });

@@ -23,15 +23,15 @@ fn widens(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// Whether rows can be converted one by one while the table is written. The column must not be an identity or part of a
-/// primary or foreign key, unless its encoded keys stay the same (`keys_stay`).
+/// Whether rows can be converted one by one while other transactions write the table. The column must not be an
+/// identity or part of a primary or foreign key, unless its encoded keys stay the same (`keys_stay`).
 fn may_use_shadow_table(table: &Table, position: usize, keys_stay: bool) -> bool {
     let column = &table.columns[position];
     let mut linked =
         table.foreign_keys.iter().map(|key| &key.columns).chain(table.references.iter().map(|key| &key.referenced));
-    let is_tied =
+    let is_keyed =
         table.key_columns().contains(&position) || column.is_identity() || linked.any(|ids| ids.contains(&column.id));
-    (keys_stay || !is_tied) && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
+    (keys_stay || !is_keyed) && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
 }
 
 /// Whether `value` is the column itself, or a cast of it to `ty`.
@@ -61,14 +61,14 @@ impl Editor<'_> {
             Vec::from_iter(table.indexes.iter().flat_map(|index| &index.keys).map(|key| key.order.clone()))
         };
         let keeps_orders = orders(&old) == orders(&table);
-        converted.retain(|(at, value)| {
-            let (was, new) = (&old.columns[*at], &table.columns[*at]);
+        converted.retain(|(position, value)| {
+            let (was, new) = (&old.columns[*position], &table.columns[*position]);
             let has_new_domain = new.domain.is_some() && new.domain != was.domain;
             // The results of checks and index expressions may depend on the collation.
             has_new_domain
                 || !keeps_orders
                 || new.collation != was.collation
-                || !(is_cast(value, *at, &new.ty) && widens(&was.ty, &new.ty))
+                || !(is_cast(value, *position, &new.ty) && widens(&was.ty, &new.ty))
         });
         if let ([change], [(position, value)]) = (changes, &converted[..]) {
             let (from, to) = (&old.columns[*position].ty, &table.columns[*position].ty);
@@ -105,8 +105,8 @@ impl Editor<'_> {
             }
         }
         let touched = |ids: &[usize]| converted.iter().any(|(position, _)| ids.contains(&old.columns[*position].id));
-        let keys = foreign_keys_over(&old, &touched);
-        let indexes = old.indexes.iter().filter(|index| converted.iter().any(|(at, _)| index.uses(&old, *at)));
+        let keys = foreign_keys_using(&old, &touched);
+        let indexes = old.indexes.iter().filter(|index| converted.iter().any(|(i, _)| index.uses(&old, *i)));
         // Deferred checks hold values of the old types.
         if keys
             .iter()
@@ -187,7 +187,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Converts a column's default. It keeps its old type, and is cast to the new one like any other value.
+    /// Adapts a default to its column's new type. The expression keeps its old type, and its value is cast.
     fn retype_default(&self, was: &Column, column: &mut Column) -> Result<(), Error> {
         let Some(text) = was.default.as_ref().filter(|_| was.generated.is_none() && !was.ty.same_base(&column.ty))
         else {
@@ -212,7 +212,7 @@ impl Editor<'_> {
 }
 
 /// The foreign keys from and to a table that use a `touched` column of it, as pairs of table id and constraint id.
-pub(super) fn foreign_keys_over(old: &Table, touched: &dyn Fn(&[usize]) -> bool) -> Vec<(u32, u32)> {
+pub(super) fn foreign_keys_using(old: &Table, touched: &dyn Fn(&[usize]) -> bool) -> Vec<(u32, u32)> {
     let as_child = old.foreign_keys.iter().filter(|key| touched(&key.columns)).map(|key| (old.id, key.id));
     let as_parent =
         old.references.iter().filter(|key| touched(&key.referenced)).map(|key| (key.child, key.foreign_key));

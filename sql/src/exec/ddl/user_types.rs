@@ -65,7 +65,7 @@ impl Editor<'_> {
         }
     }
 
-    /// A user-defined type that is to be changed. Errors: 42704, 42809; 3F000 and 42501 for the schema.
+    /// Finds a user-defined type to change. Errors: 42704, 42809; 3F000 and 42501 for the schema.
     pub(super) fn find_type(&self, TypeName { name, is_domain }: &TypeName) -> Result<Arc<TypeDefinition>, Error> {
         let (schema, name) = (name.schema.as_deref(), &name.name);
         let wrong_kind = |problem: &str| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} {problem}"));
@@ -84,13 +84,13 @@ impl Editor<'_> {
         }
     }
 
-    /// As [`Editor::find_type`], and 42501 unless the user owns it.
-    pub(super) fn own_type(&self, name: &TypeName) -> Result<Arc<TypeDefinition>, Error> {
+    /// As [`Editor::find_type`], but fails with 42501 unless the user owns the type.
+    pub(super) fn owned_type(&self, name: &TypeName) -> Result<Arc<TypeDefinition>, Error> {
         let found = self.find_type(name)?;
         self.rights.require_owner(&found.shape.acl, "type", &found.shape.name).map(|()| found)
     }
 
-    /// 42710 if a type in the schema, or the row type of a table, has this name.
+    /// Fails with 42710 if a type in the schema, or the row type of a table, has this name.
     pub(super) fn require_unused_type_name(&self, schema: &SchemaName, name: &str) -> Result<(), Error> {
         match self.context.catalog.type_in(schema.id, name) {
             Some(_) => Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
@@ -98,7 +98,7 @@ impl Editor<'_> {
         }
     }
 
-    /// The type that a column gets, and its domain.
+    /// Resolves a column's declared type to its value type and the id of its domain.
     pub(super) fn column_type(&self, written: &Type) -> Result<(Type, Option<u32>), Error> {
         let Some(found) = self.context.binder().catalog_type(written)? else { return Ok((written.clone(), None)) };
         match found.object {
@@ -162,7 +162,7 @@ impl Editor<'_> {
     }
 
     async fn alter_type(&mut self, name: &TypeName, action: &TypeAction) -> Result<(), Error> {
-        let (before, old) = (self.catalog(), self.own_type(name)?);
+        let (before, old) = (self.catalog(), self.owned_type(name)?);
         let Table { id, schema, name, .. } = &old.shape;
         match action {
             TypeAction::Rename(to) => {
@@ -267,7 +267,7 @@ impl Editor<'_> {
             let Some(found) = self.if_exists(if_exists, found)? else { continue };
             // The owner of a schema may drop everything in it.
             if !self.context.catalog.schema_by_id(found.shape.schema.id).is_some_and(|it| self.rights.owns(&it.acl)) {
-                self.own_type(name)?;
+                self.owned_type(name)?;
             }
             ids.push(found.shape.id);
         }

@@ -1,4 +1,4 @@
-//! DDL on views: CREATE, the catalog's side of REFRESH, and the actions of ALTER that apply to them.
+//! CREATE VIEW, the catalog changes of REFRESH, and the ALTER actions that apply to views.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
     }
 }
 
-/// 42P16 unless the new columns of a view begin with its old ones.
+/// Fails with 42P16 unless the new columns of a view begin with its old ones.
 ///
 /// A view's column has a domain only if it selects a table's column directly. So a column without a domain may replace,
 /// or be replaced by, any column of its base type. Dumps rely on that: they replace `NULL::domain` by the column.
@@ -83,7 +83,7 @@ fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Resul
     Ok(())
 }
 
-/// 42809 unless an action of ALTER applies to this kind of relation.
+/// Fails with 42809 unless an action of ALTER applies to this kind of relation.
 pub(super) fn check_operation(table: &Table, operation: &AlterOperation) -> Result<(), Error> {
     let kind = table.kind();
     let is_allowed = match operation {
@@ -137,7 +137,7 @@ impl Editor<'_> {
                 Table { layout: shape.layout, ..old }
             }
             None => {
-                let Some(schema) = self.may_create(&name, create.if_not_exists)? else { return Ok(()) };
+                let Some(schema) = self.schema_for_new(&name, create.if_not_exists)? else { return Ok(()) };
                 self.require_unused_type_name(&schema, &name.name)?;
                 let id = self.transaction.catalog().new_storage_id().await?;
                 (self.created, self.single_statement) = (Some(id), false);
@@ -147,8 +147,8 @@ impl Editor<'_> {
         match &create.distribute_by {
             None if create.is_materialized => table.home = self.default_home(&table),
             None => {}
-            Some(DistributeBy::Home(slot)) => table.home = self.chosen_home(&table, *slot)?,
-            Some(DistributeBy::Duplicate) => self.pin(&mut table, Distribution::Duplicate),
+            Some(DistributeBy::Home(slot)) => table.home = self.explicit_home(&table, *slot)?,
+            Some(DistributeBy::Duplicate) => self.pin_to(&mut table, Distribution::Duplicate),
             // Only key columns can be hashed, and this statement has no other way to declare a key.
             Some(DistributeBy::Hash(columns)) => {
                 table.set_primary_key(self.choose_name(&table, &[], "pkey"), columns)?;
@@ -189,8 +189,8 @@ impl Editor<'_> {
                 false => "CREATE VIEW specifies more column names than columns",
             }));
         }
-        for (at, column) in query.columns.iter().enumerate() {
-            let name = create.column_names.get(at).map_or(&column.name, |(name, _)| name).clone();
+        for (ordinal, column) in query.columns.iter().enumerate() {
+            let name = create.column_names.get(ordinal).map_or(&column.name, |(name, _)| name).clone();
             let (ty, collation) = (column.ty.clone(), stored_collation(column, &self.context)?);
             let definition =
                 ColumnDefinition { name, position: None, ty, collation, not_null: false, value_source: None };
@@ -198,7 +198,7 @@ impl Editor<'_> {
             let origin = self.context.catalog.table_by_id(column.table_oid).and_then(|table| {
                 table.columns.iter().find(|it| it.number() == column.column_no && it.ty == column.ty)
             });
-            shape.columns[at].domain = origin.filter(|_| !create.is_materialized).and_then(|origin| origin.domain);
+            shape.columns[ordinal].domain = origin.filter(|_| !create.is_materialized).and_then(|origin| origin.domain);
         }
         Ok(())
     }

@@ -7,9 +7,9 @@
 //!
 //! Where storage allows it, most rows take the [`bulk`] path instead, and only changed rows are locked.
 //!
-//! An outdated index is rebuilt the same way. A replacement with the current semantics is built beside it, so that the
-//! old index keeps enforcing uniqueness, and is unchanged if the build fails. At the end the old index takes over the
-//! new entries. A change of an index's placement uses such a replacement too.
+//! An outdated index is rebuilt the same way. A replacement with the current semantics is built as a second index, so
+//! that the old index keeps enforcing uniqueness, and is unchanged if the build fails. At the end the old index takes
+//! over the new entries. A change of an index's placement uses such a replacement too.
 
 mod bulk;
 mod external_sort;
@@ -87,7 +87,7 @@ impl Build {
         SystemRow::index_build(self.index).write(Some(encode(self)), transaction).await
     }
 
-    /// Stores the progress, unless the stored progress differs from `expected`. Returns whether it did.
+    /// Stores the progress and returns true, unless `expected` is given and differs from the stored progress.
     pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = begin_builder(database)?;
         if expected.is_some()
@@ -124,8 +124,8 @@ impl Build {
             || table.shadow_table.as_ref().is_some_and(|new| new.storage_id == self.index)
     }
 
-    /// The table, unless the build has ended or its target was dropped.
-    async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
+    /// The table; `None` if the build has ended or its target was dropped.
+    async fn table_in_progress(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
         loop {
             if let Some(table) = transaction.catalog().read().await?.table_by_id(self.table)
                 && self.is_in_progress(table)
@@ -144,10 +144,9 @@ impl Build {
     pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
         let mut transaction = begin_builder(database)?;
         transaction.statement().declare(Declarations::read_only_block());
-        Ok(self.unfinished(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
+        Ok(self.table_in_progress(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
     }
 
-    /// The keys of the next rows.
     pub(crate) async fn next_rows(&self, RowScan { table, transaction }: &mut RowScan) -> Result<RowPage, Error> {
         let page = transaction.scan(&Scan::of_all(table, table.storage_id), self.from.clone().map(ScanCursor)).await?;
         let keys = page.rows.into_iter().map(|row| Ok((Placement::of_key(table, &row.key)?, row.key)));
@@ -157,7 +156,7 @@ impl Build {
     /// Locks rows and writes their entries. Errors: 23505, and those of the index's expressions.
     pub(crate) async fn add(&self, rows: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
         let mut transaction = begin_builder(&*context.database)?;
-        let Some(table) = self.unfinished(&mut *transaction).await? else { return Ok(()) };
+        let Some(table) = self.table_in_progress(&mut *transaction).await? else { return Ok(()) };
         match add_entries(&table, self.index, rows, context, &mut *transaction).await {
             Ok(()) => transaction.commit().await,
             Err(error) => transaction.validate().await.and(Err(reword_for_existing_row(&table, error))),
@@ -168,8 +167,8 @@ impl Build {
     /// afterwards.
     pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let is_there = self.prepare_end(complete, &mut *transaction).await?;
-        transaction.commit().await.map(|()| is_there)
+        let exists = self.prepare_end(complete, &mut *transaction).await?;
+        transaction.commit().await.map(|()| exists)
     }
 
     /// [`Build::end`] without the commit. It may wait for the table's open writers.
@@ -181,11 +180,11 @@ impl Build {
             catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);
             transaction.catalog().alter(catalog.clone()).await?;
         }
-        let is_there = catalog.table_by_id(self.table).is_some_and(|table| {
+        let exists = catalog.table_by_id(self.table).is_some_and(|table| {
             table.storage_id == self.index
                 || table.indexes.iter().any(|index| index.id == self.index || index.storage_id == self.index)
         });
-        SystemRow::index_build(self.index).write(None, transaction).await.map(|()| is_there)
+        SystemRow::index_build(self.index).write(None, transaction).await.map(|()| exists)
     }
 
     fn catalog_after_end(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {
@@ -193,9 +192,10 @@ impl Build {
         let Some(shadow_table) = table.shadow_table.take().filter(|_| complete) else {
             table.indexes.retain(|index| complete || index.id != self.index);
             table.indexes.iter_mut().for_each(|index| index.building &= index.id != self.index);
-            if let Some(at) = table.indexes.iter().position(|index| index.id == self.index && index.replaces.is_some())
+            if let Some(position) =
+                table.indexes.iter().position(|index| index.id == self.index && index.replaces.is_some())
             {
-                let new = table.indexes.remove(at);
+                let new = table.indexes.remove(position);
                 if let Some(old) = table.indexes.iter_mut().find(|index| Some(index.id) == new.replaces) {
                     old.renew_storage(new.storage_id, new.semantics);
                     (old.global, old.placement) = (new.global, new.placement);
@@ -248,7 +248,7 @@ async fn add_entries(
     for entry in entries {
         match entry.exclusive.then(|| stored.next()).flatten().flatten() {
             None => transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?,
-            Some(there) if there == entry.value => {}
+            Some(stored_value) if stored_value == entry.value => {}
             Some(_) => return Err(table.duplicate_key(&entry.key)),
         }
     }

@@ -34,7 +34,7 @@ pub struct OrphanReport {
     pub parent: String,
     /// The number of orphans.
     pub rows: u64,
-    /// For the first orphans: the row's key, and the key that it references.
+    /// The row key and the referenced key of each of the first orphans.
     pub examples: Vec<String>,
 }
 
@@ -43,9 +43,9 @@ pub struct OrphanReport {
 pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec<OrphanReport>, Error> {
     let mut reports: Vec<OrphanReport> = Vec::new();
     loop {
-        let mut listing = context.database.begin(&TransactionOptions::default())?;
-        listing.statement().declare(Declarations::read_only_block());
-        let catalog = current_catalog(&mut *listing).await?;
+        let mut snapshot = context.database.begin(&TransactionOptions::default())?;
+        snapshot.statement().declare(Declarations::read_only_block());
+        let catalog = current_catalog(&mut *snapshot).await?;
         if catalog.version() != context.catalog.version() {
             return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
         }
@@ -54,20 +54,20 @@ pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec
         for (table, key) in keys.filter(|(_, key)| key.valid).collect::<Vec<_>>() {
             let link = catalog.link(table, key.id)?;
             let mut rows = TableRows::new(whole_rows(link.child, context)?);
-            while let Some(page) = rows.next(&mut *listing).await? {
-                let orphans = filter_orphans(&catalog, link, page, &mut *listing).await?;
+            while let Some(page) = rows.next(&mut *snapshot).await? {
+                let orphans = filter_orphans(&catalog, link, page, &mut *snapshot).await?;
                 found_any |= !orphans.is_empty();
-                for some in orphans.chunks(KEYS_AT_ONCE) {
-                    add_to_reports(link, some, &mut reports);
+                for batch in orphans.chunks(KEYS_AT_ONCE) {
+                    add_to_reports(link, batch, &mut reports);
                     if delete {
-                        let keys: Vec<_> = some.iter().map(|found| (found.placement, found.key.clone())).collect();
+                        let keys: Vec<_> = batch.iter().map(|found| (found.placement, found.key.clone())).collect();
                         remove(link, &keys, context).await?;
                     }
                 }
             }
         }
         if !(delete && found_any) {
-            return listing.commit().await.map(|()| reports);
+            return snapshot.commit().await.map(|()| reports);
         }
     }
 }
@@ -92,14 +92,15 @@ async fn filter_orphans(
 
 fn add_to_reports(link: Link<'_>, orphans: &[FoundRow], reports: &mut Vec<OrphanReport>) {
     let (table, constraint) = (&link.child.display_name(), &link.key.name);
-    let at = reports.iter().position(|known| (&known.table, &known.constraint) == (table, constraint)).unwrap_or_else(
-        || {
+    let position = reports
+        .iter()
+        .position(|known| (&known.table, &known.constraint) == (table, constraint))
+        .unwrap_or_else(|| {
             let (table, constraint, parent) = (table.clone(), constraint.clone(), link.parent.display_name());
             reports.push(OrphanReport { table, constraint, parent, ..OrphanReport::default() });
             reports.len() - 1
-        },
-    );
-    let shown = orphans.iter().take(EXAMPLES_MAX - reports[at].examples.len()).map(|found| {
+        });
+    let shown = orphans.iter().take(EXAMPLES_MAX - reports[position].examples.len()).map(|found| {
         let row = link.child.show_key(&found.key).unwrap_or_else(|| "a row".to_owned());
         format!(
             "{row} refers to ({})=({})",
@@ -107,8 +108,8 @@ fn add_to_reports(link: Link<'_>, orphans: &[FoundRow], reports: &mut Vec<Orphan
             show_values(&foreign_key_values(link, found))
         )
     });
-    reports[at].examples.extend(shown);
-    reports[at].rows += orphans.len() as u64;
+    reports[position].examples.extend(shown);
+    reports[position].rows += orphans.len() as u64;
 }
 
 /// Deletes orphans, and applies ON DELETE to their own children. If that fails, the children are left as orphans for

@@ -52,13 +52,13 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
         }
     }
     for id in catalog.tables().map(|table| table.id).collect::<Vec<_>>() {
-        notes.extend(with_retries(|| indexes_of(id, context)).await?);
+        notes.extend(with_retries(|| repair_table(id, context)).await?);
     }
     Ok(notes)
 }
 
 /// Repairs the indexes of one table. It reads the catalog again, because DDL may run during the repair.
-async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
+async fn repair_table(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
     let catalog = current_catalog(&mut *context.database.begin(&TransactionOptions::default())?).await?;
     let Some(table) = catalog.table_by_id(id) else { return Ok(Vec::new()) };
     let mut context = context.for_table(table, &catalog)?.into_owned();
@@ -113,11 +113,11 @@ async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, 
     Ok(notes)
 }
 
-/// Reports the constraints that some rows violate. A lagging copy may have rows from before a constraint was added.
+/// Reports the constraints that some rows violate. A lagging replica may have rows from before a constraint was added.
 async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Vec<String>, Error> {
     let required = table.columns.iter().enumerate();
-    let required = required.filter(|(at, column)| column.not_null && !table.key_columns().contains(at));
-    let mut required: Vec<_> = required.map(|(at, column)| (at, &column.name, 0u64)).collect();
+    let required = required.filter(|(position, column)| column.not_null && !table.key_columns().contains(position));
+    let mut required: Vec<_> = required.map(|(position, column)| (position, &column.name, 0u64)).collect();
     let mut checks = Vec::new();
     for check in table.checks.iter().filter(|check| check.valid) {
         checks.push((
@@ -129,11 +129,11 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
     if required.is_empty() && checks.is_empty() {
         return Ok(Vec::new());
     }
-    let (mut listing, mut unchecked) = (begin(table, true, context).await?, Vec::new());
+    let (mut snapshot, mut unchecked) = (begin(table, true, context).await?, Vec::new());
     let mut rows = TableRows::new(Access::whole_rows(table.clone()));
-    while let Some(page) = rows.next(&mut *listing).await? {
+    while let Some(page) = rows.next(&mut *snapshot).await? {
         for FoundRow { row, .. } in &page {
-            required.iter_mut().for_each(|(at, _, count)| *count += u64::from(row[*at].is_null()));
+            required.iter_mut().for_each(|(position, _, count)| *count += u64::from(row[*position].is_null()));
             checks.retain_mut(|(condition, name, count)| {
                 *count += u64::from(match condition.eval(&Scope::of(context), row) {
                     Ok(holds) => holds == Value::Bool(false),
@@ -182,7 +182,7 @@ struct IndexRepairer<'a> {
     /// The first error from a row whose entry cannot be computed. Recovery can bring back such a row if it was absent
     /// when the index was created.
     invalid_row_error: OnceLock<String>,
-    /// A function's error that a retry would not fix. It says nothing about the row, so no entry is removed.
+    /// A function's error that a retry would not fix. The row may be valid, so none of its entries is removed.
     function_error: OnceLock<String>,
 }
 
@@ -193,7 +193,7 @@ impl IndexRepairer<'_> {
 
     fn entries_of(&self, rows: &[FoundRow]) -> Result<Vec<Record>, Error> {
         let entry = |found: &FoundRow| self.bound.entries(self.table, &Scope::of(self.context), &found.key, &found.row);
-        let fit = |made: Result<Vec<Record>, Error>| match made {
+        let triage = |result: Result<Vec<Record>, Error>| match result {
             Err(error) if error.is_raised || matches!(error.code.class(), "22" | "54") => {
                 self.invalid_row_error.get_or_init(|| error.message.clone());
                 None
@@ -204,7 +204,7 @@ impl IndexRepairer<'_> {
             }
             other => Some(other),
         };
-        let of_rows = rows.iter().map(entry).filter_map(fit).collect::<Result<Vec<_>, _>>()?;
+        let of_rows = rows.iter().map(entry).filter_map(triage).collect::<Result<Vec<_>, _>>()?;
         Ok(of_rows.into_iter().flatten().collect())
     }
 
@@ -222,25 +222,25 @@ impl IndexRepairer<'_> {
         mut entries: Vec<StoredRow>,
         transaction: &mut dyn Transaction,
     ) -> Result<Vec<StoredRow>, Error> {
-        let made = self.entries_of(&self.rows(&entries, transaction).await?)?;
-        let made: HashSet<_> = made.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
-        entries.retain(|entry| !made.contains(&(&entry.key[..], &entry.value[..])));
+        let expected = self.entries_of(&self.rows(&entries, transaction).await?)?;
+        let expected: HashSet<_> = expected.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
+        entries.retain(|entry| !expected.contains(&(&entry.key[..], &entry.value[..])));
         Ok(entries)
     }
 
     /// Whether more entries are stored than the rows account for.
     async fn has_surplus(&self) -> Result<bool, Error> {
-        let (mut listing, mut right, mut stored) = (self.begin(true).await?, 0, 0);
+        let (mut snapshot, mut correct, mut stored) = (self.begin(true).await?, 0, 0);
         let mut rows = TableRows::new(Access::whole_rows(self.table.clone()));
-        while let Some(page) = rows.next(&mut *listing).await? {
-            let missing = self.missing(&page, &mut *listing).await?.len();
-            right += self.entries_of(&page)?.len().saturating_sub(missing);
+        while let Some(page) = rows.next(&mut *snapshot).await? {
+            let missing = self.missing(&page, &mut *snapshot).await?.len();
+            correct += self.entries_of(&page)?.len().saturating_sub(missing);
         }
         let mut pages = Scan::of_all(self.table, self.index.storage_id).pages();
-        while let Some(page) = pages.next(&mut *listing).await? {
+        while let Some(page) = pages.next(&mut *snapshot).await? {
             stored += page.len();
         }
-        Ok(stored > right)
+        Ok(stored > correct)
     }
 
     async fn remove_surplus(&self) -> Result<(), Error> {
@@ -248,11 +248,11 @@ impl IndexRepairer<'_> {
         if self.index.is_inverted() && !self.has_surplus().await? {
             return Ok(());
         }
-        let mut listing = self.begin(true).await?;
+        let mut snapshot = self.begin(true).await?;
         let mut pages = Scan::of_all(self.table, self.index.storage_id).pages();
-        while let Some(page) = pages.next(&mut *listing).await? {
+        while let Some(page) = pages.next(&mut *snapshot).await? {
             for entries in page.chunks(KEYS_AT_ONCE) {
-                let suspects = self.surplus(entries.to_vec(), &mut *listing).await?;
+                let suspects = self.surplus(entries.to_vec(), &mut *snapshot).await?;
                 if !suspects.is_empty() {
                     with_retries(|| self.remove(&suspects)).await?;
                 }
@@ -263,39 +263,41 @@ impl IndexRepairer<'_> {
 
     async fn remove(&self, suspects: &[StoredRow]) -> Result<(), Error> {
         let mut transaction = self.begin(false).await?;
-        let place = |entry: &StoredRow| Placement::of_entry(self.table, self.index, &entry.key, &entry.value);
-        let keys =
-            suspects.iter().map(|entry| Ok((place(entry)?, entry.key.clone()))).collect::<Result<Vec<_>, Error>>()?;
+        let placement_of = |entry: &StoredRow| Placement::of_entry(self.table, self.index, &entry.key, &entry.value);
+        let keys = suspects
+            .iter()
+            .map(|entry| Ok((placement_of(entry)?, entry.key.clone())))
+            .collect::<Result<Vec<_>, Error>>()?;
         let stored = transaction.get(&keys, ReadMode::Validated).await?;
-        let still = suspects.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value));
-        for entry in self.surplus(still.map(|(entry, _)| entry.clone()).collect(), &mut *transaction).await? {
-            transaction.put(place(&entry)?, entry.key, None, false).await?;
+        let unchanged = suspects.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value));
+        for entry in self.surplus(unchanged.map(|(entry, _)| entry.clone()).collect(), &mut *transaction).await? {
+            transaction.put(placement_of(&entry)?, entry.key, None, false).await?;
         }
         transaction.commit().await
     }
 
-    /// The entries of these rows that are missing or wrong, each with whether another entry has its key.
+    /// The entries of these rows that are missing or wrong, each with a flag: whether another entry has its key.
     async fn missing(
         &self,
         rows: &[FoundRow],
         transaction: &mut dyn Transaction,
     ) -> Result<Vec<(Record, bool)>, Error> {
-        let made = self.entries_of(rows)?;
-        let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
+        let expected = self.entries_of(rows)?;
+        let keys: Vec<_> = expected.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
         let mut stored = Vec::with_capacity(keys.len());
         for keys in keys.chunks(KEYS_AT_ONCE) {
             stored.extend(transaction.get(keys, ReadMode::Validated).await?);
         }
-        let wrong = made.into_iter().zip(stored).filter(|(entry, stored)| stored.as_ref() != Some(&entry.value));
+        let wrong = expected.into_iter().zip(stored).filter(|(entry, stored)| stored.as_ref() != Some(&entry.value));
         Ok(wrong.map(|(entry, stored)| (entry, stored.is_some())).collect())
     }
 
     /// Writes the missing entries. Returns the unique keys that several rows share.
     async fn add_missing(&self) -> Result<Vec<Bytes>, Error> {
-        let (mut listing, mut duplicates) = (self.begin(true).await?, Vec::new());
+        let (mut snapshot, mut duplicates) = (self.begin(true).await?, Vec::new());
         let mut rows = TableRows::new(Access::whole_rows(self.table.clone()));
-        while let Some(page) = rows.next(&mut *listing).await? {
-            let missing = self.missing(&page, &mut *listing).await?.into_iter();
+        while let Some(page) = rows.next(&mut *snapshot).await? {
+            let missing = self.missing(&page, &mut *snapshot).await?.into_iter();
             let suspects: Vec<_> = missing.map(|(Record { key, value, .. }, _)| StoredRow { key, value }).collect();
             for suspects in suspects.chunks(KEYS_AT_ONCE) {
                 duplicates.extend(with_retries(|| self.add(suspects)).await?);

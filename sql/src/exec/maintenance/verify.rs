@@ -11,7 +11,7 @@ use crate::logical::expression::Scope;
 use crate::physical::access::Access;
 use crate::storage::{Declarations, ReadMode, Scan, Transaction, TransactionOptions, current_catalog};
 
-/// How an index compares with its table.
+/// The result of comparing an index with its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexReport {
     /// The table's name.
@@ -50,19 +50,20 @@ async fn compare(
     transaction: &mut dyn Transaction,
 ) -> Result<IndexReport, Error> {
     let bound = context.binder().bound_index(table, index)?;
-    let (mut expected, mut right, mut entries) = (0, 0, 0);
+    let (mut expected, mut correct, mut entries) = (0, 0, 0);
     let mut rows = TableRows::new(Access::whole_rows(table.clone()));
     while let Some(page) = rows.next(transaction).await? {
-        let mut made = Vec::new();
+        let mut derived = Vec::new();
         for found in &page {
-            made.extend(bound.entries(table, &Scope::of(context), &found.key, &found.row)?);
+            derived.extend(bound.entries(table, &Scope::of(context), &found.key, &found.row)?);
         }
-        expected += made.len() as u64;
-        for made in made.chunks(KEYS_AT_ONCE) {
-            let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
+        expected += derived.len() as u64;
+        for derived in derived.chunks(KEYS_AT_ONCE) {
+            let keys: Vec<_> = derived.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
             let stored = transaction.get(&keys, ReadMode::Validated).await?;
-            right +=
-                made.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value)).count() as u64;
+            correct +=
+                derived.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value)).count()
+                    as u64;
         }
     }
     let mut pages = Scan::of_all(table, index.storage_id).pages();
@@ -75,7 +76,7 @@ async fn compare(
         table: table.display_name(),
         index: name,
         entries,
-        missing: expected - right,
-        surplus: entries.saturating_sub(right),
+        missing: expected - correct,
+        surplus: entries.saturating_sub(correct),
     })
 }

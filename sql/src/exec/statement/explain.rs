@@ -14,9 +14,6 @@ use crate::storage::{Database, Transaction};
 use crate::value::Row;
 
 /// Executes the plan of `run`, and returns the rows of EXPLAIN ANALYZE.
-///
-/// # Errors
-/// The errors of the explained statement.
 pub async fn explain_analyze(
     explanation: Explanation,
     run: &mut Run,

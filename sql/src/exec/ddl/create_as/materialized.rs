@@ -117,7 +117,7 @@ async fn write_differences(
     // Rows are compared in their stored form, which also works for types without equality.
     let digest = |row: &Row| target.codec.encode(row).map(|stored| xxh3_128(&stored));
     let stored_rows = || TableRows::new(Access::whole_rows(target.table.clone()));
-    // The number of stored rows with each digest that the query has not returned.
+    // For each digest, the number of stored rows that the query has not returned yet.
     let mut obsolete: HashMap<u128, u64> = HashMap::new();
     let mut stored = stored_rows();
     while let Some(page) = stored.next(transaction).await? {

@@ -1,4 +1,4 @@
-//! ALTER TABLE in an inheritance tree: the actions that are refused, and those that the children follow.
+//! ALTER TABLE in an inheritance tree: refuses some actions, and propagates others to the child tables.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn inheritable_check<'t>(table: &'t Table, name: &str) -> Option<&'t Check> {
 }
 
 /// The column that an action must change in the whole tree at once, and the action's verb in messages.
-fn changed_everywhere(operation: &AlterOperation) -> Option<(&str, &'static str)> {
+fn tree_wide_column(operation: &AlterOperation) -> Option<(&str, &'static str)> {
     match operation {
         AlterOperation::AlterType(change) => Some((&change.column, "alter")),
         AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. } | ColumnChange::SetExpression(_)) => {
@@ -49,7 +49,7 @@ impl Editor<'_> {
         let (catalog, leaves_children) = (self.catalog(), only && table.has_children());
         let child_tables = catalog.child_tables_of(table);
         let in_subtree = |id: u32| id == table.id || child_tables.iter().any(|child_table| child_table.id == id);
-        // A parent outside the subtree does not follow the change.
+        // The change does not reach a parent outside the subtree.
         let has_other_source = |has: &dyn Fn(&Table) -> bool| {
             let parents = child_tables
                 .iter()
@@ -58,7 +58,7 @@ impl Editor<'_> {
                 .flat_map(|it| catalog.parents_of(it));
             parents.filter(|parent| !in_subtree(parent.id)).any(|parent| has(parent))
         };
-        let message = match (operation, changed_everywhere(operation)) {
+        let message = match (operation, tree_wide_column(operation)) {
             (_, Some((name, verb))) if table.column(name).is_some() => {
                 if has_other_source(&|parent| parent.column(name).is_some()) {
                     format!("cannot {verb} inherited column \"{name}\"")
@@ -106,7 +106,6 @@ impl Editor<'_> {
         Err(invalid_table(message))
     }
 
-    /// One pass of ALTER TABLE over a table with children.
     pub(in crate::exec::ddl) async fn alter_with_children(
         &mut self,
         id: u32,
@@ -133,7 +132,7 @@ impl Editor<'_> {
             AlterOperation::RenameConstraint { from: name, .. } | AlterOperation::ValidateConstraint(name) => {
                 inheritable_check(&old, name).is_some()
             }
-            other => changed_everywhere(other).is_some_and(|(name, _)| old.column(name).is_some()),
+            other => tree_wide_column(other).is_some_and(|(name, _)| old.column(name).is_some()),
         };
         let repeated = Vec::from_iter(operations.iter().filter(is_repeated).copied());
         for child_table in child_tables.iter().filter(|_| !repeated.is_empty()) {
@@ -159,7 +158,7 @@ impl Editor<'_> {
         loop {
             let loses = |child_table: &Table| {
                 let parents = catalog.parents_of(child_table);
-                child_table.column(name).is_some_and(|at| !child_table.is_local_column(child_table.columns[at].id))
+                child_table.column(name).is_some_and(|i| !child_table.is_local_column(child_table.columns[i].id))
                     && parents.iter().all(|parent| parent.column(name).is_none() || losing.contains(&parent.id))
             };
             let Some(next) =
@@ -176,8 +175,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Gives the tables below a changed one the columns, NOT NULL constraints and checks that they lack, and removes a
-    /// dropped check from each descendant that neither defines it locally nor inherits it from another parent.
+    /// Gives the descendants of a changed table the columns, NOT NULL constraints and checks that they lack, and
+    /// removes a dropped check from each descendant that neither defines it locally nor inherits it from another
+    /// parent.
     async fn update_children(&mut self, id: u32, changes: &Changes<'_>) -> Result<(), Error> {
         let mut pending = vec![id];
         while let Some(id) = pending.pop() {
@@ -198,7 +198,7 @@ impl Editor<'_> {
 
     async fn update_child(&mut self, parent: &Table, child: &Table, changes: &Changes<'_>) -> Result<(), Error> {
         for column in &parent.columns {
-            let Some(own) = child.column(&column.name).map(|at| &child.columns[at]) else {
+            let Some(own) = child.column(&column.name).map(|i| &child.columns[i]) else {
                 self.propagate_column(child.id, &self.inherited_column(column)).await?;
                 continue;
             };
@@ -222,7 +222,7 @@ impl Editor<'_> {
         if child.inheritance.nonlocal_columns.is_empty() && child.inheritance.nonlocal_checks.is_empty() {
             return Ok(());
         }
-        self.adopt_orphaned_parts(child.id)
+        self.mark_orphans_local(child.id)
     }
 
     async fn propagate_column(&mut self, id: u32, column: &ColumnDefinition) -> Result<(), Error> {

@@ -28,7 +28,7 @@ impl Owner {
         }
     }
 
-    /// Its expressions, always in the same order. `catalog` gives the types of parameters.
+    /// The expressions, always in the same order. `catalog` resolves the types of parameters.
     fn expressions(&mut self, catalog: &Catalog) -> Vec<(ExpressionKind, &mut String)> {
         match self {
             Owner::Shape(shape) => shape.expressions_mut().collect(),
@@ -40,8 +40,7 @@ impl Owner {
     }
 }
 
-/// An expression that calls routines.
-struct Caller {
+struct CallSite {
     owner: u32,
     /// The position of this expression among the owner's expressions.
     index: usize,
@@ -50,7 +49,7 @@ struct Caller {
     exact_text: String,
 }
 
-fn captured_call(caller: &str) -> Error {
+fn ambiguous_overload(caller: &str) -> Error {
     Error::unsupported(
         format_args!("an overload that changes the meaning of a call in the definition of \"{caller}\""),
         "No cast can tell the two functions apart in that call. Give one of them another name.",
@@ -58,8 +57,8 @@ fn captured_call(caller: &str) -> Error {
 }
 
 impl Editor<'_> {
-    /// Updates the stored expressions and column types that refer to objects which have changed since `before`: their
-    /// names, the names of their columns, their labels, or the overloads of their names.
+    /// Updates the stored expressions and column types that refer to the `changed` objects. Since `before`, those may
+    /// have new names, column names, enum labels or overloads.
     pub(in crate::exec::ddl) fn follow_changes(
         &mut self,
         before: &Arc<Catalog>,
@@ -84,7 +83,7 @@ impl Editor<'_> {
                 let calls = bound.calls();
                 *text = bound.text_in(&after, false);
                 if !calls.is_empty() {
-                    callers.push(Caller { owner: id, index, calls, exact_text: bound.text_in(&after, true) });
+                    callers.push(CallSite { owner: id, index, calls, exact_text: bound.text_in(&after, true) });
                 }
             }
             if let Owner::Shape(shape) = &mut new {
@@ -96,11 +95,11 @@ impl Editor<'_> {
         }
         // Binding a call binds the defaults of its routine, so update the defaults of routines first.
         callers.sort_by_key(|caller| after.routine(caller.owner).is_none());
-        callers.iter().try_for_each(|caller| self.keep_calls(caller))
+        callers.iter().try_for_each(|caller| self.preserve_calls(caller))
     }
 
-    /// Adds casts to an expression if its calls would otherwise reach other routines. 0A000 if that does not help.
-    fn keep_calls(&mut self, caller: &Caller) -> Result<(), Error> {
+    /// Adds casts if an expression's calls would resolve to other routines. Fails with 0A000 if casts do not help.
+    fn preserve_calls(&mut self, caller: &CallSite) -> Result<(), Error> {
         let (catalog, no_columns) = (self.catalog(), Table::new(0, ""));
         let Some(object) = catalog.object(caller.owner) else { return Ok(()) };
         let Some(mut owner) = Owner::of(object) else { return Ok(()) };
@@ -111,7 +110,7 @@ impl Editor<'_> {
             return Ok(());
         }
         if !keeps_calls(&caller.exact_text) {
-            return Err(captured_call(object.name()));
+            return Err(ambiguous_overload(object.name()));
         }
         text.clone_from(&caller.exact_text);
         self.save_owner(owner)

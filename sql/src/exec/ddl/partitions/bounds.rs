@@ -13,7 +13,6 @@ use crate::parse::ddl::{IndexElement, Indexed, PartitionBound, PartitionBy, Part
 use crate::virtual_tables::operator_class_name;
 
 impl Editor<'_> {
-    /// Gives a new table its partition key.
     pub(in crate::exec::ddl) fn set_partition_key(&self, table: &mut Table, by: &PartitionBy) -> Result<(), Error> {
         self.require_descriptors("a partitioned table")?;
         if table.is_temporary() {
@@ -79,7 +78,7 @@ impl Editor<'_> {
             let hint = "Use an integer, text, bytea, uuid, boolean, date or timestamp key.";
             return Err(Error::unsupported(format_args!("hash partitioning by type {ty}"), hint));
         }
-        let mut order = self.written_order(key.collation.clone())?;
+        let mut order = self.declared_order(key.collation.clone())?;
         if strategy == PartitionStrategy::Range {
             order.collation = self.key_collation(table, &source, &order)?;
             if order.collation.is_none() && self.is_collated(table, &source, &order)? {
@@ -90,7 +89,7 @@ impl Editor<'_> {
         Ok(PartitionKey { source, ty, order })
     }
 
-    /// The bound for the new partition `name`, if it suits the key of `parent` and overlaps no other.
+    /// Evaluates the bound of the new partition `name`. It must suit the key of `parent` and overlap no other bound.
     pub(super) async fn evaluate_bound(
         &mut self,
         parent: &Table,

@@ -1,4 +1,4 @@
-//! Keeps the columns of a partition tree the same: a partition takes them from its parent, and follows its changes.
+//! Keeps the columns of each partition the same as its parent's.
 
 use super::{invalid_table, wrong_type};
 use crate::catalog::{Column, Table};
@@ -52,7 +52,7 @@ pub(in crate::exec::ddl) fn require_parent_columns(parent: &Table, child: &Table
 }
 
 impl Editor<'_> {
-    /// 42804 unless the generated columns of a table that is to be attached are computed as the parent's.
+    /// Fails with 42804 unless the generated columns of `child` have the same expressions as the parent's.
     pub(in crate::exec::ddl) fn require_same_generation(&self, parent: &Table, child: &Table) -> Result<(), Error> {
         for column in &parent.columns {
             let own = &child.columns[child.find_column(&column.name)?];
@@ -106,8 +106,8 @@ impl Editor<'_> {
         Ok(columns)
     }
 
-    /// 42P16 if a column that is to be dropped or altered, as `verb` says, is part of the partition key.
-    pub(in crate::exec::ddl) fn refuse_key_column(&self, id: u32, name: &str, verb: &str) -> Result<(), Error> {
+    /// Fails with 42P16 if a column is part of the partition key. `verb` is "drop" or "alter", for the message.
+    pub(in crate::exec::ddl) fn refuse_partition_key(&self, id: u32, name: &str, verb: &str) -> Result<(), Error> {
         let table = self.table(id);
         let is_used = table.partitioning.iter().flat_map(|it| &it.keys).any(|key| match &key.source {
             Indexed::Column(id) => table.column_by_id(*id).name == name,
@@ -123,7 +123,7 @@ impl Editor<'_> {
     }
 
     /// Refuses an action that would make the columns of the named table differ from its parent's or its partitions'.
-    pub(in crate::exec::ddl) fn check_allowed_in_tree(
+    pub(in crate::exec::ddl) fn check_partition_tree(
         &self,
         table: &Table,
         operation: &AlterOperation,
@@ -148,7 +148,7 @@ impl Editor<'_> {
             AlterOperation::AlterColumn(name, ColumnChange::Rename(_)) => (name, "rename"),
             AlterOperation::AlterColumn(name, ColumnChange::NotNull(false)) => {
                 let parent = catalog.parent_of(table);
-                if parent.is_some_and(|parent| parent.column(name).is_some_and(|at| parent.columns[at].not_null)) {
+                if parent.is_some_and(|parent| parent.column(name).is_some_and(|i| parent.columns[i].not_null)) {
                     return Err(invalid_table(format!("column \"{name}\" is marked NOT NULL in parent table")));
                 }
                 return Ok(());
@@ -165,7 +165,7 @@ impl Editor<'_> {
         }
         if let AlterOperation::AlterType(_) | AlterOperation::DropColumn { .. } = operation {
             let mut ids = [table.id].into_iter().chain(catalog.descendants_of(table).into_iter().map(|it| it.id));
-            ids.try_for_each(|id| self.refuse_key_column(id, name, verb))?;
+            ids.try_for_each(|id| self.refuse_partition_key(id, name, verb))?;
         }
         Ok(())
     }

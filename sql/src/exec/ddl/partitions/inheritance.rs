@@ -20,32 +20,30 @@ use crate::parse::ddl::{
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
-/// The options of a statement that control how its changes are propagated to partitions.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Scope {
+pub(super) struct Propagation {
     only: bool,
     cascade: bool,
-    /// The statement names the table, and does not merely follow a change of another object.
+    /// The statement names the table, rather than changing it through another object.
     is_direct: bool,
 }
 
-impl Scope {
-    fn of(change: &Change) -> Scope {
+impl Propagation {
+    fn of(change: &Change) -> Propagation {
         match change {
-            Change::CreateIndex { only, .. } => Scope { only: *only, ..Scope::default() },
-            Change::Drop { cascade, .. } => Scope { cascade: *cascade, ..Scope::default() },
-            Change::Trigger { .. } => Scope { is_direct: true, ..Scope::default() },
-            Change::AlterTable { operations, .. } => Scope {
+            Change::CreateIndex { only, .. } => Propagation { only: *only, ..Propagation::default() },
+            Change::Drop { cascade, .. } => Propagation { cascade: *cascade, ..Propagation::default() },
+            Change::Trigger { .. } => Propagation { is_direct: true, ..Propagation::default() },
+            Change::AlterTable { operations, .. } => Propagation {
                 is_direct: true,
                 only: matches!(operations[..], [AlterOperation::Partition(PartitionAction::Only), ..]),
                 cascade: operations.iter().any(|it| matches!(it, AlterOperation::DropConstraint { cascade: true, .. })),
             },
-            _ => Scope::default(),
+            _ => Propagation::default(),
         }
     }
 }
 
-/// A part of a table that partitions inherit.
 #[derive(Clone, PartialEq)]
 enum Inheritable {
     Index(Index),
@@ -104,12 +102,10 @@ fn foreign_key_for(parent: &Table, child: &Table, key: &ForeignKey) -> Result<Fo
     Ok(ForeignKey { columns, set_on_delete, ..key.clone() })
 }
 
-/// The names of the columns in the key of an index.
 fn key_names<'t>(table: &'t Table, index: &Index) -> Vec<&'t str> {
     index.keys.iter().filter_map(IndexKey::column).map(|id| table.column_by_id(id).name.as_str()).collect()
 }
 
-/// Refuses the parts that a partitioned table cannot have.
 fn check_partitioned_parts(table: &Table, level: FeatureLevel) -> Result<(), Error> {
     let Some(partitioning) = &table.partitioning else { return Ok(()) };
     let unsupported = |message: &str| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
@@ -141,12 +137,12 @@ fn check_partitioned_parts(table: &Table, level: FeatureLevel) -> Result<(), Err
         return Err(unsupported(&format!("\"{}\" is a partitioned table", table.name))
             .with_detail("ROW triggers with transition tables are not supported on partitioned tables."));
     }
-    let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
-    let collects =
+    let has_action = |action| !matches!(action, Action::NoAction | Action::Restrict);
+    let captures_changes =
         |it: &Trigger| (it.old_table.is_some() || it.new_table.is_some()) && it.events != [TriggerEvent::Insert];
     if level < Feature::CascadeTransitionTables.level()
-        && table.triggers.iter().any(collects)
-        && table.foreign_keys.iter().any(|it| acts(it.on_update) || acts(it.on_delete))
+        && table.triggers.iter().any(captures_changes)
+        && table.foreign_keys.iter().any(|it| has_action(it.on_update) || has_action(it.on_delete))
     {
         let feature = "a foreign key action together with UPDATE or DELETE transition tables on a partitioned table";
         return Err(Error::unsupported(
@@ -184,7 +180,7 @@ impl Editor<'_> {
             self.propagate_to_partitions(
                 before.table_by_id(table.id).map(|old| &**old),
                 table.id,
-                Scope::of(&ddl.change),
+                Propagation::of(&ddl.change),
             )
             .await?;
         }
@@ -206,8 +202,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Passes the changes of a table since `old` on to its partitions.
-    async fn propagate_to_partitions(&mut self, old: Option<&Table>, id: u32, scope: Scope) -> Result<(), Error> {
+    async fn propagate_to_partitions(&mut self, old: Option<&Table>, id: u32, opts: Propagation) -> Result<(), Error> {
         let table = self.table(id);
         check_partitioned_parts(&table, self.context.database.feature_level())?;
         if old.is_some_and(|old| {
@@ -217,7 +212,7 @@ impl Editor<'_> {
             return Ok(());
         }
         for partition in table.partitions() {
-            Box::pin(self.inherit(old, &table, partition.table, scope)).await?;
+            Box::pin(self.inherit(old, &table, partition.table, opts)).await?;
             require_same_columns(&table, &self.table(partition.table))?;
         }
         Ok(())
@@ -229,13 +224,13 @@ impl Editor<'_> {
         old: Option<&Table>,
         parent: &Table,
         id: u32,
-        scope: Scope,
+        opts: Propagation,
     ) -> Result<(), Error> {
         let (before, parts) = (self.table(id), Inheritable::all_of(parent));
         // A primary key has the same id when it is dropped and added again.
         let earlier = |part: &Inheritable| match (Inheritable::find(old?, part.id())?, part) {
-            (Inheritable::Index(was), Inheritable::Index(is))
-                if !was.keys.iter().map(IndexKey::column).eq(is.keys.iter().map(IndexKey::column)) =>
+            (Inheritable::Index(was), Inheritable::Index(new_index))
+                if !was.keys.iter().map(IndexKey::column).eq(new_index.keys.iter().map(IndexKey::column)) =>
             {
                 None
             }
@@ -243,32 +238,32 @@ impl Editor<'_> {
         };
         for (own, source) in before.parent.iter().flat_map(|link| link.inherited.clone()) {
             let stays = match (parts.iter().find(|part| part.id() == source), Inheritable::find(&before, own)) {
-                (Some(Inheritable::Index(is)), Some(Inheritable::Index(copy))) => {
-                    key_names(parent, is) == key_names(&before, &copy)
+                (Some(Inheritable::Index(new_index)), Some(Inheritable::Index(copy))) => {
+                    key_names(parent, new_index) == key_names(&before, &copy)
                 }
                 (Some(part), None) => earlier(part).is_some(),
                 (part, _) => part.is_some(),
             };
             if !stays {
-                if scope.is_direct {
+                if opts.is_direct {
                     self.rights.require_owner(&before.acl, "table", &before.name)?;
                 }
-                self.drop_inherited(id, own, scope).await?;
+                self.drop_inherited(id, own, opts).await?;
             }
         }
         for part in &parts {
             match (self.table(id).inherited_part_of(part.id()), earlier(part)) {
                 (Some(own), Some(was)) if was != *part => {
-                    if scope.is_direct && !matches!(part, Inheritable::Index(_)) {
+                    if opts.is_direct && !matches!(part, Inheritable::Index(_)) {
                         self.require_right_to_change(&before, part)?;
                     }
-                    self.follow_change(parent, id, own, [&was, part], scope).await?
+                    self.update_inherited(parent, id, own, [&was, part], opts).await?
                 }
-                (None, None) => self.add_inherited(parent, id, part, scope).await?,
+                (None, None) => self.add_inherited(parent, id, part, opts).await?,
                 _ => {}
             }
         }
-        if !scope.only && old.is_some_and(|old| old.disabled_foreign_keys != parent.disabled_foreign_keys) {
+        if !opts.only && old.is_some_and(|old| old.disabled_foreign_keys != parent.disabled_foreign_keys) {
             let mut child = self.table(id);
             child.disabled_foreign_keys.retain(|key| before.inherited_from(*key).is_none());
             child
@@ -276,7 +271,7 @@ impl Editor<'_> {
                 .extend(parent.disabled_foreign_keys.iter().filter_map(|it| before.inherited_part_of(*it)));
             self.save(child)?;
         }
-        self.propagate_to_partitions(Some(&before), id, scope).await
+        self.propagate_to_partitions(Some(&before), id, opts).await
     }
 
     /// Checks that the user may change this part of a partition, which may have a different owner than its parent.
@@ -293,7 +288,7 @@ impl Editor<'_> {
         self.edit(table, |table| table.parent.iter_mut().for_each(|link| link.inherited.push((own, source))))
     }
 
-    async fn drop_inherited(&mut self, id: u32, own: u32, scope: Scope) -> Result<(), Error> {
+    async fn drop_inherited(&mut self, id: u32, own: u32, opts: Propagation) -> Result<(), Error> {
         self.edit(id, |table| {
             table.parent.iter_mut().for_each(|link| link.inherited.retain(|(known, _)| *known != own))
         })?;
@@ -302,19 +297,19 @@ impl Editor<'_> {
             Some(Inheritable::Trigger(_)) => self.edit(id, |table| table.triggers.retain(|trigger| trigger.id != own)),
             Some(Inheritable::Index(index)) if !index.is_constraint() => {
                 let dropped = self.describe(Address { object: id, part: Part::Index(own) });
-                self.drop_index(id, own, &dropped, scope.cascade)
+                self.drop_index(id, own, &dropped, opts.cascade)
             }
-            Some(constraint) => self.drop_constraint(id, constraint.name(), false, scope.cascade).await,
+            Some(constraint) => self.drop_constraint(id, constraint.name(), false, opts.cascade).await,
         }
     }
 
-    async fn follow_change(
+    async fn update_inherited(
         &mut self,
         parent: &Table,
         id: u32,
         own: u32,
         versions: [&Inheritable; 2],
-        scope: Scope,
+        opts: Propagation,
     ) -> Result<(), Error> {
         match (versions, Inheritable::find(&self.table(id), own)) {
             ([_, Inheritable::Check(check)], Some(Inheritable::Check(copy))) => {
@@ -327,25 +322,31 @@ impl Editor<'_> {
                 Box::pin(self.alter_foreign_key(id, copy.name(), Some(key.timing), Some(!key.is_unenforced))).await
             }
             ([Inheritable::Trigger(was), Inheritable::Trigger(trigger)], Some(Inheritable::Trigger(copy))) => {
-                let state = if scope.only || was.state == trigger.state { copy.state } else { trigger.state };
+                let state = if opts.only || was.state == trigger.state { copy.state } else { trigger.state };
                 self.copy_trigger(parent, id, own, &Trigger { state, ..trigger.clone() })
             }
             _ => Ok(()),
         }
     }
 
-    /// Links an equal part of the partition to `part`, or else creates one.
-    async fn add_inherited(&mut self, parent: &Table, id: u32, part: &Inheritable, scope: Scope) -> Result<(), Error> {
+    /// Links `part` of the parent to an equal part of the partition, which is created if there is none.
+    async fn add_inherited(
+        &mut self,
+        parent: &Table,
+        id: u32,
+        part: &Inheritable,
+        opts: Propagation,
+    ) -> Result<(), Error> {
         let child = self.table(id);
-        if !scope.only {
+        if !opts.only {
             self.require_right_to_change(&child, part)?;
         }
         let own = match part {
-            Inheritable::Index(_) if scope.only => return Ok(()),
-            Inheritable::Check(_) if scope.only => {
+            Inheritable::Index(_) if opts.only => return Ok(()),
+            Inheritable::Check(_) if opts.only => {
                 return Err(invalid_table("constraint must be added to child tables too"));
             }
-            Inheritable::ForeignKey(_) if scope.only => {
+            Inheritable::ForeignKey(_) if opts.only => {
                 return Err(wrong_type(format!(
                     "cannot use ONLY for foreign key on partitioned table \"{}\"",
                     parent.name
@@ -362,7 +363,7 @@ impl Editor<'_> {
         self.link_part(id, own, part.id())
     }
 
-    /// Whether an index of a partition can be attached to one of its parent.
+    /// Whether a partition's index can be attached to an index of its parent.
     pub(super) fn is_same_index(
         &self,
         (parent, source): (&Table, &Index),
@@ -411,15 +412,15 @@ impl Editor<'_> {
         self.add_index(child, copy).await.map(|()| id)
     }
 
-    pub(in crate::exec::ddl) fn has_check(&self, child: &Table, check: &Check) -> Option<u32> {
+    pub(in crate::exec::ddl) fn matching_check(&self, child: &Table, check: &Check) -> Option<u32> {
         let is_as_strict = |own: &Check| (own.valid || !check.valid) && (check.is_unenforced || !own.is_unenforced);
         let own = child.checks.iter().find(|own| own.name == check.name && is_as_strict(own))?;
         self.context.binder().is_same_condition(child, [&own.expression, &check.expression]).then_some(own.id)
     }
 
-    /// 42804 unless a table that is to be attached has all checks of the parent.
+    /// Fails with 42804 unless `child` has all inheritable checks of `parent`.
     pub(in crate::exec::ddl) fn require_parent_checks(&self, parent: &Table, child: &Table) -> Result<(), Error> {
-        let Some(check) = parent.inheritable_checks().find(|check| self.has_check(child, check).is_none()) else {
+        let Some(check) = parent.inheritable_checks().find(|check| self.matching_check(child, check).is_none()) else {
             return Ok(());
         };
         let message = match child.constraint(&check.name) {
@@ -433,7 +434,7 @@ impl Editor<'_> {
     }
 
     pub(in crate::exec::ddl) async fn inherit_check(&mut self, child: &Table, check: &Check) -> Result<u32, Error> {
-        if let Some(own) = self.has_check(child, check) {
+        if let Some(own) = self.matching_check(child, check) {
             return Ok(own);
         }
         let (name, rule) =
@@ -497,8 +498,8 @@ impl Editor<'_> {
         for (own, source) in child.parent.iter().flat_map(|link| &link.inherited) {
             let Some(source) = Inheritable::find(parent, *source) else { continue };
             let verb = match (&source, Inheritable::find(child, *own)) {
-                (Inheritable::Index(is), Some(Inheritable::Index(copy)))
-                    if key_names(parent, is) != key_names(child, &copy) =>
+                (Inheritable::Index(original), Some(Inheritable::Index(copy)))
+                    if key_names(parent, original) != key_names(child, &copy) =>
                 {
                     "drop"
                 }
@@ -530,7 +531,7 @@ impl Editor<'_> {
                     )));
                 }
             };
-            return Err(crate::exec::ddl::drop::required(&dropped, &owner));
+            return Err(crate::exec::ddl::drop::required_by_error(&dropped, &owner));
         }
         require_same_columns(parent, child)
     }

@@ -49,8 +49,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// 23503 unless the rows of the referencing tables still have their parents after a partition was detached.
-    pub(super) async fn check_references(&mut self, references: &[(u32, u32)]) -> Result<(), Error> {
+    /// Fails with 23503 if detaching a partition has left a referencing row without its parent row.
+    pub(super) async fn recheck_foreign_keys(&mut self, references: &[(u32, u32)]) -> Result<(), Error> {
         let catalog = self.catalog();
         for (child, key) in references {
             let link = catalog.link(*child, *key)?;

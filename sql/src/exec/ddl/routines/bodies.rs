@@ -22,26 +22,25 @@ use crate::planner::sql_routine::pinned_relations;
 #[derive(Default)]
 struct NameChanges {
     /// An object or a column was renamed or moved to another schema, or a routine has a new overload.
-    has_other_names: bool,
+    needs_recheck: bool,
     /// The former and the new names.
     names: Vec<String>,
 }
 
-/// The changes of one object's names; `None` if there are none.
 fn name_changes(old: Option<&Object>, new: &Object) -> Option<NameChanges> {
     let Some(old) = old else {
         let names = vec![new.name().to_owned()];
-        return matches!(new, Object::Routine(_)).then_some(NameChanges { has_other_names: true, names });
+        return matches!(new, Object::Routine(_)).then_some(NameChanges { needs_recheck: true, names });
     };
     let mut changes = NameChanges::default();
     if (old.name(), old.schema()) != (new.name(), new.schema()) {
-        changes = NameChanges { has_other_names: true, names: vec![old.name().to_owned(), new.name().to_owned()] };
+        changes = NameChanges { needs_recheck: true, names: vec![old.name().to_owned(), new.name().to_owned()] };
     }
     if let (Object::Table(old), Object::Table(new)) = (old, new) {
         for column in &new.columns {
             let was = old.columns.iter().find(|it| it.id == column.id).map(|it| &it.name);
             if was != Some(&column.name) {
-                changes.has_other_names |= was.is_some();
+                changes.needs_recheck |= was.is_some();
                 changes.names.extend(was.into_iter().chain([&column.name]).cloned());
             }
         }
@@ -50,7 +49,7 @@ fn name_changes(old: Option<&Object>, new: &Object) -> Option<NameChanges> {
 }
 
 /// `None` if a body cannot be bound. Other errors, such as a cancellation, end the statement.
-fn if_valid<T>(bound: Result<T, Error>) -> Result<Option<T>, Error> {
+fn if_binds<T>(bound: Result<T, Error>) -> Result<Option<T>, Error> {
     match bound {
         Err(error) if matches!(error.code.class(), "0A" | "22" | "3F" | "42" | "55") => Ok(None),
         bound => bound.map(Some),
@@ -74,34 +73,34 @@ impl Editor<'_> {
         Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
     }
 
-    /// Protects the bodies that the edits since `before` could give another meaning. 0A000 where that is impossible.
+    /// Pins the names in bodies whose meaning the edits since `before` could change. Fails with 0A000 if it cannot.
     pub(in crate::exec::ddl) fn keep_routine_bodies(&mut self, before: &Arc<Catalog>) -> Result<(), Error> {
         if !before.has_routines() {
             return Ok(());
         }
-        let (after, mut concerned) = (self.catalog(), BTreeMap::<u32, NameChanges>::new());
+        let (after, mut affected) = (self.catalog(), BTreeMap::<u32, NameChanges>::new());
         for new in after.edited_since(before).into_iter().filter_map(|id| after.object(id)) {
             let Some(changes) = name_changes(before.object(new.id()), new) else { continue };
             let overloads =
                 after.routine(new.id()).into_iter().flat_map(|it| after.routines_in(it.schema.id, &it.name));
             let users = overloads.map(|it| it.id).chain([new.id()]).flat_map(|id| before.dependent_objects(id));
             for id in users.map(Object::id).chain([new.id()]) {
-                let known = concerned.entry(id).or_default();
-                known.has_other_names |= changes.has_other_names;
-                known.names.extend(changes.names.iter().cloned());
+                let merged = affected.entry(id).or_default();
+                merged.needs_recheck |= changes.needs_recheck;
+                merged.names.extend(changes.names.iter().cloned());
             }
         }
-        for (id, changes) in concerned {
+        for (id, changes) in affected {
             if let (Some(old), Some(new)) = (before.routine(id), after.routine(id))
                 && !matches!(old.body, RoutineBody::Text(_))
             {
-                self.keep_body(before, old, new, &changes)?;
+                self.pin_body(before, old, new, &changes)?;
             }
         }
         Ok(())
     }
 
-    fn keep_body(
+    fn pin_body(
         &mut self,
         before: &Arc<Catalog>,
         old: &Routine,
@@ -109,33 +108,33 @@ impl Editor<'_> {
         changes: &NameChanges,
     ) -> Result<(), Error> {
         let (after, earlier) = (self.catalog(), StatementContext { catalog: before.clone(), ..self.context.clone() });
-        let (was, mut kept) = (Definition::new(old, before, &earlier), new.clone());
+        let (was, mut pinned) = (Definition::new(old, before, &earlier), new.clone());
         if old.names.is_empty() {
-            let Some(names) = if_valid(was.current_names())? else {
+            let Some(names) = if_binds(was.current_names())? else {
                 let is_at_risk = changes.names.iter().any(|name| was.mentions(name));
                 return if is_at_risk { Err(self.changed_meaning(new)) } else { Ok(()) };
             };
-            kept.names = names;
+            pinned.names = names;
         }
-        let now = Definition::new(&kept, &after, &self.context);
+        let now = Definition::new(&pinned, &after, &self.context);
         if !self.can_pin_bodies() {
             return if now.is_valid_unpinned() { Ok(()) } else { Err(self.changed_meaning(new)) };
         }
         // The routine must still run, and a dump must still restore it.
-        if changes.has_other_names
-            && if_valid(now.check().and_then(|()| now.current_body()))?.is_none()
-            && if_valid(was.check().and_then(|()| was.current_body()))?.is_some()
+        if changes.needs_recheck
+            && if_binds(now.check().and_then(|()| now.current_body()))?.is_none()
+            && if_binds(was.check().and_then(|()| was.current_body()))?.is_some()
         {
             return Err(self.changed_meaning(new));
         }
         if let Some(names) = now.widened_names() {
-            kept.names = names;
+            pinned.names = names;
         }
-        if kept != *new {
-            kept.uses.extend(pinned_relations(&kept, &after));
-            kept.uses.sort_unstable();
-            kept.uses.dedup();
-            self.store(ObjectDescriptor::Routine(Box::new(kept)));
+        if pinned != *new {
+            pinned.uses.extend(pinned_relations(&pinned, &after));
+            pinned.uses.sort_unstable();
+            pinned.uses.dedup();
+            self.store(ObjectDescriptor::Routine(Box::new(pinned)));
         }
         Ok(())
     }
@@ -151,7 +150,7 @@ impl Editor<'_> {
         for old in users.iter().filter_map(|id| after.routine(*id)) {
             let mut new = Routine::clone(old);
             if !matches!(old.body, RoutineBody::Text(_))
-                && let Some(body) = if_valid(
+                && let Some(body) = if_binds(
                     Definition::new(before.routine(old.id).unwrap_or(old), before, &earlier)
                         .body_with_labels_of(&after),
                 )?
@@ -168,8 +167,8 @@ impl Editor<'_> {
         for id in users {
             if let (Some(old), Some(new)) = (before.routine(id), rewritten.routine(id))
                 && !matches!(old.body, RoutineBody::Text(_))
-                && if_valid(Definition::new(new, &rewritten, &self.context).check())?.is_none()
-                && if_valid(Definition::new(old, before, &earlier).check())?.is_some()
+                && if_binds(Definition::new(new, &rewritten, &self.context).check())?.is_none()
+                && if_binds(Definition::new(old, before, &earlier).check())?.is_some()
             {
                 return Err(Error::unsupported(
                     format_args!("renaming a label that {} uses in this way", self.describe(Address::whole(id))),

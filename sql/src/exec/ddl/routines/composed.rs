@@ -17,7 +17,7 @@ use crate::parse::ddl::{
 use crate::parse::privileges::{ObjectKind, Privileges};
 
 impl Editor<'_> {
-    /// The function that a definition names, and its result type. Errors: 42883, 42501.
+    /// Finds a function that an aggregate or operator calls, and its result type. Errors: 42883, 42501.
     fn supporting_function(
         &self,
         name: &TableName,
@@ -105,7 +105,7 @@ impl Editor<'_> {
         routine.parallel = create.parallel;
         self.context.binder().try_aggregate(&Arc::new(routine.clone()), &definition)?;
         self.store_new_routine(&mut routine, create.or_replace).await?;
-        create.hints.iter().for_each(|hint| self.ignore(hint));
+        create.hints.iter().for_each(|hint| self.notice_ignored(hint));
         self.invalidate_dependents(routine.id)
     }
 
@@ -132,7 +132,7 @@ impl Editor<'_> {
             }
             error
         })?;
-        create.hints.iter().for_each(|hint| self.ignore(hint));
+        create.hints.iter().for_each(|hint| self.notice_ignored(hint));
         Ok(())
     }
 }

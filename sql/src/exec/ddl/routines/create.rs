@@ -16,7 +16,6 @@ use crate::types::Type;
 /// The maximum number of input parameters, as in PostgreSQL.
 const MAX_INPUTS: usize = 100;
 
-/// Checks a parameter against those before it.
 fn check_order(kind: RoutineKind, earlier: &[RoutineParameter], new: &RoutineParameter) -> Result<(), Error> {
     let (is_input, is_procedure) = (new.mode.is_input(), kind == RoutineKind::Procedure);
     let (after_variadic, after_default) =
@@ -149,7 +148,7 @@ impl Editor<'_> {
     /// Checks the signature, and adds the routine to the catalog or replaces its earlier version.
     pub(super) async fn store_new_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<(), Error> {
         check_signature(routine)?;
-        match self.overload_like(routine, &routine.schema, &routine.name) {
+        match self.find_same_signature(routine, &routine.schema, &routine.name) {
             None => routine.id = self.transaction.catalog().new_storage_id().await?,
             Some(_) if !or_replace => {
                 return Err(Error::new(
@@ -194,7 +193,7 @@ impl Editor<'_> {
         }
     }
 
-    /// 42501 without USAGE on the type.
+    /// Resolves a type. Fails with 42501 unless the user has USAGE on it.
     pub(super) fn usable_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
         let ty = self.signature_type(written)?;
         if let Some(definition) = ty.definition(&self.context.catalog).and_then(|found| found.definition()) {
@@ -222,7 +221,7 @@ impl Editor<'_> {
         }
     }
 
-    /// Existing callers must keep working with the new definition.
+    /// Refuses a replacement that could break existing callers.
     fn check_replacement(&self, old: &Routine, new: &Routine) -> Result<(), Error> {
         self.require_routine_owner(old)?;
         let word = old.kind.word();

@@ -1,4 +1,4 @@
-//! CREATE TABLE (LIKE …). The source's parts are turned back into definitions, and created like written ones.
+//! CREATE TABLE (LIKE …). Turns the source table's parts into definitions, as if the statement had listed them.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Editor<'_> {
     }
 
     fn copied_default(&self, like: &Like, source: &Table, column: &Column) -> Option<ValueSource> {
-        let text = self.as_written(column.default.as_ref()?);
+        let text = self.with_session_names(column.default.as_ref()?);
         let (option, value_source) = match column.generated {
             None => (LikeOption::Defaults, ValueSource::Default(text)),
             Some(kind) if column.is_identity() => {
@@ -63,19 +63,18 @@ impl Editor<'_> {
         like.included.contains(&option).then_some(value_source)
     }
 
-    /// A stored expression as this session would write it.
-    fn as_written(&self, text: &str) -> String {
+    /// Rewrites the names in a stored expression for this session's search path.
+    fn with_session_names(&self, text: &str) -> String {
         self.context.binder().with_visible_names(text)
     }
 
-    /// Copies the checks, indexes and comments that a clause includes.
     pub(super) async fn copy_parts(&mut self, id: u32, like: &Like, source: &Table) -> Result<(), Error> {
         let (table, mut copies) = (self.table(id), Vec::new());
         for column in &source.columns {
             copies.push((Part::Column(column.id), Part::Column(table.columns[table.find_column(&column.name)?].id)));
         }
         for check in source.checks.iter().filter(|_| like.included.contains(&LikeOption::Constraints)) {
-            let (name, rule) = (Some(check.name.clone()), Rule::Check(self.as_written(&check.expression)));
+            let (name, rule) = (Some(check.name.clone()), Rule::Check(self.with_session_names(&check.expression)));
             let (is_private, is_unenforced) =
                 (source.inheritance.private_checks.contains(&check.id), check.is_unenforced);
             let definition = ConstraintDefinition {
@@ -101,11 +100,12 @@ impl Editor<'_> {
                 ));
             }
         }
-        // As in ALTER INDEX, only an index whose entries are in replica sets has a placement. The new index is empty,
-        // so no entries have to move.
+        // As in ALTER INDEX, an index of a temporary or partitioned table has no placement. The new index is empty, so
+        // no entries have to move.
         if !placements.is_empty() && !table.is_temporary() && !table.is_partitioned() {
-            let place = |index: &mut Index| index.placement = placements.get(&index.id).copied().or(index.placement);
-            self.edit(id, |table| table.indexes.iter_mut().for_each(place))?;
+            let set_placement =
+                |index: &mut Index| index.placement = placements.get(&index.id).copied().or(index.placement);
+            self.edit(id, |table| table.indexes.iter_mut().for_each(set_placement))?;
         }
         if !like.included.contains(&LikeOption::Comments) {
             return Ok(());
@@ -119,7 +119,7 @@ impl Editor<'_> {
         let element = |key: &IndexKey| IndexElement {
             indexed: match &key.indexed {
                 Indexed::Column(column) => Indexed::Column(name_of(*column).0),
-                Indexed::Expression(text) => Indexed::Expression(self.as_written(text)),
+                Indexed::Expression(text) => Indexed::Expression(self.with_session_names(text)),
             },
             collation: key.order.written.clone(),
             class: key.class.clone(),
@@ -131,9 +131,9 @@ impl Editor<'_> {
             unique: index.unique,
             nulls_not_distinct: index.nulls_not_distinct,
             global: index.global,
-            keys: index.written_order().into_iter().map(|at| &index.keys[at]).map(element).collect(),
+            keys: index.written_order().into_iter().map(|i| &index.keys[i]).map(element).collect(),
             include: index.include.iter().copied().map(name_of).collect(),
-            predicate: index.predicate.as_deref().map(|text| self.as_written(text)),
+            predicate: index.predicate.as_deref().map(|text| self.with_session_names(text)),
         };
         let rule = match index.role {
             Role::Primary => {
@@ -144,7 +144,7 @@ impl Editor<'_> {
                 Rule::TemporalKey { is_primary: index.declared_role() == Role::Primary, index: definition }
             }
             Role::Exclusion => {
-                let operators = index.written_order().into_iter().map(|at| index.exclusion[at].symbol.clone());
+                let operators = index.written_order().into_iter().map(|i| index.exclusion[i].symbol.clone());
                 Rule::Exclude(definition, operators.collect())
             }
             Role::Unique => Rule::Unique(definition),

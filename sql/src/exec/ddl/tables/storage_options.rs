@@ -38,7 +38,6 @@ impl Editor<'_> {
         self.edit(id, |table| table.is_unlogged = is_unlogged)
     }
 
-    /// Sets the options of a column, and removes the ones without a value.
     pub(super) fn set_column_options(
         &mut self,
         id: u32,

@@ -21,15 +21,15 @@ use crate::storage::{Placement, Scan, ScanCursor, StoredRow};
 use crate::value::Value;
 
 /// Rows that need the locking path.
-type Rows = Vec<(Placement, Bytes)>;
+type RowKeys = Vec<(Placement, Bytes)>;
 
-/// One pass: entries from one snapshot, which are loaded in one ascending order.
+/// One pass of the bulk path. It derives entries from one snapshot, and loads them in ascending key order.
 pub(crate) struct BulkLoad {
     row_scan: RowScan,
     context: StatementContext,
     bound: BoundIndex,
     codec: RowCodec,
-    /// The positions and ordinals of the columns that the index uses.
+    /// The position and id of each column that the index uses.
     columns: Vec<(usize, usize)>,
     sort: ExternalSort,
     /// The next chunk to load, which was sorted while the previous one was in flight.
@@ -56,8 +56,9 @@ impl Build {
         };
         let context = context.for_table(&table, &row_scan.transaction.catalog().read().await?)?.into_owned();
         let bound = context.binder().bound_index(&table, index)?;
-        let is_used = |at: &usize| index.has_expressions() || index.predicate.is_some() || index.uses(&table, *at);
-        let columns = (0..table.columns.len()).filter(is_used).map(|at| (at, table.columns[at].id)).collect();
+        let is_used =
+            |position: &usize| index.has_expressions() || index.predicate.is_some() || index.uses(&table, *position);
+        let columns = (0..table.columns.len()).filter(is_used).map(|i| (i, table.columns[i].id)).collect();
         let (codec, sort) = (codec(&table), ExternalSort::new(&context, runs_max));
         Ok(Some(BulkLoad {
             row_scan,
@@ -74,7 +75,7 @@ impl Build {
 }
 
 impl BulkLoad {
-    /// Frees memory for more pages. While it returns `true`, it must be called again.
+    /// Spills one chunk to free memory for more pages. Call it again until it returns false.
     pub(crate) async fn spill_chunk(&mut self) -> bool {
         let has_more = self.sort.spill_chunk();
         if has_more {
@@ -110,28 +111,28 @@ impl BulkLoad {
     }
 
     /// Loads the next entries in key order. Returns the rows that need the locking path, or `None` at the end.
-    pub(crate) async fn write_chunk(&mut self) -> Result<Option<Rows>, Error> {
+    pub(crate) async fn write_chunk(&mut self) -> Result<Option<RowKeys>, Error> {
         let chunk = if self.next_chunk.is_some() { self.next_chunk.take() } else { self.sort.next_chunk()? };
         let Some(chunk) = chunk else { return Ok(None) };
         self.entries_left -= chunk.len() as u64;
-        let (mut entries, mut repeated) = (Vec::<(Placement, StoredRow)>::with_capacity(chunk.len()), Vec::new());
+        let (mut entries, mut conflicts) = (Vec::<(Placement, StoredRow)>::with_capacity(chunk.len()), Vec::new());
         for Record { placement, key, value, .. } in chunk {
             if entries.last().is_some_and(|(_, last)| last.key == key) {
-                repeated.push(StoredRow { key, value });
+                conflicts.push(StoredRow { key, value });
             } else {
                 entries.push((placement, StoredRow { key, value }));
             }
         }
         let RowScan { table, transaction } = &mut self.row_scan;
         let sort_next = async {
-            // Lets the batches be sent first.
+            // Yield, so that the backfill sends its batches before the sort takes the CPU.
             yield_now().await;
             self.sort.next_chunk()
         };
-        let (left_out, next_chunk) = join(transaction.index_builds().backfill(table, entries), sort_next).await;
+        let (rejected, next_chunk) = join(transaction.index_builds().backfill(table, entries), sort_next).await;
         self.next_chunk = next_chunk?;
-        repeated.extend(left_out?);
-        let mut rows = row_keys_of(table, &self.bound.index, &repeated)?;
+        conflicts.extend(rejected?);
+        let mut rows = row_keys_of(table, &self.bound.index, &conflicts)?;
         // Many entries of an inverted index name the same row.
         rows.sort_unstable_by(|a, b| a.1.cmp(&b.1));
         rows.dedup();

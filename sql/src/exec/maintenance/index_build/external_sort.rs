@@ -1,6 +1,6 @@
 //! Sorts more rows or index entries than fit into memory: spills full runs to one temporary file, and merges them.
 //!
-//! Stores take ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their files
+//! Stores load ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their files
 //! do not overlap. Spilling is therefore only an optimization. If it fails, the sort is full, and the caller writes its
 //! records and begins another pass.
 //!
@@ -41,7 +41,7 @@ pub(crate) struct ExternalSort {
 struct Pass {
     /// The newest run, which is merged from memory.
     run: SortedRun,
-    /// Records that have left `run`, and precede all that remain in it.
+    /// The chunk taken from `run` that could not be spilled or is being merged. It sorts before the rest of `run`.
     taken: std::vec::IntoIter<Record>,
     file: Option<SpillFile>,
     spilled: Vec<SpilledRun>,
@@ -70,7 +70,7 @@ struct SpilledRun {
 
 struct Head {
     record: Record,
-    /// An index into the spilled runs, or their number for the run in memory.
+    /// An index into `spilled`, or `spilled.len()` for the run in memory.
     run: usize,
 }
 
@@ -108,11 +108,11 @@ impl ExternalSort {
         self.pass.run.push(placement, key, value, exclusive);
     }
 
-    /// Spills one chunk if the run in memory is full. While it returns `true`, it must be called again.
+    /// Spills one chunk if the run in memory is full. Call it again until it returns false.
     pub(crate) fn spill_chunk(&mut self) -> bool {
         let pass = &mut self.pass;
         if pass.state == State::Filling && pass.run.is_full(self.run_bytes) {
-            // The merge holds a block of every run.
+            // The merge holds a block of every run in memory, which limits the number of runs.
             let mergeable = self.run_bytes / 2 / pass.longest_record.max(BLOCK_BYTES);
             if pass.spilled.len() + 1 < self.runs_max.min(mergeable) {
                 let end = pass.spilled.last().map_or(0, |run| run.unread.end);
@@ -149,7 +149,6 @@ impl ExternalSort {
 }
 
 impl Pass {
-    /// Adds records to the last spilled run.
     fn append(&mut self, scratch: &Arc<Scratch>, records: &[Record]) -> Result<(), Error> {
         let mut bytes = Vec::with_capacity(records.iter().map(encoded_length).sum());
         records.iter().for_each(|record| encode(record, &mut bytes));
@@ -271,10 +270,10 @@ mod tests {
     /// About six runs of scattered records, of which a few have the same key, no value, or the `longest` value.
     fn records(longest: usize) -> Vec<Record> {
         let mut random = StdRng::seed_from_u64(1);
-        let record = |at: usize| {
+        let record = |position: usize| {
             let number = random.random_range(0..200_000_u32);
             let placements = [Placement::Slot(number as u16), Placement::AllSlots, Placement::Duplicate];
-            let length = if at.is_multiple_of(10_000) { longest } else { number as usize % 1000 };
+            let length = if position.is_multiple_of(10_000) { longest } else { number as usize % 1000 };
             Record {
                 placement: placements[number as usize % 3],
                 key: [[0, 0, 4, 0], number.to_be_bytes()].concat().into(),
@@ -285,15 +284,15 @@ mod tests {
         (0..40_000).map(record).collect()
     }
 
-    /// Sorts the records as a build does, checks that each pass returns its own in order, and counts the passes.
+    /// Sorts the records as a build does, checks that each pass returns its records in order, and counts the passes.
     fn passes(scratch: Arc<Scratch>, runs_max: usize, records: &[Record]) -> usize {
         let mut sort = ExternalSort { scratch, run_bytes: RUN_BYTES, runs_max, pass: Pass::default() };
         let (mut passes, mut first) = (0, 0);
-        for (at, record) in records.iter().enumerate() {
+        for (position, record) in records.iter().enumerate() {
             sort.push(record.placement, &record.key, &record.value, record.exclusive);
             while sort.spill_chunk() {}
-            if sort.is_full() || at + 1 == records.len() {
-                let mut expected = records[std::mem::replace(&mut first, at + 1)..=at].to_vec();
+            if sort.is_full() || position + 1 == records.len() {
+                let mut expected = records[std::mem::replace(&mut first, position + 1)..=position].to_vec();
                 let chunks = Vec::from_iter(std::iter::from_fn(|| sort.next_chunk().unwrap()));
                 assert!(chunks.iter().all(|it| it[1..].iter().map(encoded_length).sum::<usize>() < 2 * CHUNK_BYTES));
                 let mut sorted = chunks.concat();

@@ -16,18 +16,16 @@ const RUN_BYTES: (usize, usize) = (1 << 20, 256 << 20);
 const RUN_RECORDS: usize = (1 << 20) - (16 << 10);
 /// Keys and values are packed into blocks of this size.
 const BLOCK_BYTES: usize = 256 << 10;
-/// Bounds of a chunk.
 pub(super) const CHUNK_RECORDS: usize = 24 << 10;
 pub(super) const CHUNK_BYTES: usize = 3 << 20;
 
-/// The memory that a run may take on this instance.
 pub(super) fn run_bytes() -> usize {
     (quorate_budget::limit() / MEMORY_SHARE).clamp(RUN_BYTES.0, RUN_BYTES.1)
 }
 
 /// One record, whose key and value lie in a block.
 struct Item {
-    /// The beginning of the key after its storage id, which decides most comparisons.
+    /// The first 16 bytes of the key after its storage id. They decide most comparisons.
     prefix: [u64; 2],
     block: u32,
     start: u32,
@@ -42,7 +40,7 @@ struct Item {
 pub(super) struct SortedRun {
     items: Vec<Item>,
     blocks: Vec<Bytes>,
-    open: Vec<u8>,
+    open_block: Vec<u8>,
     bytes: usize,
     /// The items before this position have been returned.
     taken: usize,
@@ -62,10 +60,10 @@ impl SortedRun {
     /// Adds a record. All must be added before the first is taken.
     pub(super) fn push(&mut self, placement: Placement, key: &[u8], value: &[u8], exclusive: bool) {
         let length = key.len() + value.len();
-        if self.open.len() + length > self.open.capacity() {
+        if self.open_block.len() + length > self.open_block.capacity() {
             self.close_block();
-            self.open.reserve_exact(length.max(BLOCK_BYTES));
-            self.bytes += self.open.capacity();
+            self.open_block.reserve_exact(length.max(BLOCK_BYTES));
+            self.bytes += self.open_block.capacity();
         }
         let (mut prefix, rest) = ([0; 16], &key[STORAGE_ID_LENGTH..]);
         prefix[..rest.len().min(16)].copy_from_slice(&rest[..rest.len().min(16)]);
@@ -74,20 +72,20 @@ impl SortedRun {
         self.items.push(Item {
             prefix: [(prefix >> 64) as u64, prefix as u64],
             block: narrow(self.blocks.len()),
-            start: narrow(self.open.len()),
+            start: narrow(self.open_block.len()),
             key_length: narrow(key.len()),
             value_length: narrow(value.len()),
             placement,
             exclusive,
         });
-        self.open.extend_from_slice(key);
-        self.open.extend_from_slice(value);
+        self.open_block.extend_from_slice(key);
+        self.open_block.extend_from_slice(value);
         self.bytes += size_of::<Item>();
     }
 
     fn close_block(&mut self) {
-        if !self.open.is_empty() {
-            self.blocks.push(std::mem::take(&mut self.open).into());
+        if !self.open_block.is_empty() {
+            self.blocks.push(std::mem::take(&mut self.open_block).into());
         }
     }
 
@@ -103,17 +101,17 @@ impl SortedRun {
         let SortedRun { items, blocks, partitions, taken, bytes, .. } = self;
         let key = |item: &Item| &blocks[item.block as usize][item.start as usize..][..item.key_length as usize];
         let order = |a: &Item, b: &Item| -> Ordering { a.prefix.cmp(&b.prefix).then_with(|| key(a).cmp(key(b))) };
-        let most = (CHUNK_BYTES / (*bytes / items.len())).clamp(1, CHUNK_RECORDS);
+        let records_max = (CHUNK_BYTES / (*bytes / items.len())).clamp(1, CHUNK_RECORDS);
         let mut end = partitions.pop().unwrap_or(items.len());
-        while end - *taken > most {
+        while end - *taken > records_max {
             partitions.push(end);
-            let half = (end - *taken).div_ceil(most) / 2 * most;
+            let half = (end - *taken).div_ceil(records_max) / 2 * records_max;
             items[*taken..end].select_nth_unstable_by(half, order);
             end = *taken + half;
         }
         let sorted = &mut items[*taken..end];
         sorted.sort_unstable_by(order);
-        // `most` assumes the average record size, but large records may be adjacent, so limit the bytes too.
+        // `records_max` assumes the average record size, but large records may be adjacent, so limit the bytes too.
         let mut length = 0;
         let fits = |item: &&Item| {
             length += (item.key_length + item.value_length) as usize;

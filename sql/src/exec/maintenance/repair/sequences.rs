@@ -26,24 +26,24 @@ pub(crate) async fn sequences(
     let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
     // Only the loss of a replica set can lose a reserved range of values. A rollback to the database's last epoch
     // cannot, because a range is used only after an epoch includes its reservation.
-    let has_lost_blocks = database.sequences().has_lost_replica_set();
+    let has_lost_ranges = database.sequences().has_lost_replica_set();
     // A replica set that was restarted from a surviving replica is not intact: its bounds may be as stale as its
     // counters.
     let has_intact_set = !(0..SLOTS).all(lost);
     let (mut unbounded, mut exhausted) = (Vec::new(), Vec::new());
     for sequence in catalog.sequences().filter(|sequence| is_counted_in(sequence, lost)) {
-        // This comes first, so that no gateway uses more of its cached range while the columns are read.
+        // Restore the counter first, so that no gateway uses more of its cached range while the columns are read.
         restore(database, sequence, None).await?;
         let steps @ SequenceParams { increment, min, max, cycle, .. } = sequence.params;
-        let stored = if has_lost_blocks { database.sequences().sequence_bound(sequence.counter).await? } else { None };
+        let stored = if has_lost_ranges { database.sequences().sequence_bound(sequence.counter).await? } else { None };
         let stored = stored.map(|stored| Bound::decode(stored, steps));
         let bound = stored.filter(|bound| !bound.is_past_the_end(steps));
         let (beginning, end) = if increment > 0 { (min, max) } else { (max, min) };
-        // The range may have been changed to begin after the bound.
+        // ALTER SEQUENCE may have moved the range beyond the bound.
         let from = bound.map_or(beginning, |bound| bound.value.clamp(min, max));
         let value = furthest_in_columns(database, sequence, from).await?;
         restore(database, sequence, Some(Bound { epoch: stored.map_or(0, |bound| bound.epoch), value })).await?;
-        if has_lost_blocks && !(has_intact_set && bound.is_some()) {
+        if has_lost_ranges && !(has_intact_set && bound.is_some()) {
             unbounded.push(sequence.qualified_name());
         } else if value == end && !cycle {
             exhausted.push(sequence.qualified_name());
@@ -72,26 +72,27 @@ pub(crate) async fn sequences(
 /// reference such a column.
 async fn furthest_in_columns(database: &dyn Database, sequence: &Sequence, from: i64) -> Result<i64, Error> {
     let SequenceParams { increment, min, max, .. } = sequence.params;
-    let mut listing = database.begin(&TransactionOptions::default())?;
-    listing.statement().declare(Declarations::read_only_block());
-    let (catalog, mut furthest) = (current_catalog(&mut *listing).await?, from);
+    let mut snapshot = database.begin(&TransactionOptions::default())?;
+    snapshot.statement().declare(Declarations::read_only_block());
+    let (catalog, mut furthest) = (current_catalog(&mut *snapshot).await?, from);
     for table in catalog.tables() {
-        let mut drawing: Vec<usize> =
-            (0..table.columns.len()).filter(|at| table.columns[*at].uses_sequence(sequence)).collect();
+        let mut positions: Vec<usize> =
+            (0..table.columns.len()).filter(|position| table.columns[*position].uses_sequence(sequence)).collect();
         // Include referencing columns, so that a new parent row cannot reuse the key of a lost one that has children.
         for key in &table.foreign_keys {
             let link = catalog.link(table.id, key.id)?;
             let pairs = key.columns.iter().zip(&key.referenced);
-            let drawn = pairs.filter(|(_, referenced)| link.parent.column_by_id(**referenced).uses_sequence(sequence));
-            drawing.extend(drawn.map(|(column, _)| table.position(*column)));
+            let referencing =
+                pairs.filter(|(_, referenced)| link.parent.column_by_id(**referenced).uses_sequence(sequence));
+            positions.extend(referencing.map(|(column, _)| table.position(*column)));
         }
-        drawing.sort_unstable();
-        drawing.dedup();
-        if drawing.is_empty() {
+        positions.sort_unstable();
+        positions.dedup();
+        if positions.is_empty() {
             continue;
         }
-        let mut rows = TableRows::new(Access::whole_rows(table.clone()).with_columns(drawing));
-        while let Some(page) = rows.next(&mut *listing).await? {
+        let mut rows = TableRows::new(Access::whole_rows(table.clone()).with_columns(positions));
+        while let Some(page) = rows.next(&mut *snapshot).await? {
             let values = page.iter().flat_map(|found| &found.row).filter_map(Value::as_i64);
             let values = values.filter(|value| (min..=max).contains(value));
             furthest = values.fold(furthest, if increment > 0 { i64::max } else { i64::min });
