@@ -91,7 +91,7 @@ pub struct DatabaseInfo {
     /// Any role with CREATEDB may copy it, and nobody may drop it.
     pub is_template: bool,
     pub allows_connections: bool,
-    /// It is `postgres`, `template0` or `template1` as every gateway provides them: empty and read-only.
+    /// True for the empty, read-only `postgres`, `template0` and `template1` that every gateway provides.
     pub is_builtin: bool,
 }
 

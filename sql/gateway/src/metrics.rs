@@ -26,7 +26,7 @@ pub struct SlowStatementRecord {
     pub database: String,
     /// The session's process id.
     pub process_id: i32,
-    /// It ended with an error.
+    /// Whether the statement ended with an error.
     pub has_failed: bool,
     /// The statement's text and resource usage.
     pub statement: SlowStatement,

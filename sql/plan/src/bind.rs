@@ -1,7 +1,7 @@
 //! The binder: from a statement's syntax tree to the bound trees of [`crate::logical`].
 //!
-//! It resolves names, types, views, policies and privileges against a catalog snapshot. It reads no statistics and
-//! chooses no access path, so its result depends only on the text, the catalog and the session.
+//! The binder resolves names, types, views, policies and privileges against a catalog snapshot. It reads no statistics
+//! and chooses no access path, so its result depends only on the text, the catalog and the session.
 
 pub mod binder;
 pub mod expressions;

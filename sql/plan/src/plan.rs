@@ -65,7 +65,7 @@ pub struct Plan {
     pub shows_catalog: bool,
     /// Its date and time literals follow the settings of each run, since it was not planned with fixed ones.
     pub reads_literals_at_run: bool,
-    /// It reads `xmin`, so the rows that it finds and locks later come with their versions.
+    /// The statement reads `xmin`, so the rows that it finds and locks later come with their versions.
     pub reads_xmin: bool,
     /// Its effects besides its result.
     pub effects: Effects,

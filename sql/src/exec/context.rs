@@ -98,7 +98,7 @@ pub(crate) struct SessionState {
     /// The result of `pg_export_snapshot()`.
     pub exported_snapshot: Mutex<Option<String>>,
     pub scratch: Arc<Scratch>,
-    /// Bytes that each stage of a statement may hold.
+    /// The memory limit of each stage of a statement, in bytes.
     pub work_memory: usize,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
@@ -121,9 +121,9 @@ impl SessionState {
         work_memory: usize,
         runner: &'static dyn RoutineRunner,
     ) -> SessionState {
-        let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
+        let (sequences, temporary, cursor_rows, deferred, new_labels) = Default::default();
         SessionState {
-            sequences: numbers,
+            sequences,
             coordination,
             temporary,
             cursor_rows,
@@ -206,7 +206,6 @@ pub struct Identity {
     pub(crate) authenticated_role: OnceLock<u32>,
     pub(crate) system_user: OnceLock<String>,
     pub(crate) endpoints: OnceLock<Endpoints>,
-    /// The result of the last lookup of rights.
     rights: Mutex<Option<CachedRights>>,
 }
 
@@ -250,15 +249,15 @@ impl Identity {
     }
 
     fn rights_as(&self, database: &dyn Database, user: Option<&str>, role: Option<&str>) -> Result<Arc<Rights>, Error> {
-        let (roles, mut kept) = (database.roles(), self.rights.lock());
-        if let Some((_, rights)) = kept.as_ref().filter(|(of, rights)| {
-            of[0].as_deref() == user && of[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
+        let (roles, mut cached) = (database.roles(), self.rights.lock());
+        if let Some((_, rights)) = cached.as_ref().filter(|(names, rights)| {
+            names[0].as_deref() == user && names[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
         }) {
             return Ok(rights.clone());
         }
         let rights = Rights::of_session(roles, &self.user, self.authenticated_role.get().copied(), None)?;
         let rights = Arc::new(rights.with_authorization(user)?.with_role(role)?);
-        *kept = Some(([user, role].map(|name| name.map(str::to_owned)), rights.clone()));
+        *cached = Some(([user, role].map(|name| name.map(str::to_owned)), rights.clone()));
         Ok(rights)
     }
 
@@ -319,11 +318,11 @@ impl SessionInfo for StatementContext {
         let source = databases.clone();
         let owners = self.awaited(Request::DatabaseOwners, async move |_| Ok(source.owners().await))?;
         let mut owners = owners.unwrap_or_default();
-        let shown = |info: DatabaseInfo| {
+        let with_owner = |info: DatabaseInfo| {
             let owner = owners.remove(&info.oid);
             (DatabaseInfo { oid: oids::database(info.oid), ..info }, owner)
         };
-        Ok(databases.list().into_iter().map(shown).collect())
+        Ok(databases.list().into_iter().map(with_owner).collect())
     }
 
     fn user(&self) -> &str {
@@ -416,7 +415,7 @@ impl SideEffects for StatementContext {
     }
 
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
-        let (numbers, database) = (&self.session_state.sequences, &*self.database);
+        let (sequences, database) = (&self.session_state.sequences, &*self.database);
         let find = |oid| {
             self.catalog.sequence_by_id(oid).ok_or_else(|| {
                 let name = self.relation_name(oid).unwrap_or_else(|| oid.to_string());
@@ -436,28 +435,30 @@ impl SideEffects for StatementContext {
                 // If this call is evaluated again (see `waits`), its value comes from the request below. It must not
                 // also take one from the cache.
                 if !self.is_retry()
-                    && let Some(number) = numbers.try_next(database, sequence)?
+                    && let Some(number) = sequences.try_next(database, sequence)?
                 {
                     return Ok(number.into());
                 }
                 let sequence = sequence.clone();
-                self.awaited(Request::Call, async move |it| {
-                    it.session_state.sequences.next(&*it.database, &sequence).await
+                self.awaited(Request::Call, async move |this| {
+                    this.session_state.sequences.next(&*this.database, &sequence).await
                 })?
             }
             SequenceCall::Set(oid, value, called) => {
                 let sequence = find(oid)?.clone();
-                let set =
-                    async move |it: Self| it.session_state.sequences.set(&*it.database, &sequence, value, called).await;
+                let set = async move |this: Self| {
+                    this.session_state.sequences.set(&*this.database, &sequence, value, called).await
+                };
                 self.awaited(Request::Call, set)?.map(|()| value)
             }
-            SequenceCall::Current(oid) => Some(numbers.current(find(oid)?)?),
-            SequenceCall::Last => Some(numbers.last(&self.catalog)?),
-            SequenceCall::Position(oid, anyway) => {
+            SequenceCall::Current(oid) => Some(sequences.current(find(oid)?)?),
+            SequenceCall::Last => Some(sequences.last(&self.catalog)?),
+            SequenceCall::Position(oid, even_if_not_called) => {
                 let sequence = find(oid)?.clone();
-                let read = async move |it: Self| it.session_state.sequences.position(&*it.database, &sequence).await;
+                let read =
+                    async move |this: Self| this.session_state.sequences.position(&*this.database, &sequence).await;
                 let position = self.awaited(Request::SequencePosition(oid), read)?;
-                position.and_then(|(last, called)| (called || anyway).then_some(last))
+                position.and_then(|(last, called)| (called || even_if_not_called).then_some(last))
             }
         };
         Ok(number.into())
@@ -473,16 +474,17 @@ impl SideEffects for StatementContext {
 
     fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
         let rights = self.rights()?;
-        let run =
-            async move |it: Self| it.session_state.coordination.call(call, &rights, it.settings.lock_timeout()).await;
+        let run = async move |this: Self| {
+            this.session_state.coordination.call(call, &rights, this.settings.lock_timeout()).await
+        };
         Ok(self.awaited(Request::Call, run)?.into())
     }
 
     fn call_replication(&self, call: ReplicationCall) -> Result<Vec<crate::value::Row>, Error> {
         let SessionState { holds_tables, xmin, .. } = &*self.session_state;
         let has_written = holds_tables.load(Ordering::Relaxed) || xmin.load(Ordering::Relaxed) != 0;
-        let run = async move |it: Self| {
-            it.session_state.coordination.call_replication(call, has_written, Arc::new(it.clone())).await
+        let run = async move |this: Self| {
+            this.session_state.coordination.call_replication(call, has_written, Arc::new(this.clone())).await
         };
         self.awaited(Request::Call, run).map(Option::unwrap_or_default)
     }
@@ -565,11 +567,11 @@ impl CatalogInfo for StatementContext {
     fn sampled_statistics(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
         let table =
             self.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a sampled table is missing"))?.clone();
-        let sample = self.awaited(Request::TableSample(table.id), async move |it| {
+        let sample = self.awaited(Request::TableSample(table.id), async move |this| {
             if table.is_temporary() {
-                it.session_state.temporary.sample(&table).await
+                this.session_state.temporary.sample(&table).await
             } else {
-                crate::sampling::recent_statistics(&*it.database, &table).await
+                crate::sampling::recent_statistics(&*this.database, &table).await
             }
         })?;
         Ok(sample.unwrap_or_default())
@@ -591,41 +593,43 @@ impl CatalogInfo for StatementContext {
 
 impl virtual_tables::Gateways for StatementContext {
     fn sessions(&self) -> Result<Vec<SessionActivity>, Error> {
-        self.awaited(Request::Sessions, async |it| Ok(it.session_state.coordination.sessions().await))
+        self.awaited(Request::Sessions, async |this| Ok(this.session_state.coordination.sessions().await))
             .map(Option::unwrap_or_default)
     }
 
     fn session_defaults(&self) -> Result<Vec<crate::session_registry::SessionDefault>, Error> {
-        self.awaited(Request::SessionDefaults, async |it| it.session_state.coordination.stored_defaults().await)
+        self.awaited(Request::SessionDefaults, async |this| this.session_state.coordination.stored_defaults().await)
             .map(Option::unwrap_or_default)
     }
 
     fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error> {
-        self.awaited(Request::ReplicationSlots, async |it| it.session_state.coordination.feed().list_slots().await)
+        self.awaited(Request::ReplicationSlots, async |this| this.session_state.coordination.feed().list_slots().await)
             .map(Option::unwrap_or_default)
     }
 
     fn locks(&self) -> Result<Vec<Lock>, Error> {
-        self.awaited(Request::Locks, async |it| Ok(it.session_state.coordination.locks().await))
+        self.awaited(Request::Locks, async |this| Ok(this.session_state.coordination.locks().await))
             .map(Option::unwrap_or_default)
     }
 
     fn statements(&self) -> Result<Vec<StatementStats>, Error> {
-        self.awaited(Request::Statements, async |it| Ok(it.session_state.coordination.statements().await))
+        self.awaited(Request::Statements, async |this| Ok(this.session_state.coordination.statements().await))
             .map(Option::unwrap_or_default)
     }
 
     fn database_usage(&self) -> Result<DatabaseCounters, Error> {
-        self.awaited(Request::DatabaseCounters, async |it| Ok(it.session_state.coordination.database_counters().await))
-            .map(Option::unwrap_or_default)
+        self.awaited(Request::DatabaseCounters, async |this| {
+            Ok(this.session_state.coordination.database_counters().await)
+        })
+        .map(Option::unwrap_or_default)
     }
 
     fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error> {
-        let advise = async |it: Self| {
+        let advise = async |this: Self| {
             crate::advisor::advise(
-                &*it.database,
-                &it.catalog,
-                &it.session_state.coordination,
+                &*this.database,
+                &this.catalog,
+                &this.session_state.coordination,
                 &crate::advisor::Constraints::NONE,
             )
             .await
@@ -634,7 +638,7 @@ impl virtual_tables::Gateways for StatementContext {
     }
 
     fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error> {
-        self.awaited(Request::TableCounters, async |it| Ok(it.session_state.coordination.table_counters().await))
+        self.awaited(Request::TableCounters, async |this| Ok(this.session_state.coordination.table_counters().await))
             .map(Option::unwrap_or_default)
     }
 }
@@ -680,7 +684,6 @@ impl StatementContext {
         Ok(())
     }
 
-    /// Adds to the usage counters of a table.
     pub(super) fn count(&self, table: &Table, used: TableCounters) {
         if table.is_temporary() {
             return;
@@ -688,7 +691,6 @@ impl StatementContext {
         *self.session_state.coordination.registry_entry.activity().tables.entry(table.id).or_default() += used;
     }
 
-    /// Counts a scan of an index of the table.
     pub(super) fn count_index_scan(&self, table: &Table, index: u32) {
         if !table.is_temporary() {
             self.session_state.coordination.registry_entry.activity().tables.entry(index).or_default().scans += 1;
@@ -712,16 +714,17 @@ impl StatementContext {
         let rights = self.rights()?;
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };
         // The right to write a table includes the use of its identity sequences.
-        let fills = |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
+        let can_write_table =
+            |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
         // A historical transaction has an old catalog, but current privileges apply. The cached catalog has them,
         // because the transaction has just refreshed it.
         let newer = Some(self.database.cached_catalog())
             .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
         rights.require(&acl, privileges, ObjectKind::Sequence, &sequence.name).or_else(|refusal| {
-            let is_drawn =
-                matches!(call, SequenceCall::Next(_)) && self.catalog.identity_of(sequence).is_some_and(fills);
-            if is_drawn { Ok(()) } else { Err(refusal) }
+            let is_identity_use = matches!(call, SequenceCall::Next(_))
+                && self.catalog.identity_of(sequence).is_some_and(can_write_table);
+            if is_identity_use { Ok(()) } else { Err(refusal) }
         })
     }
 
@@ -758,7 +761,7 @@ impl StatementContext {
     ) -> Result<Vec<crate::value::Row>, Error> {
         let builds = || {
             let all =
-                self.awaited(Request::IndexBuilds, async |it| with_retries(|| Build::all(&*it.database)).await)?;
+                self.awaited(Request::IndexBuilds, async |this| with_retries(|| Build::all(&*this.database)).await)?;
             Ok(all
                 .unwrap_or_default()
                 .into_iter()
@@ -775,7 +778,7 @@ impl StatementContext {
             builds: &builds,
             gateways: self,
             epochs: &|| {
-                self.awaited(Request::Epochs, async |it| it.database.history().epochs().await)
+                self.awaited(Request::Epochs, async |this| this.database.history().epochs().await)
                     .map(Option::unwrap_or_default)
             },
             catalog: &self.catalog,

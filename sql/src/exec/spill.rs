@@ -1,6 +1,6 @@
 //! The building blocks with which operators work on more rows than fit in memory.
 //!
-//! An operator asks its [`Reservation`] whether it may hold its rows. If not, it goes on with a [`Sorter`], with hash
+//! An operator checks whether its rows fit in its [`Reservation`]. If not, it continues with a [`Sorter`], with hash
 //! [`Partitions`] or with a plain [`Spool`]. No input is read twice and no volatile expression is evaluated twice, so
 //! spilling changes neither a query's rows nor its effects. All three keep rows with equal keys in their order.
 

@@ -30,8 +30,8 @@ pub struct Schema {
 
 /// The schema of a relation.
 ///
-/// It repeats the schema's name, so that renaming a schema changes the rows of its relations. Statements that a gateway
-/// planned with the old name then fail their comparison of those rows.
+/// Each relation stores the schema's name, so that renaming a schema changes the rows of its relations. Statements that
+/// a gateway planned with the old name then fail their comparison of those rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaName {
     pub id: u32,

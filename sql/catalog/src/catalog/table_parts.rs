@@ -137,7 +137,7 @@ pub struct Policy {
 /// USING or WITH CHECK. This is a stored message: never reuse a tag.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PolicyCondition {
-    /// It never changes. Its names have the meaning that `names` and `table` give them.
+    /// The condition's SQL text, which never changes. `names` and `table` resolve the names in it.
     #[prost(string, tag = "1")]
     pub text: String,
     #[prost(message, required, tag = "2")]
@@ -171,7 +171,7 @@ pub struct View {
 pub enum Updatability {
     #[default]
     NotOneTable,
-    /// It selects from this table or view. Each column has the id of the column there that it shows unchanged.
+    /// The view selects from this table or view. `columns` has the id of the base column that each one shows unchanged.
     Through {
         table: u32,
         columns: Vec<Option<usize>>,

@@ -82,7 +82,7 @@ pub struct Trace {
 #[derive(Default)]
 pub struct Tracer {
     is_sampled: AtomicBool,
-    /// It is sampled, and its trace is not full.
+    /// Whether the transaction is sampled, and its trace is not full.
     is_on: AtomicBool,
     /// With the ordinal of the running statement.
     open: Mutex<(Trace, u16)>,

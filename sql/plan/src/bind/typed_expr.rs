@@ -34,7 +34,7 @@ impl TypedExpr {
 pub enum Declaration {
     /// Not known. Only casts, parameters, columns, fields of composite types and choices among those keep track.
     Unknown,
-    /// It is not of a domain.
+    /// The expression's type is not a domain.
     Plain,
     /// The id of its domain.
     Domain(u32),
@@ -74,7 +74,7 @@ pub(super) struct DerivedCollation {
     pub(super) name: Arc<str>,
     pub(super) is_icu: bool,
     pub(super) is_explicit: bool,
-    /// It comes from a field of a record operand, and passes only to results that are records.
+    /// Whether the collation comes from a field of a record operand, and passes only to results that are records.
     pub(super) is_of_record: bool,
     /// Another operand's collation that is just as strong.
     pub(super) conflict: Option<Arc<str>>,

@@ -43,7 +43,7 @@ pub struct NestedPlan {
     pub result: Option<Expr>,
     /// The objects that the statement uses.
     pub uses: Vec<Address>,
-    /// It is a select list alone, which needs neither a transaction nor an executor.
+    /// Whether the statement is only a select list, which needs neither a transaction nor an executor.
     pub is_simple: bool,
 }
 

@@ -26,7 +26,7 @@ pub struct MaterializedCte {
 pub enum CteId {
     /// An index into the CTEs of the statement.
     Statement(usize),
-    /// It belongs to a [`Node::With`] around the reference.
+    /// The CTE belongs to a [`Node::With`] around the reference.
     Local(usize),
 }
 

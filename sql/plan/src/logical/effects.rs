@@ -7,19 +7,19 @@ pub struct Effects {
     pub writers: usize,
     /// The command that a read-only transaction refuses it as. Changes of temporary tables do not count.
     pub read_only_refusal: Option<&'static str>,
-    /// It is a utility statement or a plain EXPLAIN.
+    /// The statement is a utility statement or a plain EXPLAIN.
     pub is_utility: bool,
-    /// It is one INSERT, UPDATE or DELETE.
+    /// The statement is one INSERT, UPDATE or DELETE.
     pub is_single_change: bool,
     /// FOR UPDATE or FOR SHARE locks rows anywhere in it.
     pub locks: bool,
-    /// It may wait for an advisory lock.
+    /// The statement may wait for an advisory lock.
     pub may_wait: bool,
-    /// It signals other sessions, which cannot be rolled back.
+    /// The statement signals other sessions, which cannot be rolled back.
     pub signals: bool,
-    /// It uses sequences.
+    /// The statement uses sequences.
     pub uses_sequences: bool,
-    /// It calls user-defined routines.
+    /// The statement calls user-defined routines.
     pub calls_routines: bool,
     /// One of them is STABLE, and may read any table.
     pub calls_stable: bool,

@@ -39,7 +39,7 @@ pub(super) struct Condition {
     pub relations: Mask,
     /// The class of equal columns that it belongs to. One condition per class and joined relation is enough.
     pub class: Option<usize>,
-    /// It applies only if the join begins with the [`Relation::distinct`] of this relation.
+    /// The condition applies only if the join begins with the [`Relation::distinct`] of this relation.
     pub for_distinct: Option<usize>,
 }
 

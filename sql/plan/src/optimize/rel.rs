@@ -26,7 +26,7 @@ pub(super) struct ColumnInfo {
     pub name: String,
     pub ty: Type,
     pub distribution: Distribution,
-    /// It is a NOT NULL column of a table. An outer join may still make it NULL.
+    /// Whether the column is a NOT NULL column of a table. An outer join may still make it NULL.
     pub not_null: bool,
     /// The subquery whose value it is.
     pub subquery: Option<usize>,
@@ -39,7 +39,7 @@ pub(super) struct LogicalSubquery {
     /// The free columns of the query and the columns of the operands of IN.
     pub uses: Columns,
     pub is_volatile: bool,
-    /// It may run a VOLATILE routine.
+    /// Whether the subquery may run a VOLATILE routine.
     pub has_effects: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The search for the cheapest physical plan of a logical operator.
 //!
-//! It works top-down. Each operator tells its input which columns it needs, how many rows it expects to read, and which
-//! order would help, so ORDER BY and LIMIT reach the index that can serve them.
+//! The search is top-down. Each operator passes to its input the columns it needs, how many rows it expects to read,
+//! and which order would help, so ORDER BY and LIMIT reach the index that can serve them.
 
 use super::access_paths::Order;
 use super::build::{HASH_BUILD, HASH_PROBE, PhysicalPlan, ROUND_TRIP, ROW};

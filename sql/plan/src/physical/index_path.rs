@@ -1,6 +1,6 @@
 //! The access path through an index: the conditions that bound its entries, and the order that it gives.
 //!
-//! It finds all rows for which the conditions hold and perhaps more, so they stay in the filter.
+//! The path finds all rows that satisfy the conditions and possibly more, so the conditions stay in the filter.
 
 use std::ops::Range;
 
@@ -60,7 +60,7 @@ pub struct IndexPath {
 pub struct Span {
     pub placement: Placement,
     pub range: Range<Bytes>,
-    /// It is the one entry at the range's start.
+    /// Whether the span is only the entry at the range's start.
     pub single: bool,
 }
 

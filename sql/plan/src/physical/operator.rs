@@ -72,7 +72,7 @@ pub struct CorrelatedPlan {
     pub arguments: Vec<(usize, usize)>,
     /// Outer rows with equal arguments may share one result.
     pub is_repeatable: bool,
-    /// It may run a VOLATILE routine, so it runs for one outer row at a time.
+    /// The plan may call a VOLATILE routine, so it runs for one outer row at a time.
     pub is_sequential: bool,
 }
 
@@ -117,7 +117,7 @@ pub struct Subplans {
     pub values: Vec<SubplanExpr>,
     /// As [`NestedLoop::is_lazy`].
     pub is_lazy: bool,
-    /// It may run a VOLATILE routine, so it finishes each row before it reads the next.
+    /// The operator may call a VOLATILE routine, so it finishes each row before it reads the next.
     pub is_sequential: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Prints stored expressions as PostgreSQL does: with the types of literals, implicit casts, and its parentheses. Tools
 //! compare such text to detect schema changes.
 //!
-//! It is for display only. Forms that are not known here are printed as they were written.
+//! The text is for display only. Forms that are not known here are printed as they were written.
 
 use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
 

@@ -157,7 +157,7 @@ impl Runner {
     /// Whether a row passes the filter.
     ///
     /// # Errors
-    /// What the gateway would report for this row.
+    /// The error that the gateway would report for this row.
     #[inline]
     pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
         let Runner { codec, filter, row, session, semantics, .. } = self;
@@ -168,7 +168,7 @@ impl Runner {
     /// Takes a row in, and says whether the page has to end with it.
     ///
     /// # Errors
-    /// What the gateway would report for this row. What came before it stays as it is.
+    /// The error that the gateway would report for this row. The output of earlier rows is kept.
     pub fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
         self.semantics.apply(|| self.process_row(key, value))
     }
@@ -206,7 +206,7 @@ impl Runner {
         Ok(full || *passed >= *limit)
     }
 
-    /// What comes out.
+    /// Returns the encoded output for the rows that were pushed.
     ///
     /// # Errors
     /// 22003 for sums that no value holds.
@@ -230,7 +230,7 @@ impl Runner {
 pub struct RowFailure {
     /// The row's place among those given.
     pub at: usize,
-    /// What is wrong with it.
+    /// The error that the row caused.
     pub error: Error,
 }
 

@@ -32,7 +32,7 @@ impl CursorRows {
         self.changes().entry(key.into()).or_default();
     }
 
-    /// To be called before each statement while cursors are open.
+    /// Must be called before each statement while cursors are open.
     pub(crate) fn begin_statement(&self, number: u64) {
         if !self.changes().is_empty() {
             self.statement.store(number, Ordering::Relaxed);
@@ -58,7 +58,6 @@ impl CursorRows {
         self.changes().values_mut().for_each(|statements| statements.retain(|number| *number < savepoint));
     }
 
-    /// Stops watching all rows.
     pub(crate) fn clear(&self) {
         if self.is_watching() {
             self.statement.store(0, Ordering::Relaxed);

@@ -17,7 +17,7 @@ use crate::key;
 use crate::response::Column;
 use crate::value::{Row, Value};
 
-/// The number of cursors that the routines of one transaction may have open.
+/// The limit on the open cursors of one transaction's routines.
 const CURSORS_MAX: usize = 10_000;
 
 /// The direction of FETCH or MOVE. ALL is a count of `u64::MAX`.
@@ -75,12 +75,12 @@ struct Cursor {
     /// Set if the cursor's rows are computed on demand. The copies of the cursor that are saved for a retry share this
     /// state, because a query cannot be rewound.
     lazy: Option<Arc<Mutex<LazyRows>>>,
-    /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
+    /// The current row, counted from 1. Zero is before the first, and `rows.len() + 1` is after the last.
     position: usize,
     /// The cursor's position at the time when another row took over the key of its current row.
     replaced_at: Option<usize>,
     may_scroll: bool,
-    /// The number of savepoints made before it was opened.
+    /// The session's savepoint count when the cursor was opened.
     savepoints: u64,
 }
 
@@ -94,10 +94,10 @@ struct LazyRows {
     /// All rows so far, including those of attempts that were retried.
     rows: Vec<Row>,
     /// The value of `State::writes` when the query last resumed.
-    writes_before: u64,
+    writes_at_resume: u64,
     /// The length of `rows` after the last batch during which the query's functions wrote data. A retry undoes such
     /// writes.
-    written_until: usize,
+    rows_at_last_write: usize,
 }
 
 impl Cursor {
@@ -166,7 +166,7 @@ impl Cursors {
         if *replaced_at == Some(*position) {
             return Ok(Position::Replaced);
         }
-        let current = position.checked_sub(1).and_then(|at| rows.get(at));
+        let current = position.checked_sub(1).and_then(|index| rows.get(index));
         Ok(current.map_or(Position::NoRow, |row| Position::Row(row[columns.len()..].to_vec())))
     }
 
@@ -208,8 +208,8 @@ impl RoutineState {
             Position::Replaced => return Err(invalid("is on a row whose primary key now belongs to another")),
             Position::Held => return Err(invalid("is held from a previous transaction")),
         };
-        let below = catalog.tables_below(table);
-        let is_of_table = |id| table.storage_id == id || below.iter().any(|below| below.storage_id == id);
+        let descendants = catalog.tables_below(table);
+        let is_of_table = |id| table.storage_id == id || descendants.iter().any(|child| child.storage_id == id);
         let mut keys = keys.into_iter().filter_map(|key| match key {
             Value::Bytes(key) if key::storage_id(&key).is_some_and(is_of_table) => Some(key),
             _ => None,
@@ -228,7 +228,7 @@ impl RoutineState {
     /// its current one.
     pub(crate) fn note_new_key(&self, key: &[u8]) {
         let Some(mut state) = self.state_if_used() else { return };
-        let has_key = |keys: &[Value]| keys.iter().any(|known| matches!(known, Value::Bytes(known) if **known == *key));
+        let has_key = |keys: &[Value]| keys.iter().any(|other| matches!(other, Value::Bytes(other) if **other == *key));
         for cursor in state.cursors.declared.iter().filter_map(Weak::upgrade) {
             let mut position = cursor.position.lock();
             if matches!(&*position, Position::Row(keys) if has_key(keys)) {
@@ -236,7 +236,7 @@ impl RoutineState {
             }
         }
         for cursor in state.cursors.open.values_mut() {
-            let current = cursor.position.checked_sub(1).and_then(|at| cursor.rows.get(at));
+            let current = cursor.position.checked_sub(1).and_then(|index| cursor.rows.get(index));
             if current.is_some_and(|row| has_key(&row[cursor.columns.len()..])) {
                 cursor.replaced_at = Some(cursor.position);
             }
@@ -266,18 +266,18 @@ impl RoutineState {
         let cursor = state.cursors.find(name)?;
         let Some(lazy) = cursor.lazy.clone() else { return Ok(None) };
         let mut lazy = lazy.lock();
-        let cannot_run = |why: &str| {
+        let cannot_run = |reason: &str| {
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
-                .with_hint(format!("{why} Close the cursor and open it again."))
+                .with_hint(format!("{reason} Close the cursor and open it again."))
         };
-        if lazy.written_until > cursor.rows.len() {
+        if lazy.rows_at_last_write > cursor.rows.len() {
             return Err(cannot_run("The statement was retried, which undid the writes of the cursor's functions."));
         }
         if let Some(computed @ [_, ..]) = lazy.rows.get(cursor.rows.len()..) {
             Arc::make_mut(&mut cursor.rows).extend_from_slice(computed);
         }
         let (false, missing @ 1..) = (lazy.is_complete, cursor.rows_missing(movement)) else { return Ok(None) };
-        lazy.writes_before = state.writes;
+        lazy.writes_at_resume = state.writes;
         let query = lazy.query.take().ok_or_else(|| cannot_run("The cursor's query failed earlier, or is running."))?;
         let query = query.downcast().map_err(|_| Error::internal("the query of a cursor has another type"))?;
         Ok(Some((query, missing)))
@@ -298,8 +298,8 @@ impl RoutineState {
         (lazy.is_complete, lazy.query) = (rows.is_none(), rows.is_some().then_some(query));
         lazy.rows.extend(rows.iter().flatten().cloned());
         Arc::make_mut(&mut cursor.rows).extend(rows.into_iter().flatten());
-        if state.writes != lazy.writes_before {
-            lazy.written_until = lazy.rows.len();
+        if state.writes != lazy.writes_at_resume {
+            lazy.rows_at_last_write = lazy.rows.len();
         }
         Ok(quorate_budget::check()?)
     }
@@ -349,7 +349,7 @@ impl RoutineState {
         Ok((cursor.columns.clone(), reached.map(|row| row[..cursor.columns.len()].to_vec()), rows.len() as u64))
     }
 
-    /// The session's FETCH FORWARD, after the rows have been computed. Errors: 34000.
+    /// Runs the client's FETCH FORWARD on rows that are already computed. Errors: 34000.
     pub(crate) fn fetch(&self, name: &str, count: u64) -> Result<Vec<Row>, Error> {
         let cursors = &mut self.state().cursors;
         let cursor = cursors.find(name)?;
@@ -357,7 +357,7 @@ impl RoutineState {
         Ok(cursor.rows[passed].iter().map(|row| row[..cursor.columns.len()].to_vec()).collect())
     }
 
-    /// CLOSE. Errors: 34000.
+    /// Errors: 34000.
     pub(crate) fn close_cursor(&self, name: &str) -> Result<(), Error> {
         let cursors = &mut self.state().cursors;
         cursors.find(name)?;
@@ -365,7 +365,6 @@ impl RoutineState {
         Ok(())
     }
 
-    /// CLOSE ALL.
     pub(crate) fn close_cursors(&self) {
         self.state().cursors.close_since(0);
     }

@@ -21,8 +21,8 @@ struct Modes {
 
 impl Modes {
     fn defers(&self, constraint: u32, timing: Timing) -> bool {
-        let said = self.by_id.get(&constraint).copied().or(self.all);
-        timing != Timing::NotDeferrable && said.unwrap_or(timing == Timing::InitiallyDeferred)
+        let mode = self.by_id.get(&constraint).copied().or(self.all);
+        timing != Timing::NotDeferrable && mode.unwrap_or(timing == Timing::InitiallyDeferred)
     }
 }
 
@@ -39,10 +39,10 @@ pub(crate) struct Deferred {
     pending: Vec<Pending>,
     /// The number of events plus the number of values in checks.
     size: usize,
-    /// The indexes of the entries of `pending` that are not completed yet. All other indexes are in `cleared`, in the
+    /// The indexes of the entries of `pending` that are not completed yet. All other indexes are in `completed`, in the
     /// order of completion.
     open: BTreeSet<usize>,
-    cleared: Vec<usize>,
+    completed: Vec<usize>,
 }
 
 /// The state that a rollback to a savepoint restores.
@@ -50,7 +50,7 @@ pub(crate) struct DeferredMark {
     modes: Modes,
     pending: usize,
     size: usize,
-    cleared: usize,
+    completed: usize,
 }
 
 impl Deferred {
@@ -99,32 +99,31 @@ impl Deferred {
     pub(crate) fn open_checks(&self) -> impl Iterator<Item = (usize, &ConstraintCheck)> {
         self.open
             .iter()
-            .filter_map(|at| if let Pending::Check(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+            .filter_map(|index| if let Pending::Check(it) = &self.pending[*index] { Some((*index, it)) } else { None })
     }
 
-    /// The open events from index `from` on.
     fn open_events(&self, from: usize) -> impl Iterator<Item = (usize, &DeferredEvent)> {
-        let places = self.open.range(from..);
-        places.filter_map(|at| if let Pending::Event(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+        let indexes = self.open.range(from..);
+        indexes
+            .filter_map(|index| if let Pending::Event(it) = &self.pending[*index] { Some((*index, it)) } else { None })
     }
 
-    /// The ids of the tables with pending trigger events.
     pub(crate) fn tables_with_events(&self) -> BTreeSet<u32> {
         self.open_events(0).map(|(_, event)| event.table).collect()
     }
 
     /// Takes the first open event from index `from` on. Deferred events count only if `all` is set. The event is
-    /// cleared before it fires, because its trigger may run SET CONSTRAINTS.
+    /// completed before it fires, because its trigger may run SET CONSTRAINTS.
     pub(crate) fn take_event(&mut self, from: usize, all: bool) -> Option<(usize, DeferredEvent)> {
         let due = self.open_events(from).find(|(_, event)| all || !self.modes.defers(event.trigger, event.timing));
-        let (at, event) = due.map(|(at, event)| (at, event.clone()))?;
-        self.clear(vec![at]);
-        Some((at, event))
+        let (index, event) = due.map(|(index, event)| (index, event.clone()))?;
+        self.clear(vec![index]);
+        Some((index, event))
     }
 
     /// Returns to the state at the start of a transaction. Most transactions never change that state.
     pub(crate) fn reset(&mut self) {
-        let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, cleared: _ } = self;
+        let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, completed: _ } = self;
         // The ignored fields change only together with `pending`. Test its capacity instead of its length, because a
         // rollback to a savepoint can empty it without freeing its memory.
         if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
@@ -136,13 +135,13 @@ impl Deferred {
         !self.open.is_empty()
     }
 
-    /// Whether a constraint is still to be checked.
     pub(crate) fn is_pending(&self, constraint: u32) -> bool {
         self.open_checks().any(|(_, constraint_check)| constraint_check.constraint == constraint)
     }
 
-    pub(crate) fn clear(&mut self, places: Vec<usize>) {
-        self.cleared.extend(places.into_iter().filter(|at| self.open.remove(at)));
+    /// Marks these entries of `pending` as completed.
+    pub(crate) fn clear(&mut self, indexes: Vec<usize>) {
+        self.completed.extend(indexes.into_iter().filter(|index| self.open.remove(index)));
     }
 
     pub(crate) fn mark(&self) -> DeferredMark {
@@ -150,13 +149,13 @@ impl Deferred {
             modes: self.modes.clone(),
             pending: self.pending.len(),
             size: self.size,
-            cleared: self.cleared.len(),
+            completed: self.completed.len(),
         }
     }
 
     pub(crate) fn restore(&mut self, mark: &DeferredMark) {
         self.pending.truncate(mark.pending);
-        self.open.extend(self.cleared.drain(mark.cleared.min(self.cleared.len())..));
+        self.open.extend(self.completed.drain(mark.completed.min(self.completed.len())..));
         drop(self.open.split_off(&mark.pending));
         (self.modes, self.size) = (mark.modes.clone(), mark.size);
     }

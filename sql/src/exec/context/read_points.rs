@@ -20,14 +20,14 @@ use crate::storage::{Transaction, WriteMark};
 /// Determines which of its transaction's own writes a statement sees.
 pub(crate) struct ReadPoint {
     plan: Arc<Plan>,
-    watch: Mutex<Watch>,
+    mark_state: Mutex<MarkState>,
 }
 
 #[derive(Clone, Copy)]
-enum Watch {
+enum MarkState {
     /// No routine has written the statement's tables yet.
     Unmarked,
-    /// The statement reads as of this mark. The number counts the savepoints that were made before the mark.
+    /// The statement reads as of this mark. The number is the session's savepoint count when the mark was taken.
     Marked(WriteMark, u64),
     /// The statement needs no mark. The read point only records that the statement's tables are in use.
     Off,
@@ -69,12 +69,12 @@ fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
 }
 
 impl ReadPoint {
-    /// The mark that its statement has to read with.
+    /// The mark as of which the statement reads.
     pub(crate) fn mark(&self) -> Option<WriteMark> {
-        if let Watch::Marked(mark, _) = *self.watch.lock() { Some(mark) } else { None }
+        if let MarkState::Marked(mark, _) = *self.mark_state.lock() { Some(mark) } else { None }
     }
 
-    /// The storage ids that its statement may read.
+    /// The storage ids that the statement may read.
     fn read_storage(&self) -> Vec<u32> {
         if self.plan.effects.calls_stable { vec![WriteMark::ALL_STORAGE] } else { storage_ids(&self.plan.tables) }
     }
@@ -101,17 +101,16 @@ impl ReadPoint {
         }
     }
 
-    /// Drops its mark, and takes none from now on.
+    /// Drops the read point's mark, and prevents further ones.
     pub(crate) fn switch_off(&self, transaction: &mut dyn Transaction) {
-        if let Watch::Marked(mark, _) = std::mem::replace(&mut *self.watch.lock(), Watch::Off) {
+        if let MarkState::Marked(mark, _) = std::mem::replace(&mut *self.mark_state.lock(), MarkState::Off) {
             transaction.marks().drop_mark(mark);
         }
     }
 }
 
 impl ReadPoints {
-    /// Removes the points of finished statements.
-    fn sweep(&mut self, transaction: &mut dyn Transaction) {
+    fn remove_finished(&mut self, transaction: &mut dyn Transaction) {
         self.0.retain(|point| {
             let is_live = Arc::strong_count(point) > 1;
             if !is_live {
@@ -124,12 +123,12 @@ impl ReadPoints {
     /// Drops the marks that were taken after the savepoint: the writes that they hid are gone.
     pub(crate) fn roll_back_to(&mut self, savepoint: u64, transaction: &mut dyn Transaction) {
         for point in &self.0 {
-            let mut watch = point.watch.lock();
-            if let Watch::Marked(mark, made) = *watch
-                && made >= savepoint
+            let mut mark_state = point.mark_state.lock();
+            if let MarkState::Marked(mark, savepoint_count) = *mark_state
+                && savepoint_count >= savepoint
             {
                 transaction.marks().drop_mark(mark);
-                *watch = Watch::Unmarked;
+                *mark_state = MarkState::Unmarked;
             }
         }
     }
@@ -139,9 +138,9 @@ impl RoutineState {
     /// Creates and registers the read point of a statement. The point hides what routines write from now on.
     pub(crate) fn read_point(&self, plan: &Arc<Plan>, transaction: &mut dyn Transaction) -> Arc<ReadPoint> {
         let reads = !matches!(plan.body, Body::CopyIn(_) | Body::Utility(_)) || plan.table_query.is_some();
-        let watch = Mutex::new(if reads { Watch::Unmarked } else { Watch::Off });
-        let (point, points) = (Arc::new(ReadPoint { plan: plan.clone(), watch }), &mut self.state().points);
-        points.sweep(transaction);
+        let mark_state = Mutex::new(if reads { MarkState::Unmarked } else { MarkState::Off });
+        let (point, points) = (Arc::new(ReadPoint { plan: plan.clone(), mark_state }), &mut self.state().points);
+        points.remove_finished(transaction);
         points.0.push(point.clone());
         point
     }
@@ -155,7 +154,7 @@ impl RoutineState {
     /// Drops the marks of finished statements.
     pub(crate) fn drop_unused_marks(&self, transaction: &mut dyn Transaction) {
         if let Some(mut state) = self.state_if_used() {
-            state.points.sweep(transaction);
+            state.points.remove_finished(transaction);
         }
     }
 
@@ -164,13 +163,14 @@ impl RoutineState {
         let (written, state) = (written_tables(plan, catalog), &mut *self.state());
         state.writes += 1;
         let points = &mut state.points;
-        points.sweep(transaction);
+        points.remove_finished(transaction);
         for point in &points.0 {
-            let mut watch = point.watch.lock();
-            let reads_it =
+            let mut mark_state = point.mark_state.lock();
+            let sees_writes =
                 point.plan.effects.calls_stable || point.plan.tables.iter().any(|it| written.contains(&it.id));
-            if reads_it && matches!(*watch, Watch::Unmarked) {
-                *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
+            if sees_writes && matches!(*mark_state, MarkState::Unmarked) {
+                *mark_state =
+                    MarkState::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
             }
         }
     }
@@ -178,11 +178,12 @@ impl RoutineState {
     /// Marks the read points of suspended queries. Call it before a top-level statement writes.
     pub(crate) fn mark_suspended(&self, transaction: &mut dyn Transaction) {
         let Some(mut state) = self.state_if_used() else { return };
-        state.points.sweep(transaction);
+        state.points.remove_finished(transaction);
         for point in &state.points.0 {
-            let mut watch = point.watch.lock();
-            if matches!(*watch, Watch::Unmarked) {
-                *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
+            let mut mark_state = point.mark_state.lock();
+            if matches!(*mark_state, MarkState::Unmarked) {
+                *mark_state =
+                    MarkState::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::error::{Error, SqlState};
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// One firing of a trigger. Rows are whole, in the order of the table's columns.
+/// One firing of a trigger. Rows have all the table's columns, in order.
 pub(crate) struct TriggerCall<'a> {
     pub table: &'a Arc<Table>,
     pub trigger: &'a Trigger,
@@ -67,5 +67,5 @@ pub(crate) trait RoutineRunner: Sync {
     fn validate_plpgsql(&self, routine: &Routine, context: &StatementContext) -> Result<(), Error>;
 }
 
-/// The error of a call that exceeds [`super::Nesting::call_time_limit`]. A retry or another row would fail likewise.
+/// The error of a call that exceeds [`super::Nesting::call_time_limit`]. A retry or another row would fail too.
 pub(crate) const CALL_TIMED_OUT: SqlState = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;

@@ -27,7 +27,7 @@ const COMPILED_MAX: usize = 256;
 pub(crate) struct Nesting {
     /// The number of routines around the statement.
     pub depth: u32,
-    /// The number of trigger functions among those.
+    /// The number of trigger functions around the statement.
     pub trigger_depth: u32,
     /// The time limit for each routine call that runs without table access. Set where no client could cancel the call.
     pub call_time_limit: Option<std::time::Duration>,
@@ -60,28 +60,27 @@ pub(crate) struct Nesting {
 /// The state that one attempt of a top-level statement shares with all statements inside it.
 pub(crate) struct TopLevel {
     pub settings: SharedSettings,
-    has_other_catalog: AtomicBool,
+    has_catalog_changed: AtomicBool,
     catalog: Mutex<Option<Arc<Catalog>>>,
 }
 
 impl TopLevel {
     pub(crate) fn new(settings: Mark) -> TopLevel {
-        let (has_other_catalog, catalog) = Default::default();
-        TopLevel { settings: SharedSettings::new(settings), has_other_catalog, catalog }
+        let (has_catalog_changed, catalog) = Default::default();
+        TopLevel { settings: SharedSettings::new(settings), has_catalog_changed, catalog }
     }
 
     /// The transaction's catalog, if it has changed since the statement was planned.
     pub(crate) fn changed_catalog(&self) -> Option<Arc<Catalog>> {
-        if self.has_other_catalog.load(Ordering::Relaxed) { self.catalog.lock().clone() } else { None }
+        if self.has_catalog_changed.load(Ordering::Relaxed) { self.catalog.lock().clone() } else { None }
     }
 
     pub(crate) fn set_catalog(&self, catalog: Arc<Catalog>) {
         *self.catalog.lock() = Some(catalog);
-        self.has_other_catalog.store(true, Ordering::Relaxed);
+        self.has_catalog_changed.store(true, Ordering::Relaxed);
     }
 }
 
-/// The state of one session's routines.
 #[derive(Default)]
 pub(crate) struct RoutineState {
     /// False while `state` is empty, so that statements that do not use it need not lock it.
@@ -98,7 +97,7 @@ pub(crate) struct State {
     pub cursors: Cursors,
     /// The number of writing statements that routines have begun.
     pub writes: u64,
-    /// Not yet sent to the client.
+    /// The notices that have not been sent to the client yet.
     pub notices: Vec<NoticeMessage>,
 }
 
@@ -144,12 +143,10 @@ impl RoutineState {
         number
     }
 
-    /// Queues a notice for the client.
     pub(crate) fn add_notice(&self, notice: NoticeMessage) {
         self.state().notices.push(notice);
     }
 
-    /// The notices since the last call.
     pub(crate) fn take_notices(&self) -> Vec<NoticeMessage> {
         self.state_if_used().map(|mut state| std::mem::take(&mut state.notices)).unwrap_or_default()
     }
@@ -226,6 +223,6 @@ impl RoutineState {
 pub(crate) struct Restricted {
     pub caller: Arc<Rights>,
     pub settings: Mark,
-    /// The id of the view that is refreshed. The statement itself replaces its storage.
+    /// The id of the view that is refreshed. The REFRESH statement itself replaces the view's storage.
     pub refreshed: Option<u32>,
 }

@@ -19,7 +19,7 @@ impl StatementContext {
             return Ok(Cow::Borrowed(self));
         }
         let (rights, mut context) = (self.rights()?, self.clone());
-        // A restored table may have an owner that is no role in this grid.
+        // A restored table may have an owner that does not exist in this grid.
         let owner = rights.for_role(table.acl.owner.as_deref().unwrap_or(rights.first_superuser()));
         context.nesting.definer = Some(Arc::new(owner.or_else(|_| rights.for_role("public"))?));
         context.top_level = Arc::new(TopLevel::new(self.top_level.settings.mark()));

@@ -32,12 +32,11 @@ impl TransactionChain {
         TransactionChain { id, savepoint, has_committed: AtomicBool::new(false), state }
     }
 
-    /// Whether a part of the statement may be permanent, so that a retry would repeat it.
+    /// Whether a part of the statement may have committed, so that a retry would repeat it.
     pub(crate) fn has_committed(&self) -> bool {
         self.has_committed.load(Ordering::Relaxed)
     }
 
-    /// The number of transactions that have ended.
     pub(crate) fn ended(&self) -> u64 {
         self.state.lock().ended
     }

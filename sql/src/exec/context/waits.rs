@@ -8,7 +8,7 @@
 //!         → attempt that records its requests and gets placeholders → await them → attempt that gets their results
 //! ```
 //!
-//! Each request is awaited once, however often the attempt is repeated.
+//! Each request is awaited once, however often the attempt is retried.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -42,7 +42,7 @@ pub(crate) enum Request {
 pub(crate) type Response = Box<dyn Any + Send>;
 pub(crate) type Wait = BoxFuture<'static, Result<Response, Error>>;
 
-/// The requests of an attempt that is being repeated.
+/// The requests and responses that the retries of an attempt share.
 #[derive(Default)]
 pub(crate) struct Waits {
     /// `None` for a request that is still `pending`.
@@ -51,12 +51,11 @@ pub(crate) struct Waits {
 }
 
 impl StatementContext {
-    /// Whether the attempt in progress is a repeated one.
     pub(crate) fn is_retry(&self) -> bool {
         self.waits.is_some()
     }
 
-    /// The result of `work`. `None` means that the attempt will be repeated, so the caller may go on with any value.
+    /// The result of `work`. `None` means that the attempt will be retried, so the caller may use a placeholder.
     pub(super) fn awaited<T, F>(&self, request: Request, work: impl FnOnce(Self) -> F) -> Result<Option<T>, Error>
     where
         T: Clone + Send + 'static,

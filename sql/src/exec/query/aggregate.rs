@@ -25,7 +25,7 @@ pub(crate) struct Groups {
 fn key_of_set(key: &[Value], set: &[usize], number: i32, masked: &mut Row) {
     masked.clear();
     masked.resize(key.len(), Value::Null);
-    set.iter().for_each(|place| masked[*place] = key[*place].clone());
+    set.iter().for_each(|ordinal| masked[*ordinal] = key[*ordinal].clone());
     masked.push(Value::Int32(number));
 }
 
@@ -78,17 +78,18 @@ impl Groups {
         self.aggregation.is_done()
     }
 
-    /// After the last row: the next groups that pass HAVING, perhaps none. Each has its keys, then the results of the
-    /// aggregates, then those of GROUPING.
+    /// Returns the next groups that pass HAVING, possibly none. Call it only after the last input row. A group has its
+    /// keys, then the aggregate results, then the GROUPING results.
     pub(crate) fn next_batch(&mut self, grouping: &Grouping, frame: &Frame<'_>) -> Result<Option<Vec<Row>>, Error> {
         let Some(rows) = self.aggregation.next_batch(&grouping.aggregates, frame)? else { return Ok(None) };
         let (scope, mut kept) = (frame.scope(), Vec::with_capacity(rows.len()));
         for mut row in rows {
             let set =
                 grouping.sets.as_ref().and_then(|sets| sets.get(row.remove(grouping.keys.len()).as_i64()? as usize));
-            let is_left_out = |place: &usize| set.is_some_and(|set| !set.contains(place));
-            let bits = |places: &Vec<usize>| places.iter().fold(0, |bits, at| (bits << 1) | i32::from(is_left_out(at)));
-            row.extend(grouping.groupings.iter().map(|places| Value::Int32(bits(places))));
+            let is_left_out = |ordinal: &usize| set.is_some_and(|set| !set.contains(ordinal));
+            let bits =
+                |ordinals: &Vec<usize>| ordinals.iter().fold(0, |bits, n| (bits << 1) | i32::from(is_left_out(n)));
+            row.extend(grouping.groupings.iter().map(|ordinals| Value::Int32(bits(ordinals))));
             if grouping.having.as_ref().map_or(Ok(true), |having| having.holds(&scope, &row))? {
                 kept.push(row);
             }

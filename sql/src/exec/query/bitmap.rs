@@ -1,6 +1,5 @@
-//! One bit for each of many rows.
+//! A set of row numbers, stored as one bit per row.
 
-/// A set of row numbers.
 #[derive(Default)]
 pub(crate) struct Bitmap(Vec<u64>);
 
@@ -22,9 +21,9 @@ impl Bitmap {
     /// The smallest number in the set that is at least `from`.
     pub(super) fn first_from(&self, from: usize) -> Option<usize> {
         let mut mask = u64::MAX << (from % 64);
-        self.0.iter().enumerate().skip(from / 64).find_map(|(at, word)| {
+        self.0.iter().enumerate().skip(from / 64).find_map(|(index, word)| {
             let bits = word & std::mem::replace(&mut mask, u64::MAX);
-            (bits != 0).then(|| at * 64 + bits.trailing_zeros() as usize)
+            (bits != 0).then(|| index * 64 + bits.trailing_zeros() as usize)
         })
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct CteRequest {
     demand: usize,
 }
 
-fn unstarted(ctes: &[Cte], space: &Arc<SpoolSpace>) -> Vec<Mutex<CteRun>> {
+fn new_runs(ctes: &[Cte], space: &Arc<SpoolSpace>) -> Vec<Mutex<CteRun>> {
     let run = |_| Mutex::new(CteRun { spool: Spool::new(space), progress: Progress::Unstarted });
     ctes.iter().map(run).collect()
 }
@@ -77,14 +77,13 @@ impl CteRun {
     }
 }
 
-/// The runs of a statement's CTEs.
 pub(crate) struct StatementCtes {
     runs: Vec<Mutex<CteRun>>,
 }
 
 impl Run {
     fn statement_ctes(&self) -> &StatementCtes {
-        self.materialized.ctes.get_or_init(|| StatementCtes { runs: unstarted(&self.plan.ctes, self.spool_space()) })
+        self.materialized.ctes.get_or_init(|| StatementCtes { runs: new_runs(&self.plan.ctes, self.spool_space()) })
     }
 }
 
@@ -95,8 +94,8 @@ pub(crate) async fn advance(
     run: &Run,
     reader: &mut Reader<'_>,
 ) -> Result<(), Error> {
-    let mut own = run.statement_ctes().runs[index].lock().await;
-    own.advance(&run.plan.ctes[index], request, &Frame::new(run), reader).await;
+    let mut cte_run = run.statement_ctes().runs[index].lock().await;
+    cte_run.advance(&run.plan.ctes[index], request, &Frame::new(run), reader).await;
     Ok(())
 }
 
@@ -113,7 +112,6 @@ pub(crate) async fn complete(index: usize, run: &Run, transaction: &mut dyn Tran
     }
 }
 
-/// The state of [`With`].
 pub(crate) struct WithState {
     runs: Vec<Mutex<CteRun>>,
     input: SelectStream,
@@ -136,7 +134,7 @@ impl LocalCtes<'_> {
 
 impl WithState {
     pub(crate) fn new(plan: &With, input: SelectStream, run: &Run) -> WithState {
-        WithState { runs: unstarted(&plan.ctes, run.spool_space()), input }
+        WithState { runs: new_runs(&plan.ctes, run.spool_space()), input }
     }
 
     pub(crate) async fn next(
@@ -151,8 +149,8 @@ impl WithState {
     }
 }
 
-/// The run of a CTE, advanced until it can serve the request.
-async fn advanced<'a>(
+/// Computes the CTE's next batch unless its spool can already serve the request, and returns the CTE's run.
+async fn advance_for_request<'a>(
     id: CteId,
     request: CteRequest,
     frame: &'a Frame<'a>,
@@ -197,7 +195,7 @@ impl CteReader {
     ) -> BoxFuture<'a, Result<Option<Vec<Row>>, Error>> {
         async move {
             let request = CteRequest { position: self.position, hint: self.hint, demand };
-            let run = advanced(scan.header.id, request, frame, reader).await?;
+            let run = advance_for_request(scan.header.id, request, frame, reader).await?;
             let rows = self.read(scan, &*run.lock().await)?;
             if self.position / BATCH_ROWS > request.position / BATCH_ROWS {
                 yield_now().await;
@@ -217,6 +215,8 @@ impl CteReader {
         self.position += rows.len();
         self.is_done = self.position == run.spool.len() && matches!(run.progress, Progress::Done);
         let value = |row: &Row, number, column: usize| row.get(column).cloned().unwrap_or(Value::Int64(number));
-        Ok(numbered.map(|(row, number)| scan.columns().iter().map(|at| value(row, number, *at)).collect()).collect())
+        Ok(numbered
+            .map(|(row, number)| scan.columns().iter().map(|column| value(row, number, *column)).collect())
+            .collect())
     }
 }

@@ -58,18 +58,18 @@ pub(crate) async fn value(
     frame: &Frame<'_>,
     reader: &mut Reader<'_>,
 ) -> Result<Value, Error> {
-    let (mut has_calls, mut waiting, mut has_other_effects) = (false, 0, false);
+    let (mut has_calls, mut waiting_calls, mut has_other_effects) = (false, 0, false);
     expr.walk(&mut |part| match part {
         Expr::Call(..) => has_calls = true,
-        Expr::Function(function, _) if function.may_wait => waiting += 1,
+        Expr::Function(function, _) if function.may_wait => waiting_calls += 1,
         Expr::Function(function, _) => has_other_effects |= function.volatility == Volatility::Volatile,
         _ => {}
     });
-    match (has_calls, waiting) {
+    match (has_calls, waiting_calls) {
         (false, 0) => expr.eval(&frame.scope(), row),
         // The usual case, such as the default of a serial column.
         (false, 1) if !has_other_effects => attempt(expr, row, frame, reader).await,
-        _ => poll_with_stack(form(expr, row, frame, reader)).await,
+        _ => poll_with_stack(evaluate_in_order(expr, row, frame, reader)).await,
     }
 }
 
@@ -79,7 +79,7 @@ async fn attempt(expr: &Expr, row: &[Value], frame: &Frame<'_>, reader: &mut Rea
     frame.context.attempt(Some(reader), |context| expr.eval(&Scope { context, ..frame.scope() }, row)).await
 }
 
-fn form<'a, 'r: 'a>(
+fn evaluate_in_order<'a, 'r: 'a>(
     expr: &'a Expr,
     row: &'a [Value],
     frame: &'a Frame<'a>,
@@ -131,13 +131,13 @@ fn form<'a, 'r: 'a>(
                 value(otherwise, row, frame, reader).await
             }
             _ => {
-                let (rest, inputs) = split(expr, row.len());
-                let mut wider = row.to_vec();
-                wider.extend(all(&inputs, row, frame, reader).await?);
+                let (rest, inputs) = extract_ordered_operands(expr, row.len());
+                let mut extended_row = row.to_vec();
+                extended_row.extend(all(&inputs, row, frame, reader).await?);
                 if rest.is_awaited() {
-                    attempt(&rest, &wider, frame, reader).await
+                    attempt(&rest, &extended_row, frame, reader).await
                 } else {
-                    rest.eval(&frame.scope(), &wider)
+                    rest.eval(&frame.scope(), &extended_row)
                 }
             }
         }
@@ -147,7 +147,7 @@ fn form<'a, 'r: 'a>(
 
 /// Extracts the subexpressions whose evaluation order matters. Returns the remaining expression, which reads their
 /// values as columns from `width` on, and the subexpressions.
-fn split(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
+fn extract_ordered_operands(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
     let (mut rest, mut inputs, mut is_root) = (expr.clone(), Vec::new(), true);
     rest.rewrite(&mut |part| {
         let is_input = match part {
@@ -163,7 +163,7 @@ fn split(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
     (rest, inputs)
 }
 
-/// Runs a call whose arguments are evaluated.
+/// Runs a call whose arguments are already evaluated.
 pub(crate) fn call<'a>(
     callee: &'a Callee,
     mut arguments: Row,
@@ -200,18 +200,18 @@ pub(crate) fn call<'a>(
                 }
                 value(&fold.finish, &[folding.state], &frame, reader).await
             }
-            Callee::Subquery { init_plans: slots, .. } => {
-                for slot in slots {
-                    if let (ExecParam::Lazy(cell), PlannedInitPlan::Timed(calling)) =
-                        (&run.init_plan_results[*slot], &run.plan.init_plans[*slot])
+            Callee::Subquery { init_plans, .. } => {
+                for index in init_plans {
+                    if let (ExecParam::Lazy(cell), PlannedInitPlan::Timed(timed)) =
+                        (&run.init_plan_results[*index], &run.plan.init_plans[*index])
                         && cell.get().is_none()
                     {
-                        let filled =
-                            run.init_plan_result(&calling.init_plan, &*run.context.database, transaction).await?;
-                        cell.get_or_init(|| filled);
+                        let result =
+                            run.init_plan_result(&timed.init_plan, &*run.context.database, transaction).await?;
+                        cell.get_or_init(|| result);
                     }
                 }
-                let last = slots.last().ok_or_else(|| Error::internal("a subquery has no slot"))?;
+                let last = init_plans.last().ok_or_else(|| Error::internal("a subquery has no slot"))?;
                 Expr::InitPlan(*last).eval(&run.scope(), &[])
             }
         }

@@ -25,9 +25,9 @@ pub(crate) struct Entries {
     /// The template for the scan of each span.
     scan: Scan,
     /// The spans whose scans have started. Each has its entries that were not returned yet, and a reader for the rest.
-    begun: VecDeque<(Vec<StoredRow>, RangeReader)>,
-    /// The number of spans to begin next. Under a LIMIT it starts small.
-    step: usize,
+    started: VecDeque<(Vec<StoredRow>, RangeReader)>,
+    /// The number of spans to start with the next request. Initially small under a LIMIT.
+    batch_size: usize,
 }
 
 impl Entries {
@@ -35,17 +35,17 @@ impl Entries {
         if scan.reverse {
             spans.reverse();
         }
-        let step = if scan.limit.is_some() { 1 } else { KEYS_AT_ONCE };
-        Entries { spans: spans.into(), scan, begun: VecDeque::new(), step }
+        let batch_size = if scan.limit.is_some() { 1 } else { KEYS_AT_ONCE };
+        Entries { spans: spans.into(), scan, started: VecDeque::new(), batch_size }
     }
 
     fn is_done(&self) -> bool {
-        self.spans.is_empty() && self.begun.is_empty()
+        self.spans.is_empty() && self.started.is_empty()
     }
 
     /// The next entries, perhaps none; `None` at the end.
     pub(crate) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Option<Vec<StoredRow>>, Error> {
-        if self.begun.is_empty() {
+        if self.started.is_empty() {
             let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
             if singles > 0 {
                 let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
@@ -57,14 +57,14 @@ impl Entries {
             }
             self.begin(storage).await?;
         }
-        let Some((entries, rest)) = self.begun.front_mut() else { return Ok(None) };
+        let Some((entries, rest)) = self.started.front_mut() else { return Ok(None) };
         let mut entries = match std::mem::take(entries) {
             none if none.is_empty() => rest.next(storage).await?.map(|page| page.rows).unwrap_or_default(),
             entries => entries,
         };
-        while self.begun.front().is_some_and(|(_, rest)| rest.is_done()) {
-            self.begun.pop_front();
-            if let Some((more, _)) = self.begun.front_mut() {
+        while self.started.front().is_some_and(|(_, rest)| rest.is_done()) {
+            self.started.pop_front();
+            if let Some((more, _)) = self.started.front_mut() {
                 entries.append(more);
             }
         }
@@ -72,15 +72,16 @@ impl Entries {
     }
 
     async fn begin(&mut self, storage: &mut Reader<'_>) -> Result<(), Error> {
-        let count = self.spans.iter().take(self.step).take_while(|span| !span.single).count();
-        self.step = (self.step * 4).min(KEYS_AT_ONCE);
+        let count = self.spans.iter().take(self.batch_size).take_while(|span| !span.single).count();
+        self.batch_size = (self.batch_size * 4).min(KEYS_AT_ONCE);
         for Span { placement, range, .. } in self.spans.drain(..count) {
-            self.begun.push_back((Vec::new(), RangeReader::new(Scan { placement, range, ..self.scan.clone() }, true)));
+            self.started
+                .push_back((Vec::new(), RangeReader::new(Scan { placement, range, ..self.scan.clone() }, true)));
         }
         if count > 1 {
-            let ranges = self.begun.iter().map(|(_, rest)| (rest.scan.placement, rest.scan.range.clone())).collect();
+            let ranges = self.started.iter().map(|(_, rest)| (rest.scan.placement, rest.scan.range.clone())).collect();
             let results = Box::pin(storage.scan_ranges(RangeReader::batch(&self.scan, ranges))).await?;
-            for ((entries, rest), first) in self.begun.iter_mut().zip(results) {
+            for ((entries, rest), first) in self.started.iter_mut().zip(results) {
                 rest.skip(&first);
                 *entries = first.rows;
             }
@@ -95,11 +96,11 @@ pub(crate) fn row_keys_of(
     index: &Index,
     entries: &[StoredRow],
 ) -> Result<Vec<(Placement, Bytes)>, Error> {
-    let named = |entry: &StoredRow| {
+    let row_key = |entry: &StoredRow| {
         let key = if index.is_row_index() { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
         Ok((Placement::of_key(table, &key)?, key))
     };
-    entries.iter().map(named).collect()
+    entries.iter().map(row_key).collect()
 }
 
 /// The key and placement of the row that an entry of any of the table's indexes points to. A row points to itself.
@@ -116,7 +117,6 @@ fn is_row(table: &Table, entry: &StoredRow) -> bool {
 enum Hit {
     /// An entry, or the row itself.
     Stored(StoredRow),
-    /// The row's key.
     Key(Bytes),
 }
 
@@ -137,11 +137,11 @@ pub(crate) struct IndexReader {
     searches: Vec<TermSearch>,
     entries: Entries,
     /// Hits whose rows have not been fetched yet.
-    waiting: std::vec::IntoIter<Hit>,
+    unfetched: std::vec::IntoIter<Hit>,
     /// For a union: the keys of the rows found so far, to skip duplicates.
     seen: Option<HashSet<Bytes>>,
     /// The number of rows to fetch next.
-    step: usize,
+    batch_size: usize,
     /// How rows are fetched. Under a LIMIT they are not locked here, since most may not be wanted.
     pub(crate) mode: ReadMode,
 }
@@ -150,11 +150,11 @@ impl IndexReader {
     /// `is_retryable` is set if the statement can be retried automatically when the rows that it reads change.
     pub(crate) fn new(
         access: &Access,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         limit: Option<u64>,
         is_retryable: bool,
     ) -> Result<IndexReader, Error> {
-        let scope = &run.scope();
+        let scope = &frame.scope();
         let (paths, covering) = match &access.path {
             Path::Index(path) => (std::slice::from_ref(&**path), path.covering.then(|| path.clone())),
             Path::Union(paths) => (&paths[..], None),
@@ -175,12 +175,12 @@ impl IndexReader {
         // At READ COMMITTED no row is locked before that check, because it must match both before and after a lock
         // wait.
         let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
-            && run.context.settings.isolation() != Isolation::ReadCommitted;
+            && frame.context.settings.isolation() != Isolation::ReadCommitted;
         let is_single = matches!(spans[..], [Span { single: true, .. }]);
         let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
-        let step = limit.and_then(|limit| usize::try_from(limit).ok());
-        let short = short && is_retryable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
+        let batch_size = limit.and_then(|limit| usize::try_from(limit).ok());
+        let short = short && is_retryable && batch_size.is_none_or(|rows| rows <= KEYS_AT_ONCE);
         let placement = Placement::AllSlots;
         let scan = Scan {
             placement,
@@ -197,15 +197,15 @@ impl IndexReader {
             covering,
             searches,
             entries: Entries::new(spans, scan),
-            waiting: Vec::new().into_iter(),
+            unfetched: Vec::new().into_iter(),
             seen: matches!(access.path, Path::Union(_)).then(HashSet::new),
-            step: step.unwrap_or(KEYS_AT_ONCE).clamp(1, KEYS_AT_ONCE),
+            batch_size: batch_size.unwrap_or(KEYS_AT_ONCE).clamp(1, KEYS_AT_ONCE),
             mode: lock.map_or(ReadMode::Client, ReadMode::Lock),
         })
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.waiting.len() == 0 && self.searches.is_empty() && self.entries.is_done()
+        self.unfetched.len() == 0 && self.searches.is_empty() && self.entries.is_done()
     }
 
     /// The next hits, perhaps none; `None` at the end.
@@ -233,15 +233,15 @@ impl IndexReader {
         access: &Access,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<FoundRow>>, Error> {
-        if self.waiting.len() == 0 {
+        if self.unfetched.len() == 0 {
             let Some(hits) = self.hits(&access.table, storage).await? else { return Ok(None) };
-            self.waiting = hits.into_iter();
+            self.unfetched = hits.into_iter();
         }
-        let hits = self.waiting.by_ref().take(self.step);
-        self.step = (self.step * 2).min(KEYS_AT_ONCE);
+        let hits = self.unfetched.by_ref().take(self.batch_size);
+        self.batch_size = (self.batch_size * 2).min(KEYS_AT_ONCE);
         if let Some(path) = &self.covering {
             let row = |hit| match hit {
-                Hit::Stored(entry) => row_in(path, entry, access),
+                Hit::Stored(entry) => row_from_entry(path, entry, access),
                 Hit::Key(_) => Err(Error::internal("an inverted index was taken to have a column")),
             };
             return hits.map(row).collect::<Result<_, _>>().map(Some);
@@ -267,11 +267,11 @@ impl IndexReader {
         Ok(Some(fetched))
     }
 
-    /// The keys and placements of all matching rows, in key order; `None` if there are more than `most`.
+    /// The keys and placements of all matching rows, in key order; `None` if there are more than `max_keys`.
     pub(crate) async fn all_keys(
         &mut self,
         table: &Table,
-        most: usize,
+        max_keys: usize,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
         let mut keys = Vec::new();
@@ -281,7 +281,7 @@ impl IndexReader {
                 // The key is copied, since a slice would keep its whole page in memory.
                 keys.push((placement, Bytes::copy_from_slice(&key)));
             }
-            if keys.len() > most {
+            if keys.len() > max_keys {
                 return Ok(None);
             }
         }
@@ -292,7 +292,7 @@ impl IndexReader {
 }
 
 /// Builds a row from an index entry alone, for an index-only scan.
-fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<FoundRow, Error> {
+fn row_from_entry(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<FoundRow, Error> {
     let (table, bound) = (&access.table, &path.bound);
     if bound.index.is_row_index() {
         return FoundRow::new(access, entry);
@@ -307,9 +307,9 @@ fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<FoundRo
             bound.index.key_position(id),
             table.key_columns().iter().position(|column| column == position),
         ) {
-            (Some((codec, at)), ..) => codec.decode_column(included, at),
-            (_, Some(at), _) => Ok(parts[at].clone()),
-            (.., Some(at)) => Ok(table.key_values(&key)?.swap_remove(at)),
+            (Some((codec, ordinal)), ..) => codec.decode_column(included, ordinal),
+            (_, Some(ordinal), _) => Ok(parts[ordinal].clone()),
+            (.., Some(ordinal)) => Ok(table.key_values(&key)?.swap_remove(ordinal)),
             _ => Err(Error::internal("an index was taken to have a column")),
         }
     };

@@ -27,8 +27,8 @@ impl Run {
     ) -> Result<(), Error> {
         let plan = self.plan.clone();
         for init_plan in &plan.init_plans {
-            let slot = self.init_plan_result(init_plan, database, transaction).await?;
-            self.init_plan_results.push(slot);
+            let result = self.init_plan_result(init_plan, database, transaction).await?;
+            self.init_plan_results.push(result);
         }
         Ok(())
     }
@@ -61,10 +61,10 @@ impl Run {
                 }
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
-            PlannedInitPlan::Timed(calling) => return timed_result(calling, self, transaction).await,
+            PlannedInitPlan::Timed(timed) => return timed_result(timed, self, transaction).await,
             PlannedInitPlan::Unused => {
                 let named =
-                    self.context.nesting.relations.iter().find(|(slot, _)| *slot == self.init_plan_results.len());
+                    self.context.nesting.relations.iter().find(|(index, _)| *index == self.init_plan_results.len());
                 return Ok(named.map_or(ExecParam::Value(Value::Null), |(_, rows)| ExecParam::Rows(rows.clone())));
             }
             PlannedInitPlan::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
@@ -83,43 +83,43 @@ impl Run {
         }))
     }
 
-    /// The first `most` rows of a query.
+    /// The first `max_rows` rows of a query.
     async fn collect(
         &self,
         select: &crate::physical::select::SelectPlan,
         transaction: &mut dyn Transaction,
-        most: usize,
+        max_rows: usize,
     ) -> Result<Vec<Row>, Error> {
         let (frame, mut reader) = (Frame::new(self), Reader::Direct(transaction));
-        let mut stream = SelectStream::start(select, &frame, (most < usize::MAX).then_some(most as u64))?;
+        let mut stream = SelectStream::start(select, &frame, (max_rows < usize::MAX).then_some(max_rows as u64))?;
         let mut rows = Vec::new();
         let mut held = 0;
-        while rows.len() < most {
-            let Some(batch) = stream.pull(select, &frame, &mut reader, most - rows.len()).await? else { break };
+        while rows.len() < max_rows {
+            let Some(batch) = stream.pull(select, &frame, &mut reader, max_rows - rows.len()).await? else { break };
             held += memory(&batch);
             self.check_memory(held)?;
             rows.extend(batch);
         }
-        rows.truncate(most);
+        rows.truncate(max_rows);
         Ok(rows)
     }
 }
 
 /// The result of an init plan that calls routines. A lazy one is computed later, at its first use.
 fn timed_result<'a>(
-    calling: &'a PlannedTimedInitPlan,
+    timed: &'a PlannedTimedInitPlan,
     run: &'a Run,
     transaction: &'a mut dyn Transaction,
 ) -> BoxFuture<'a, Result<ExecParam, Error>> {
     async move {
-        if calling.timing == Timing::Lazy {
+        if timed.timing == Timing::Lazy {
             return Ok(ExecParam::Lazy(Arc::default()));
         }
         // Errors of the transaction, the connection or the system end the statement whether or not the value is read.
         let is_fatal =
             |error: &Error| matches!(error.code.class(), "08" | "40" | "53" | "55" | "57" | "58" | "72" | "XX");
-        match run.run_init_plan(&calling.init_plan, &*run.context.database, transaction).await {
-            Err(error) if calling.timing == Timing::Speculative && !is_fatal(&error) => Ok(ExecParam::Failed(error)),
+        match run.run_init_plan(&timed.init_plan, &*run.context.database, transaction).await {
+            Err(error) if timed.timing == Timing::Speculative && !is_fatal(&error) => Ok(ExecParam::Failed(error)),
             result => result,
         }
     }

@@ -52,7 +52,7 @@ impl KeyIndex {
         index
     }
 
-    /// Adds a key, and returns its number. Its NULLs equal other NULLs.
+    /// Adds a key, and returns its number. Unlike in a join, NULL equals NULL.
     pub(crate) fn push(&mut self, key: &[Value]) -> usize {
         assert_eq!(key.len(), self.width, "all keys have the same width");
         let entry = self.len();
@@ -70,7 +70,6 @@ impl KeyIndex {
         &self.keys[entry * self.width..][..self.width]
     }
 
-    /// The keys of all entries, one after the other.
     pub(super) fn into_keys(self) -> Vec<Value> {
         self.keys
     }
@@ -85,14 +84,15 @@ impl KeyIndex {
         self.matching(self.next[entry], key)
     }
 
-    /// Loads what lookups for `rows` will read into the CPU's cache, if their keys are plain columns. Returns the
-    /// entries that they will probably find.
+    /// Loads the index entries for `rows` into the CPU's cache, if `keys` are plain columns. Returns the entries that
+    /// the lookups will probably find.
     pub(super) fn prefetch(&self, rows: &[Row], keys: &[Expr]) -> Vec<usize> {
         if self.len() < PREFETCH_ENTRIES_MIN || self.width == 0 {
             return Vec::new();
         }
         let Some(columns) = keys.iter().map(column_of).collect::<Option<Vec<usize>>>() else { return Vec::new() };
-        let hashes: Vec<u64> = rows.iter().map(|row| self.hash(columns.iter().filter_map(|at| row.get(*at)))).collect();
+        let hashes: Vec<u64> =
+            rows.iter().map(|row| self.hash(columns.iter().filter_map(|column| row.get(*column)))).collect();
         let entries: Vec<usize> = hashes.iter().filter_map(|hash| self.first.get(hash).copied()).collect();
         for entry in &entries {
             black_box((self.keys[entry * self.width].is_null(), self.next[*entry]));

@@ -31,7 +31,7 @@ pub(crate) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>)
 /// `xmin`.
 pub(crate) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
     match xmin {
-        Some(place) => row[columns].iter().chain([&row[place]]).cloned().collect(),
+        Some(ordinal) => row[columns].iter().chain([&row[ordinal]]).cloned().collect(),
         None => Cow::Borrowed(&row[columns]),
     }
 }
@@ -68,55 +68,54 @@ pub(crate) async fn lock_seen(
     let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
     // SQL equality is too weak here: 1.0 equals 1.00, and a day equals 24 hours.
     let is_same = |row: &[Value], seen: &[Value]| row == seen && format!("{row:?}") == format!("{seen:?}");
-    let is_there = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
+    let exists = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
         Some(row) if !may_differ || is_same(row, seen) => Ok(true),
         Some(_) if lock.if_locked != IfLocked::Skip => {
             Err(Error::serialization_failure("could not serialize access due to concurrent update"))
         }
         _ => Ok(false),
     };
-    keys.iter().zip(seen).map(is_there).collect()
+    keys.iter().zip(seen).map(exists).collect()
 }
 
-/// The execution state of [`LockedRows`].
 pub(crate) struct RowLocker {
     stream: SelectStream,
     /// Rows that the query has returned and that are not locked yet.
-    waiting: std::vec::IntoIter<Row>,
+    unlocked: std::vec::IntoIter<Row>,
 }
 
 impl RowLocker {
-    pub(crate) fn new(plan: &LockedRows, run: &Frame<'_>, hint: Option<u64>) -> Result<RowLocker, Error> {
-        Ok(RowLocker { stream: SelectStream::start(&plan.rows, run, hint)?, waiting: Vec::new().into_iter() })
+    pub(crate) fn new(plan: &LockedRows, frame: &Frame<'_>, hint: Option<u64>) -> Result<RowLocker, Error> {
+        Ok(RowLocker { stream: SelectStream::start(&plan.rows, frame, hint)?, unlocked: Vec::new().into_iter() })
     }
 
-    /// The next rows, no more than are `wanted` and perhaps none; `None` at the end.
+    /// Locks and returns at most `wanted` rows, possibly none; `None` at the end.
     pub(crate) async fn next(
         &mut self,
         wanted: usize,
         plan: &LockedRows,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
-        if self.waiting.len() == 0 {
-            let Some(rows) = Box::pin(self.stream.pull(&plan.rows, run, storage, wanted)).await? else {
+        if self.unlocked.len() == 0 {
+            let Some(rows) = Box::pin(self.stream.pull(&plan.rows, frame, storage, wanted)).await? else {
                 return Ok(None);
             };
-            self.waiting = rows.into_iter();
+            self.unlocked = rows.into_iter();
         }
-        let mut rows: Vec<Row> = self.waiting.by_ref().take(wanted).collect();
+        let mut rows: Vec<Row> = self.unlocked.by_ref().take(wanted).collect();
         for table in &plan.tables {
             let (access, end) = (&table.access, table.ordinal + table.access.columns.len());
-            let xmin = run.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
+            let xmin = frame.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
             let seen = Vec::from_iter(rows.iter().map(|row| seen_row(row, table.ordinal..end, xmin)));
             let seen = Vec::from_iter(seen.iter().map(|row| &**row));
             let key = |row: &Row| key_of_seen(&access.table, &row[table.ordinal..end], row.get(end));
             let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-            let mut is_there = lock_seen(access, table.lock, &keys, &seen, run, storage).await?.into_iter();
+            let mut exists = lock_seen(access, table.lock, &keys, &seen, frame, storage).await?.into_iter();
             if plan.with_keys {
                 rows.iter_mut().zip(&keys).for_each(|(row, key)| row.push(Value::Bytes(key[..].into())));
             }
-            rows.retain(|_| is_there.next() == Some(true));
+            rows.retain(|_| exists.next() == Some(true));
         }
         Ok(Some(rows))
     }
@@ -132,23 +131,24 @@ async fn lock_in_partitions(
     storage: &mut Reader<'_>,
 ) -> Result<Vec<bool>, Error> {
     let mut by_storage = BTreeMap::<_, Vec<usize>>::new();
-    keys.iter().enumerate().for_each(|(at, key)| by_storage.entry(key::storage_id(key)).or_default().push(at));
-    let (leaves, mut are_there) = (run.context.catalog.descendants_of(&access.table), vec![false; keys.len()]);
+    keys.iter().enumerate().for_each(|(index, key)| by_storage.entry(key::storage_id(key)).or_default().push(index));
+    let (leaves, mut row_exists) = (run.context.catalog.descendants_of(&access.table), vec![false; keys.len()]);
     for (storage_id, rows) in by_storage {
         let leaf = leaves.iter().find(|leaf| Some(leaf.storage_id) == storage_id);
         let leaf =
             *leaf.ok_or_else(|| Error::serialization_failure("a partition was changed by a concurrent transaction"))?;
-        let own = Access::all_rows(leaf.clone()).with_columns(leaf.positions_of(&access.table)?);
-        let (own_keys, own_seen): (Vec<_>, Vec<_>) = rows.iter().map(|at| (keys[*at].clone(), seen[*at])).unzip();
-        let locked = Box::pin(lock_seen(&own, lock, &own_keys, &own_seen, run, storage)).await?;
-        for (at, is_there) in rows.into_iter().zip(locked) {
-            if !is_there && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[at])? {
+        let leaf_access = Access::all_rows(leaf.clone()).with_columns(leaf.positions_of(&access.table)?);
+        let (leaf_keys, leaf_seen): (Vec<_>, Vec<_>) =
+            rows.iter().map(|index| (keys[*index].clone(), seen[*index])).unzip();
+        let locked = Box::pin(lock_seen(&leaf_access, lock, &leaf_keys, &leaf_seen, run, storage)).await?;
+        for (index, exists) in rows.into_iter().zip(locked) {
+            if !exists && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[index])? {
                 return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
             }
-            are_there[at] = is_there;
+            row_exists[index] = exists;
         }
     }
-    Ok(are_there)
+    Ok(row_exists)
 }
 
 fn is_own_change(storage: &mut Reader<'_>, key: &Bytes) -> Result<bool, Error> {

@@ -112,8 +112,8 @@ impl OperatorState {
             (State::Partitions(state), Plan::Partitions(scan)) => state.next(scan, frame, reader, demand).boxed(),
             (State::SetOperation(state), Plan::SetOperation(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Recursive(state), Plan::Recursive(plan)) => state.next(plan, frame, reader).boxed(),
-            (State::WorkTable(given), Plan::WorkTable(table)) => {
-                std::future::ready(work_rows(given, *table, frame)).boxed()
+            (State::WorkTable(returned), Plan::WorkTable(table)) => {
+                std::future::ready(work_rows(returned, *table, frame)).boxed()
             }
             (State::ProjectSet(state), Plan::ProjectSet(plan)) => {
                 state.next(plan, frame, reader, demand_on(&plan.input, demand)).boxed()
@@ -159,8 +159,8 @@ impl Output {
     }
 }
 
-fn work_rows(given: &mut usize, table: usize, frame: &Frame<'_>) -> Pulled {
-    let batch = frame.work_rows(table)?.read(*given)?.into_owned();
-    *given += batch.len();
+fn work_rows(returned: &mut usize, table: usize, frame: &Frame<'_>) -> Pulled {
+    let batch = frame.work_rows(table)?.read(*returned)?.into_owned();
+    *returned += batch.len();
     Ok((!batch.is_empty()).then_some(batch))
 }

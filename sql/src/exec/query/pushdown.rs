@@ -19,7 +19,6 @@ const TOP_N_MAX: u64 = 1000;
 
 /// The work that one execution of a query pushes down to the replicas.
 pub(crate) struct ScanPushdown {
-    /// The encoded pushdown plan.
     pub(crate) encoded: Bytes,
     /// The pushdown plan without key filters.
     unfiltered: Bytes,
@@ -30,22 +29,22 @@ pub(crate) struct ScanPushdown {
 
 impl ScanPushdown {
     /// `limit` is the sum of LIMIT and OFFSET. Returns `None` if nothing is pushed down.
-    pub(crate) fn new(plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
-        let scope = run.scope();
-        let spec = pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
-        ScanPushdown::of(spec, plan, run, limit)
+    pub(crate) fn new(plan: &SelectPlan, frame: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
+        let scope = frame.scope();
+        let spec = pushdown(plan, frame.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
+        ScanPushdown::of(spec, plan, frame, limit)
     }
 
-    /// As [`Self::new`], for a query that will get key filters. Those justify a pushdown plan by themselves.
-    pub(super) fn for_key_filters(plan: &SelectPlan, run: &Frame<'_>) -> Option<ScanPushdown> {
-        let scope = run.scope();
-        let spec = possible_pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
-        ScanPushdown::of(spec, plan, run, None)
+    /// As [`Self::new`], for a query that will get key filters. Key filters alone justify a pushdown plan.
+    pub(super) fn for_key_filters(plan: &SelectPlan, frame: &Frame<'_>) -> Option<ScanPushdown> {
+        let scope = frame.scope();
+        let spec = possible_pushdown(plan, frame.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
+        ScanPushdown::of(spec, plan, frame, None)
     }
 
-    fn of(spec: Pushdown, plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
+    fn of(spec: Pushdown, plan: &SelectPlan, frame: &Frame<'_>, limit: Option<u64>) -> Option<ScanPushdown> {
         let Source::Table(access) = &plan.source else { return None };
-        let encoded = encode(plan, access, &spec, run, limit)?;
+        let encoded = encode(plan, access, &spec, frame, limit)?;
         Some(ScanPushdown {
             unfiltered: encoded.clone(),
             encoded,
@@ -59,9 +58,9 @@ impl ScanPushdown {
         self.encoded.len() > self.unfiltered.len()
     }
 
-    /// Makes the replicas drop the rows whose column at `place` is not in `filter`.
-    pub(super) fn add_key_filter(&mut self, place: usize, filter: &KeyFilter) -> Result<(), Error> {
-        self.encoded = filter.add_to(&self.encoded, place)?;
+    /// Makes the replicas drop the rows whose column at `ordinal` is not in `filter`.
+    pub(super) fn add_key_filter(&mut self, ordinal: usize, filter: &KeyFilter) -> Result<(), Error> {
+        self.encoded = filter.add_to(&self.encoded, ordinal)?;
         Ok(())
     }
 
@@ -80,7 +79,7 @@ impl ScanPushdown {
         &conditions(&plan.filter)[self.spec.conditions..]
     }
 
-    /// Decodes the rows that the replicas returned.
+    /// Decodes the replicas' output.
     pub(crate) fn rows(&self, output: &[u8]) -> Result<Vec<Row>, Error> {
         pushdown_plan::rows(output, self.width, &self.spec.projection, self.keyed)
     }
@@ -88,16 +87,17 @@ impl ScanPushdown {
 
 /// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered on the gateway: the leading parts
 /// of the filter that can be pushed down.
-pub(crate) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>) -> Option<Bytes> {
+pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_>) -> Option<Bytes> {
     let all = conditions(filter);
-    let (scope, replicas) = (run.scope(), run.context.grid_semantics());
-    let mut fixed = |expr: &Expr| expr.eval(&scope, &[]).ok();
-    let zone = &run.context.format.time_zone;
+    let (scope, semantics) = (frame.scope(), frame.context.grid_semantics());
+    let mut evaluate = |expr: &Expr| expr.eval(&scope, &[]).ok();
+    let zone = &frame.context.format.time_zone;
     let has_other_rules =
-        !replicas.includes(Correction::TimeZoneRules) && matches!(zone, TimeZone::Named(zone) if zone.has_changed());
-    let takes = if has_other_rules { SessionInputs::Nothing } else { SessionInputs::TimeZone };
-    let is_pushed =
-        |part: &&Expr| pushdown_expr::can_push_down(part, takes) && replicas_agree(part, access, replicas, &mut fixed);
+        !semantics.includes(Correction::TimeZoneRules) && matches!(zone, TimeZone::Named(zone) if zone.has_changed());
+    let session_inputs = if has_other_rules { SessionInputs::Nothing } else { SessionInputs::TimeZone };
+    let is_pushed = |part: &&Expr| {
+        pushdown_expr::can_push_down(part, session_inputs) && replicas_agree(part, access, semantics, &mut evaluate)
+    };
     let filter = &all[..all.iter().take_while(is_pushed).count()];
     if filter.is_empty() {
         return None;
@@ -111,10 +111,10 @@ pub(crate) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>)
         output,
         limit: None,
         time_zone,
-        ctype: run.context.ctype(),
-        stemmers: run.context.stemmers(),
+        ctype: frame.context.ctype(),
+        stemmers: frame.context.stemmers(),
     };
-    pushdown_plan::encode(&parts, &mut fixed)
+    pushdown_plan::encode(&parts, &mut evaluate)
 }
 
 /// Whether the replicas must return each row's key, so that the rows can be put in key order before they are decoded.
@@ -122,9 +122,9 @@ fn is_keyed(access: &Access) -> bool {
     access.ordered || access.reverse
 }
 
-fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, run: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
+fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, frame: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
     let all = conditions(&plan.filter);
-    let scope = run.scope();
+    let scope = frame.scope();
     // Under LIMIT NULL, `limit` is only an estimate.
     let has_limit = || plan.limit.as_ref().is_some_and(|it| it.eval(&scope, &[]).is_ok_and(|rows| !rows.is_null()));
     let output = match (&plan.grouping, limit) {
@@ -146,8 +146,8 @@ fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, run: &Frame<'_>, 
         output,
         limit,
         time_zone: None,
-        ctype: run.context.ctype(),
-        stemmers: run.context.stemmers(),
+        ctype: frame.context.ctype(),
+        stemmers: frame.context.stemmers(),
     };
     pushdown_plan::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
 }

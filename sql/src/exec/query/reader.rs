@@ -1,4 +1,4 @@
-//! Storage as a query reads it: the transaction itself, or a batcher in front of it.
+//! Sends a query's reads to its transaction, directly or through a batcher.
 //!
 //! A correlated plan runs once per outer row. The runs for a batch of outer rows are polled together, each with a
 //! [`Reader::Batched`]. When all of them wait, their reads go to storage as one `get` and one `scan_ranges`, so a join
@@ -59,13 +59,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The reader for a table: the `past` transaction if the table is read AS OF SYSTEM TIME, and otherwise this one.
-    pub(super) fn or_historical<'s>(&'s mut self, past: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
-        match (past, self) {
-            (past, Reader::Metered(inner, meter)) => {
-                Reader::Metered(Box::new(inner.or_historical(past)), meter.clone())
+    /// The reader for a table: `historical` if the table is read AS OF SYSTEM TIME, and otherwise this one.
+    pub(super) fn or_historical<'s>(&'s mut self, historical: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
+        match (historical, self) {
+            (historical, Reader::Metered(inner, meter)) => {
+                Reader::Metered(Box::new(inner.or_historical(historical)), meter.clone())
             }
-            (Some(past), _) => Reader::Direct(&mut **past),
+            (Some(historical), _) => Reader::Direct(&mut **historical),
             (None, own) => own.metered(None),
         }
     }
@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The reads that wait to be sent.
+/// The requests that wait to be sent.
 #[derive(Default)]
 struct Queue {
     gets: Vec<(Keys, ReadMode, Reply<Values>)>,
@@ -219,13 +219,13 @@ struct Queue {
 #[derive(Default)]
 pub struct Batcher(Mutex<Queue>);
 
-/// Notes whether the runs asked to be polled again while they were being polled.
-struct Signal {
+/// A waker that records whether the runs were woken while they were being polled.
+struct WakeFlag {
     woken: AtomicBool,
     task: Waker,
 }
 
-impl Wake for Signal {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.woken.store(true, Ordering::Relaxed);
         self.task.wake_by_ref();
@@ -253,13 +253,13 @@ impl Batcher {
         let mut runs = pin!(runs);
         loop {
             let finished = poll_fn(|context| {
-                let signal = Arc::new(Signal { woken: AtomicBool::new(false), task: context.waker().clone() });
-                let waker = Waker::from(signal.clone());
+                let flag = Arc::new(WakeFlag { woken: AtomicBool::new(false), task: context.waker().clone() });
+                let waker = Waker::from(flag.clone());
                 for _ in 0..POLLS_MAX {
                     if let Poll::Ready(result) = runs.as_mut().poll(&mut Context::from_waker(&waker)) {
                         return Poll::Ready(Some(result));
                     }
-                    if !signal.woken.swap(false, Ordering::Relaxed) {
+                    if !flag.woken.swap(false, Ordering::Relaxed) {
                         let queue = self.queue();
                         let is_idle = queue.gets.is_empty()
                             && queue.ranges.is_empty()
@@ -308,13 +308,13 @@ impl Batcher {
             drop(reply.send(reader.scan(&scan, from, meter).await?));
         }
         while let Some((first, _)) = ranges.first() {
-            let model = RangeScan { ranges: Vec::new(), ..*first };
+            let template = RangeScan { ranges: Vec::new(), ..*first };
             let shape = |scan: &RangeScan| (scan.reverse, scan.rows_max, scan.short);
-            let alike: Vec<_> = ranges.extract_if(.., |(scan, _)| shape(scan) == shape(&model)).collect();
+            let alike: Vec<_> = ranges.extract_if(.., |(scan, _)| shape(scan) == shape(&template)).collect();
             let all: Vec<_> = alike.iter().flat_map(|(scan, _)| scan.ranges.iter().cloned()).collect();
             let mut results = Vec::with_capacity(all.len());
             for chunk in all.chunks(KEYS_AT_ONCE) {
-                results.extend(reader.scan_ranges(RangeScan { ranges: chunk.to_vec(), ..model }).await?);
+                results.extend(reader.scan_ranges(RangeScan { ranges: chunk.to_vec(), ..template }).await?);
             }
             let mut results = results.into_iter();
             for (scan, reply) in alike {
@@ -363,7 +363,7 @@ impl RangeReader {
         self.done
     }
 
-    /// Whether its next page is read together with those of other ranges.
+    /// Whether the next page is read together with those of other ranges.
     pub(super) fn is_batched(&self, reader: &Reader<'_>) -> bool {
         self.may_batch && reader.is_batched()
     }
@@ -377,7 +377,7 @@ impl RangeReader {
     /// Advances past rows that were read from the beginning of the range.
     pub(crate) fn skip(&mut self, first: &RangeRows) {
         (self.may_batch, self.done) = (false, first.complete);
-        self.widen();
+        self.grow_page_size();
         match first.rows.last().filter(|_| !first.complete) {
             Some(last) if self.scan.reverse => self.scan.range.end = last.key.clone(),
             Some(last) => self.scan.range.start = [&last.key[..], &[0]].concat().into(),
@@ -386,8 +386,8 @@ impl RangeReader {
         self.done |= self.scan.range.is_empty();
     }
 
-    /// Raises the page size: a further page is requested only if the last one was not enough.
-    fn widen(&mut self) {
+    /// A further page is requested only if the last one was too small, so pages grow.
+    fn grow_page_size(&mut self) {
         self.scan.limit = self.scan.limit.map(|limit| limit.saturating_mul(4));
     }
 
@@ -411,7 +411,7 @@ impl RangeReader {
         }
         let mut page = reader.scan(&self.scan, self.from.take(), None).await?;
         (self.may_batch, self.done, self.from) = (false, page.next.is_none(), page.next.take());
-        self.widen();
+        self.grow_page_size();
         Ok(Some(page))
     }
 }

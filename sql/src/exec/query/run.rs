@@ -23,7 +23,7 @@ pub struct Run {
     pub parameters: Vec<Value>,
     /// The results of the plan's init plans, in order.
     pub init_plan_results: Vec<ExecParam>,
-    /// Bytes that each stage may hold.
+    /// The memory limit of each stage, in bytes.
     pub work_memory: usize,
     /// Whether the statement includes its commit, and is retried if that fails. Duplicate keys can then be left for the
     /// commit to find.
@@ -35,7 +35,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// An execution inside another statement, whose context it continues.
+    /// Creates an execution that is nested in another statement and uses its `context`.
     pub(crate) fn within(plan: Arc<Plan>, context: StatementContext, parameters: Vec<Value>) -> Run {
         Run {
             plan,

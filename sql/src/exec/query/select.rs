@@ -35,11 +35,10 @@ const TOP_ROWS_MIN: usize = 4096;
 const SPARE_ROWS_MIN: usize = 8;
 
 /// Whether the rows buffered for a sort should be cut to the first `wanted` now.
-fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Frame<'_>) -> bool {
-    rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_ROWS_MIN || held > run.work_memory)
+fn should_drop_surplus(rows: usize, wanted: usize, held: usize, frame: &Frame<'_>) -> bool {
+    rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_ROWS_MIN || held > frame.work_memory)
 }
 
-/// A batch from the source of a query.
 enum Batch {
     /// Rows for which WHERE holds.
     Rows(Vec<Row>),
@@ -50,7 +49,6 @@ enum Batch {
 /// A query in progress.
 pub struct SelectStream {
     source: SourceState,
-    /// The work that is pushed down to the replicas.
     pushdown: Option<ScanPushdown>,
     /// Whether building the pushdown plan is postponed. Most correlated lookups finish with their first, batched read,
     /// so the plan is built only if a second read is needed.
@@ -65,11 +63,11 @@ pub struct SelectStream {
     /// Rows that have passed WHERE and are to be locked, but were not needed yet.
     unlocked: std::vec::IntoIter<FoundRow>,
     skip: u64,
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// The number of rows that the consumer expects to need. Set only if the query has no LIMIT of its own.
     hint: Option<u64>,
     done: bool,
-    /// For EXPLAIN ANALYZE.
+    /// Set by EXPLAIN ANALYZE.
     meter: Option<Meter>,
 }
 
@@ -87,21 +85,22 @@ impl SelectStream {
     ///
     /// # Errors
     /// As [`SelectStream::new`].
-    pub fn start(plan: &SelectPlan, run: &Frame<'_>, hint: Option<u64>) -> Result<SelectStream, Error> {
-        let meter = run.profile.as_ref().map(|profile| profile.start(plan.estimates.id));
+    pub fn start(plan: &SelectPlan, frame: &Frame<'_>, hint: Option<u64>) -> Result<SelectStream, Error> {
+        let meter = frame.profile.as_ref().map(|profile| profile.start(plan.estimates.id));
         let _stopwatches = meter.as_ref().map(|meter| [Part::Source, Part::Whole].map(|part| meter.time(part)));
-        let left = row_count(plan.limit.as_ref(), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", run)?;
-        let skip = row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", run)?.unwrap_or(0);
-        let hint = hint.filter(|_| left.is_none());
-        let limit = left.or(hint).map(|rows| rows.saturating_add(skip));
-        let is_pushdown_deferred = !run.arguments.is_empty()
+        let remaining = row_count(plan.limit.as_ref(), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", frame)?;
+        let skip =
+            row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", frame)?.unwrap_or(0);
+        let hint = hint.filter(|_| remaining.is_none());
+        let limit = remaining.or(hint).map(|rows| rows.saturating_add(skip));
+        let is_pushdown_deferred = !frame.arguments.is_empty()
             && matches!(&plan.source, Source::Table(access)
                 if matches!(access.path, Path::Range(_)) && access.as_of.is_none());
-        let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, run, limit) };
+        let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, frame, limit) };
         // A table source gets the limit even if the plan does not stream, to decide when to lock its rows.
         let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
-            source: SourceState::new(plan, run, limit, pushdown.as_ref())?,
+            source: SourceState::new(plan, frame, limit, pushdown.as_ref())?,
             pushdown,
             is_pushdown_deferred,
             buffered: None,
@@ -109,9 +108,9 @@ impl SelectStream {
             unfiltered: (Vec::new(), 0),
             unlocked: Vec::new().into_iter(),
             skip,
-            left,
+            remaining,
             hint,
-            done: left == Some(0),
+            done: remaining == Some(0),
             meter,
         })
     }
@@ -129,14 +128,14 @@ impl SelectStream {
         self.pull(plan, &Frame::new(run), &mut Reader::Direct(transaction), usize::MAX).await
     }
 
-    /// As [`SelectStream::next`]. It locks rows and evaluates its output for no more than `demand` rows at a time.
+    /// As [`SelectStream::next`], but locks rows and evaluates the output for no more than `demand` rows at a time.
     ///
     /// # Errors
     /// As [`SelectStream::next`].
     pub async fn pull(
         &mut self,
         plan: &SelectPlan,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
@@ -146,16 +145,16 @@ impl SelectStream {
             let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
             let mut batch = if plan.is_streaming() || self.sorts_before_locking(plan) {
                 if self.unprojected.len() == 0 {
-                    let Some(mut rows) = self.filtered(plan, run, storage, demand).await? else { break };
+                    let Some(mut rows) = self.next_filtered(plan, frame, storage, demand).await? else { break };
                     // Functions may lock or notify: none is called for a row that LIMIT leaves out.
                     rows.truncate(self.wanted());
                     self.unprojected = rows.into_iter();
                 } else if demand == usize::MAX {
                     crate::cancel::yield_now().await;
                 }
-                project_some(plan, run, &mut self.unprojected, demand)?
+                project_batch(plan, frame, &mut self.unprojected, demand)?
             } else {
-                let Some(rows) = Box::pin(self.next_buffered(plan, run, storage, demand)).await? else { break };
+                let Some(rows) = Box::pin(self.next_buffered(plan, frame, storage, demand)).await? else { break };
                 rows
             };
             if plan.output.len() > plan.columns.len() {
@@ -172,24 +171,24 @@ impl SelectStream {
         Ok(None)
     }
 
-    /// Lets the stream leave out rows whose column at `place` is not in `filter`. It must not have been pulled yet.
+    /// Lets the stream leave out rows whose column at `ordinal` is not in `filter`. Call it before the first pull.
     pub(super) fn add_key_filter(
         &mut self,
         plan: &SelectPlan,
-        run: &Frame<'_>,
-        place: usize,
+        frame: &Frame<'_>,
+        ordinal: usize,
         filter: &KeyFilter,
     ) -> Result<(), Error> {
-        match (origin(plan, place), &mut self.source) {
-            (Some(Origin::Input(input, place)), source) => source
+        match (origin(plan, ordinal), &mut self.source) {
+            (Some(Origin::Input(input, ordinal)), source) => source
                 .first_input()
-                .map_or(Ok(()), |stream| with_stack(|| stream.add_key_filter(input, run, place, filter))),
-            (Some(Origin::Scan(place)), SourceState::Table(reader)) => {
-                let known = self.pushdown.take_if(|pushdown| pushdown.has_key_filter());
-                let Some(mut pushdown) = known.or_else(|| ScanPushdown::for_key_filters(plan, run)) else {
+                .map_or(Ok(()), |stream| with_stack(|| stream.add_key_filter(input, frame, ordinal, filter))),
+            (Some(Origin::Scan(ordinal)), SourceState::Table(reader)) => {
+                let existing = self.pushdown.take_if(|pushdown| pushdown.has_key_filter());
+                let Some(mut pushdown) = existing.or_else(|| ScanPushdown::for_key_filters(plan, frame)) else {
                     return Ok(());
                 };
-                pushdown.add_key_filter(place, filter)?;
+                pushdown.add_key_filter(ordinal, filter)?;
                 reader.push_down(&pushdown);
                 (self.pushdown, self.is_pushdown_deferred, self.hint) = (Some(pushdown), false, None);
                 Ok(())
@@ -208,7 +207,7 @@ impl SelectStream {
         }
     }
 
-    /// Whether it is certain that no more rows come.
+    /// True only if the stream has no more rows. False does not promise another row.
     pub fn is_done(&self) -> bool {
         let is_read = || match &self.buffered {
             Some(buffered) => buffered.is_done(),
@@ -225,28 +224,27 @@ impl SelectStream {
 
     /// The number of rows that LIMIT still allows, plus those that OFFSET will skip.
     fn wanted(&self) -> usize {
-        self.left.map_or(usize::MAX, |left| usize::try_from(left.saturating_add(self.skip)).unwrap_or(usize::MAX))
+        self.remaining.map_or(usize::MAX, |rows| usize::try_from(rows.saturating_add(self.skip)).unwrap_or(usize::MAX))
     }
 
-    /// Applies OFFSET and LIMIT to `batch`.
     fn limit(&mut self, batch: &mut Vec<Row>) {
         if self.skip > 0 {
             let skipped = usize::try_from(self.skip).unwrap_or(usize::MAX).min(batch.len());
             batch.drain(..skipped);
             self.skip -= skipped as u64;
         }
-        if let Some(left) = &mut self.left {
-            batch.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
-            *left -= batch.len() as u64;
-            self.done = *left == 0;
+        if let Some(remaining) = &mut self.remaining {
+            batch.truncate(usize::try_from(*remaining).unwrap_or(usize::MAX));
+            *remaining -= batch.len() as u64;
+            self.done = *remaining == 0;
         }
     }
 
     /// The next rows of the source for which WHERE holds. If the plan locks them, WHERE is checked again afterwards.
-    async fn filtered(
+    async fn next_filtered(
         &mut self,
         plan: &SelectPlan,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
@@ -257,21 +255,28 @@ impl SelectStream {
             if self.unlocked.len() == 0 {
                 let found = match self.hint {
                     Some(_) if !plan.order_by.is_empty() => {
-                        let all =
-                            Box::pin(first_sorted(reader, usize::MAX, &HashSet::new(), plan, access, run, storage))
-                                .await?;
+                        let all = Box::pin(top_unlocked_rows(
+                            reader,
+                            usize::MAX,
+                            &HashSet::new(),
+                            plan,
+                            access,
+                            frame,
+                            storage,
+                        ))
+                        .await?;
                         (!all.is_empty()).then_some(all)
                     }
-                    _ => Box::pin(next_unlocked(reader, plan, access, run, storage)).await?,
+                    _ => Box::pin(next_unlocked(reader, plan, access, frame, storage)).await?,
                 };
                 let Some(found) = found else { return Ok(None) };
                 self.unlocked = found.into_iter();
             }
-            let rows = Box::pin(first_locked(&mut self.unlocked, demand, plan, access, run, storage)).await?;
+            let rows = Box::pin(lock_first_rows(&mut self.unlocked, demand, plan, access, frame, storage)).await?;
             self.count(Stage::Source, rows.len());
             return Ok(Some(rows));
         }
-        match self.next_source_batch(plan, run, storage, demand).await? {
+        match self.next_source_batch(plan, frame, storage, demand).await? {
             None => Ok(None),
             Some(Batch::Rows(rows)) => Ok(Some(rows)),
             Some(Batch::Groups(_)) => Err(Error::internal("groups came where rows were wanted")),
@@ -282,7 +287,7 @@ impl SelectStream {
     async fn next_source_batch(
         &mut self,
         plan: &SelectPlan,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Batch>, Error> {
@@ -291,21 +296,21 @@ impl SelectStream {
             && !reader.is_done()
             && !reader.is_batched(storage)
         {
-            let limit = self.left.or(self.hint).map(|rows| rows.saturating_add(self.skip));
-            (self.pushdown, self.is_pushdown_deferred) = (ScanPushdown::new(plan, run, limit), false);
+            let limit = self.remaining.or(self.hint).map(|rows| rows.saturating_add(self.skip));
+            (self.pushdown, self.is_pushdown_deferred) = (ScanPushdown::new(plan, frame, limit), false);
             self.pushdown.iter().for_each(|pushdown| reader.push_down(pushdown));
         }
-        let whole = conditions(&plan.filter);
-        let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushdown) {
+        let all_conditions = conditions(&plan.filter);
+        let (mut rows, remaining) = match (&mut self.source, &plan.source, &self.pushdown) {
             _ if !self.unfiltered.0.is_empty() => {
-                (std::mem::take(&mut self.unfiltered.0), &whole[whole.len() - self.unfiltered.1..])
+                (std::mem::take(&mut self.unfiltered.0), &all_conditions[all_conditions.len() - self.unfiltered.1..])
             }
             (SourceState::Table(reader), Source::Table(access), Some(pushdown)) => {
-                let page = Box::pin(reader.next_page(access, run, storage)).await?;
+                let page = Box::pin(reader.next_page(access, frame, storage)).await?;
                 if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
                     // The hint was too low, and the replicas must not stop at it again.
                     *hint = hint.saturating_mul(4);
-                    reader.set_pushdown(ScanPushdown::new(plan, run, Some(*hint)).map(|pushdown| pushdown.encoded));
+                    reader.set_pushdown(ScanPushdown::new(plan, frame, Some(*hint)).map(|pushdown| pushdown.encoded));
                 }
                 match page {
                     None => return Ok(None),
@@ -315,29 +320,29 @@ impl SelectStream {
                     Some(PushdownPage::Output(output)) => {
                         (pushdown.rows(&output)?, pushdown.remaining_conditions(plan))
                     }
-                    Some(PushdownPage::Stored(rows)) => (rows, whole),
+                    Some(PushdownPage::Stored(rows)) => (rows, all_conditions),
                 }
             }
-            (source, plan, _) => match source.next(plan, run, storage, demand).await? {
-                Some(rows) => (rows, whole),
+            (source, plan, _) => match source.next(plan, frame, storage, demand).await? {
+                Some(rows) => (rows, all_conditions),
                 None => return Ok(None),
             },
         };
-        let filter = match (&plan.filter, left.len()) {
+        let filter = match (&plan.filter, remaining.len()) {
             (_, 0) | (None, _) => {
                 self.count(Stage::Source, rows.len());
                 return Ok(Some(Batch::Rows(rows)));
             }
-            (Some(filter), all) if all == whole.len() => Cow::Borrowed(filter),
-            _ => Cow::Owned(Expr::And(left.to_vec())),
+            (Some(filter), all) if all == all_conditions.len() => Cow::Borrowed(filter),
+            _ => Cow::Owned(Expr::And(remaining.to_vec())),
         };
-        let scope = run.scope();
+        let scope = frame.scope();
         if demand < self.wanted() && filter.is_volatile() {
             let (mut rest, mut passed) = (rows.into_iter(), Vec::new());
             while let Some(row) = (passed.len() < demand).then(|| rest.next()).flatten() {
                 passed.extend(filter.holds(&scope, &row)?.then_some(row));
             }
-            self.unfiltered = (rest.collect(), left.len());
+            self.unfiltered = (rest.collect(), remaining.len());
             self.count(Stage::Source, passed.len());
             return Ok(Some(Batch::Rows(passed)));
         }
@@ -359,7 +364,7 @@ impl SelectStream {
     async fn next_buffered(
         &mut self,
         plan: &SelectPlan,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
@@ -369,20 +374,20 @@ impl SelectStream {
                 crate::cancel::yield_now().await;
                 buffered
             }
-            None => Box::new(self.collect(plan, run, storage).await?),
+            None => Box::new(self.collect(plan, frame, storage).await?),
         };
         let rows = match (&mut *buffered, &plan.grouping) {
             (BlockingStage::Sorted(sorted), _) => sorted.next_batch()?,
             (BlockingStage::Distinct(distinct), _) => {
-                distinct.next_batch(&[], run)?.inspect(|rows| self.count(Stage::Distinct, rows.len()))
+                distinct.next_batch(&[], frame)?.inspect(|rows| self.count(Stage::Distinct, rows.len()))
             }
             (BlockingStage::Groups(groups), Some(grouping)) => {
                 if self.unprojected.len() == 0 {
-                    let mut rows = self.next_groups(groups, grouping, run)?.unwrap_or_default();
+                    let mut rows = self.next_groups(groups, grouping, frame)?.unwrap_or_default();
                     rows.truncate(self.wanted());
                     self.unprojected = rows.into_iter();
                 }
-                Some(project_some(plan, run, &mut self.unprojected, demand)?)
+                Some(project_batch(plan, frame, &mut self.unprojected, demand)?)
             }
             (BlockingStage::Groups(_), None) => return Err(Error::internal("a query without grouping has groups")),
         };
@@ -394,9 +399,9 @@ impl SelectStream {
         &self,
         groups: &mut Groups,
         grouping: &Grouping,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
-        let Some(rows) = groups.next_batch(grouping, run)? else { return Ok(None) };
+        let Some(rows) = groups.next_batch(grouping, frame)? else { return Ok(None) };
         if groups.is_merged {
             // The scan has returned groups instead of rows.
             self.count(Stage::Source, rows.len());
@@ -409,15 +414,16 @@ impl SelectStream {
     async fn collect(
         &mut self,
         plan: &SelectPlan,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<BlockingStage, Error> {
         let wanted = self.wanted();
-        if let (Some(_), SourceState::Table(reader), Source::Table(access)) = (self.left, &self.source, &plan.source)
+        if let (Some(_), SourceState::Table(reader), Source::Table(access)) =
+            (self.remaining, &self.source, &plan.source)
             && reader.needs_locking(access)
         {
             let _stopwatch = self.time(Part::Source);
-            let rows = Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await?;
+            let rows = Box::pin(sort_and_lock(wanted, plan, access, frame, storage)).await?;
             self.count(Stage::Source, rows.len());
             return Ok(BlockingStage::Sorted(SortedRows::of(rows)));
         }
@@ -425,12 +431,12 @@ impl SelectStream {
         let mut project = |rows: Vec<Row>| {
             let mut rows = rows.into_iter();
             while rows.len() > 0 {
-                sink.add(project_some(plan, run, &mut rows, usize::MAX)?, run)?;
+                sink.add(project_batch(plan, frame, &mut rows, usize::MAX)?, frame)?;
             }
             Ok::<(), Error>(())
         };
         let Some(grouping) = &plan.grouping else {
-            while let Some(rows) = self.filtered(plan, run, storage, usize::MAX).await? {
+            while let Some(rows) = self.next_filtered(plan, frame, storage, usize::MAX).await? {
                 project(rows)?;
                 if self.source.is_done() && self.unlocked.len() == 0 {
                     break;
@@ -438,13 +444,13 @@ impl SelectStream {
                 crate::cancel::yield_now().await;
             }
             self.source.release();
-            return sink.finish(plan, wanted, self.meter.as_ref(), run).await;
+            return sink.finish(plan, wanted, self.meter.as_ref(), frame).await;
         };
         let mut groups = Groups::new(grouping);
-        while let Some(batch) = self.next_source_batch(plan, run, storage, usize::MAX).await? {
+        while let Some(batch) = self.next_source_batch(plan, frame, storage, usize::MAX).await? {
             match batch {
-                Batch::Rows(rows) => groups.add_rows(&rows, grouping, run)?,
-                Batch::Groups(output) => groups.merge(&output, grouping, run)?,
+                Batch::Rows(rows) => groups.add_rows(&rows, grouping, frame)?,
+                Batch::Groups(output) => groups.merge(&output, grouping, frame)?,
             }
             if self.source.is_done() {
                 break;
@@ -455,14 +461,14 @@ impl SelectStream {
         if !plan.distinct && plan.order_by.is_empty() {
             return Ok(BlockingStage::Groups(groups));
         }
-        while let Some(rows) = self.next_groups(&mut groups, grouping, run)? {
+        while let Some(rows) = self.next_groups(&mut groups, grouping, frame)? {
             project(rows)?;
             if !groups.is_done() {
                 crate::cancel::yield_now().await;
             }
         }
         drop(groups);
-        sink.finish(plan, wanted, self.meter.as_ref(), run).await
+        sink.finish(plan, wanted, self.meter.as_ref(), frame).await
     }
 }
 
@@ -471,10 +477,10 @@ pub(crate) fn row_count(
     expr: Option<&Expr>,
     code: SqlState,
     clause: &str,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
 ) -> Result<Option<u64>, Error> {
     let Some(expr) = expr else { return Ok(None) };
-    let count = expr.eval(&run.scope(), &[])?.as_i64().map(u64::try_from).transpose();
+    let count = expr.eval(&frame.scope(), &[])?.as_i64().map(u64::try_from).transpose();
     count.map_err(|_| Error::new(code, format!("{clause} must not be negative")))
 }
 
@@ -483,31 +489,31 @@ async fn next_unlocked(
     reader: &mut TableReader,
     plan: &SelectPlan,
     access: &Access,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
     storage: &mut Reader<'_>,
 ) -> Result<Option<Vec<FoundRow>>, Error> {
-    let Some(found) = reader.next(access, run, storage).await? else { return Ok(None) };
+    let Some(found) = reader.next(access, frame, storage).await? else { return Ok(None) };
     match &plan.filter {
-        Some(filter) => filter_rows(found, filter, run).map(Some),
+        Some(filter) => filter_rows(found, filter, frame).map(Some),
         None => Ok(Some(found)),
     }
 }
 
 /// Locks rows in their order until `wanted` of them still satisfy WHERE. The rest stay unlocked for other transactions.
-async fn first_locked(
-    left: &mut std::vec::IntoIter<FoundRow>,
+async fn lock_first_rows(
+    remaining: &mut std::vec::IntoIter<FoundRow>,
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
     storage: &mut Reader<'_>,
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::new();
-    while rows.len() < wanted && left.len() > 0 {
-        let next = left.by_ref().take(wanted - rows.len()).collect();
+    while rows.len() < wanted && remaining.len() > 0 {
+        let next = remaining.by_ref().take(wanted - rows.len()).collect();
         let mut locked = lock(access, next, storage).await?;
         if let Some(filter) = &plan.filter {
-            locked = filter_rows(locked, filter, run)?;
+            locked = filter_rows(locked, filter, frame)?;
         }
         rows.extend(locked.into_iter().map(|found| found.into_row(access)));
     }
@@ -516,37 +522,37 @@ async fn first_locked(
 
 /// ORDER BY and LIMIT with locks. Rows are sorted unlocked, and only the first ones are then locked. If too many of
 /// those are skipped, the table is scanned again for more.
-async fn sorted_and_locked(
+async fn sort_and_lock(
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
     storage: &mut Reader<'_>,
 ) -> Result<Vec<Row>, Error> {
     let (mut locked, mut tried) = (Vec::new(), HashSet::new());
     while locked.len() < wanted {
         let missing = wanted - locked.len();
-        let most = missing.saturating_add(SPARE_ROWS_MIN.max(4 * tried.len()));
-        let mut reader = TableReader::new(access, run, Some(most as u64), None)?;
-        let first = first_sorted(&mut reader, most, &tried, plan, access, run, storage).await?;
-        let is_last = first.len() < most;
+        let max_rows = missing.saturating_add(SPARE_ROWS_MIN.max(4 * tried.len()));
+        let mut reader = TableReader::new(access, frame, Some(max_rows as u64), None)?;
+        let first = top_unlocked_rows(&mut reader, max_rows, &tried, plan, access, frame, storage).await?;
+        let is_last = first.len() < max_rows;
         tried.extend(first.iter().map(|found| Bytes::copy_from_slice(&found.key)));
-        locked.extend(first_locked(&mut first.into_iter(), missing, plan, access, run, storage).await?);
+        locked.extend(lock_first_rows(&mut first.into_iter(), missing, plan, access, frame, storage).await?);
         if is_last {
             break;
         }
     }
-    project(plan, run, locked)
+    project(plan, frame, locked)
 }
 
 /// The first `wanted` rows in ORDER BY order, leaving out those whose keys are in `tried`.
-async fn first_sorted(
+async fn top_unlocked_rows(
     reader: &mut TableReader,
     wanted: usize,
     tried: &HashSet<Bytes>,
     plan: &SelectPlan,
     access: &Access,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
     storage: &mut Reader<'_>,
 ) -> Result<Vec<FoundRow>, Error> {
     // Each row with its projection, which has its sort keys.
@@ -559,13 +565,13 @@ async fn first_sorted(
         first.sort_by(|(a, _), (b, _)| compare_rows(a, b, &plan.order_by));
         first.truncate(wanted);
     };
-    while let Some(mut found) = next_unlocked(reader, plan, access, run, storage).await? {
+    while let Some(mut found) = next_unlocked(reader, plan, access, frame, storage).await? {
         found.retain(|found| !tried.contains(&found.key));
-        let keys = project(plan, run, found.iter().map(|found| found.clone().into_row(access)).collect())?;
-        let known = first.len();
+        let keys = project(plan, frame, found.iter().map(|found| found.clone().into_row(access)).collect())?;
+        let old_len = first.len();
         first.extend(keys.into_iter().zip(found));
-        held += memory(&first[known..]);
-        if is_surplus(first.len(), wanted, held, run) {
+        held += memory(&first[old_len..]);
+        if should_drop_surplus(first.len(), wanted, held, frame) {
             sort(&mut first);
             held = memory(&first);
         }
@@ -576,9 +582,8 @@ async fn first_sorted(
     Ok(first.into_iter().map(|(_, found)| found).collect())
 }
 
-/// The rows for which `filter` holds.
-pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, run: &Frame<'_>) -> Result<Vec<FoundRow>, Error> {
-    let scope = run.scope();
+pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, frame: &Frame<'_>) -> Result<Vec<FoundRow>, Error> {
+    let scope = frame.scope();
     let mut kept = Vec::with_capacity(found.len());
     for found in found {
         if filter.holds(&scope, &found.row)? {
@@ -589,30 +594,30 @@ pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, run: &Frame<'_>) 
 }
 
 /// Evaluates the output columns of each row: the visible columns, then the hidden sort keys.
-fn project(plan: &SelectPlan, run: &Frame<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+fn project(plan: &SelectPlan, frame: &Frame<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     let (mut rows, mut output) = (rows.into_iter(), Vec::new());
     while rows.len() > 0 {
-        output.extend(project_some(plan, run, &mut rows, usize::MAX)?);
+        output.extend(project_batch(plan, frame, &mut rows, usize::MAX)?);
     }
     Ok(output)
 }
 
 /// As [`project`], for one batch of the rows. Volatile expressions are evaluated for no more than `demand` rows.
-fn project_some(
+fn project_batch(
     plan: &SelectPlan,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
     rows: &mut std::vec::IntoIter<Row>,
     demand: usize,
 ) -> Result<Vec<Row>, Error> {
-    let as_they_are =
-        plan.output.iter().enumerate().all(|(n, expr)| matches!(expr, Expr::Column(place) if *place == n));
-    if as_they_are && rows.as_slice().first().is_none_or(|row| row.len() == plan.output.len()) {
+    let is_identity =
+        plan.output.iter().enumerate().all(|(n, expr)| matches!(expr, Expr::Column(ordinal) if *ordinal == n));
+    if is_identity && rows.as_slice().first().is_none_or(|row| row.len() == plan.output.len()) {
         return Ok(std::mem::take(rows).collect());
     }
-    let most = if demand < rows.len() && plan.output.iter().any(Expr::is_volatile) { demand } else { rows.len() };
-    let (scope, mut output, mut bytes) = (run.scope(), Vec::with_capacity(most), 0);
+    let max_rows = if demand < rows.len() && plan.output.iter().any(Expr::is_volatile) { demand } else { rows.len() };
+    let (scope, mut output, mut bytes) = (frame.scope(), Vec::with_capacity(max_rows), 0);
     while bytes < BATCH_BYTES
-        && output.len() < most
+        && output.len() < max_rows
         && let Some(row) = rows.next()
     {
         let projected: Row = plan.output.iter().map(|expr| expr.eval(&scope, &row)).collect::<Result<_, _>>()?;

@@ -63,7 +63,7 @@ impl FoundRow {
         FoundRow::of_stored(access, Placement::of_key(&access.table, &stored.key)?, stored.key, &stored.value)
     }
 
-    /// The row as a query sees it.
+    /// The row's columns, followed by its key or row address if the access requests it.
     pub(super) fn into_row(mut self, access: &Access) -> Row {
         if access.with_key {
             self.row.push(if access.with_xmin {
@@ -113,35 +113,35 @@ pub(crate) enum SourceState {
 impl SourceState {
     pub(crate) fn new(
         plan: &SelectPlan,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         limit: Option<u64>,
         pushdown: Option<&ScanPushdown>,
     ) -> Result<SourceState, Error> {
         Ok(match &plan.source {
             Source::OneRow => SourceState::OneRow(true),
             Source::Values(_) => SourceState::Values(0),
-            Source::Series(plan) => SourceState::Series(plan.start(&run.scope(), &[])?),
+            Source::Series(plan) => SourceState::Series(plan.start(&frame.scope(), &[])?),
             Source::Unnest(array, _) => {
-                let rows = match array.eval(&run.scope(), &[])? {
+                let rows = match array.eval(&frame.scope(), &[])? {
                     Value::Array(array) => array.values().iter().map(|value| vec![value.clone()]).collect(),
                     _ => Vec::new(),
                 };
                 SourceState::Rows(rows.into_iter())
             }
-            Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, pushdown)?),
+            Source::Table(access) => SourceState::Table(TableReader::new(access, frame, limit, pushdown)?),
             Source::Virtual(table, wanted) => {
                 let lookup = plan.filter.as_ref().and_then(|filter| SystemLookup::of(*table, wanted, filter));
-                let selection = lookup.and_then(|lookup| lookup.select(&run.context.catalog, &run.scope()));
+                let selection = lookup.and_then(|lookup| lookup.select(&frame.context.catalog, &frame.scope()));
                 SourceState::Virtual(selection.map(Box::new))
             }
-            Source::InitPlanRows(slot) => SourceState::Materialized(run.init_plan_results[*slot].rows()?, 0),
+            Source::InitPlanRows(index) => SourceState::Materialized(frame.init_plan_results[*index].rows()?, 0),
             Source::Cte(_) => SourceState::Cte(CteReader::new(limit)),
             Source::Subquery(plan, _) => {
-                SourceState::Subquery(Box::new(with_stack(|| SelectStream::start(plan, run, limit))?))
+                SourceState::Subquery(Box::new(with_stack(|| SelectStream::start(plan, frame, limit))?))
             }
-            Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run, limit)?)),
+            Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, frame, limit)?)),
             Source::Operator(operator) => {
-                SourceState::Operator(Box::new(with_stack(|| OperatorState::new(operator, run, limit))?))
+                SourceState::Operator(Box::new(with_stack(|| OperatorState::new(operator, frame, limit))?))
             }
         })
     }
@@ -162,16 +162,16 @@ impl SourceState {
         }
     }
 
-    /// Whether it is certain that nothing is left.
+    /// True only if the source has no more rows. False does not promise another row.
     pub(crate) fn is_done(&self) -> bool {
         match self {
-            SourceState::OneRow(left) => !left,
+            SourceState::OneRow(has_row) => !has_row,
             SourceState::Table(reader) => reader.is_done(),
             SourceState::Subquery(stream) => stream.is_done(),
             SourceState::Cte(reader) => reader.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
-            SourceState::Materialized(rows, given) => rows.len() == *given,
+            SourceState::Materialized(rows, returned) => rows.len() == *returned,
             SourceState::Values(_) | SourceState::Virtual(_) | SourceState::Operator(_) | SourceState::Locked(_) => {
                 false
             }
@@ -182,44 +182,44 @@ impl SourceState {
     pub(crate) async fn next(
         &mut self,
         source: &Source,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
         if let (SourceState::Virtual(selection), Source::Virtual(table, wanted)) = (&*self, source) {
             let rows = |context: &StatementContext| context.virtual_rows(table, wanted, selection.as_deref());
-            *self = SourceState::Rows(Box::pin(run.context.attempt(Some(storage), rows)).await?.into_iter());
+            *self = SourceState::Rows(Box::pin(frame.context.attempt(Some(storage), rows)).await?.into_iter());
         }
         match (self, source) {
-            (SourceState::OneRow(left), _) => Ok(std::mem::take(left).then(|| vec![Vec::new()])),
-            (SourceState::Values(place), Source::Values(rows)) => {
-                let scope = run.scope();
-                let mut end = (*place + BATCH_ROWS).min(rows.len());
-                if *place == end {
+            (SourceState::OneRow(has_row), _) => Ok(std::mem::take(has_row).then(|| vec![Vec::new()])),
+            (SourceState::Values(position), Source::Values(rows)) => {
+                let scope = frame.scope();
+                let mut end = (*position + BATCH_ROWS).min(rows.len());
+                if *position == end {
                     return Ok(None);
                 }
                 // A row whose function calls must be awaited is a batch of its own, and is evaluated only when it is
                 // needed.
-                match rows[*place..end].iter().position(|row| row.iter().any(Expr::must_await)) {
+                match rows[*position..end].iter().position(|row| row.iter().any(Expr::must_await)) {
                     Some(0) => {
-                        *place += 1;
-                        let row = Box::pin(super::evaluate::all(&rows[*place - 1], &[], run, storage)).await?;
+                        *position += 1;
+                        let row = Box::pin(super::evaluate::all(&rows[*position - 1], &[], frame, storage)).await?;
                         return Ok(Some(vec![row]));
                     }
-                    Some(plain) => end = *place + plain,
+                    Some(plain) => end = *position + plain,
                     None => {}
                 }
-                let batch = rows[*place..end]
+                let batch = rows[*position..end]
                     .iter()
                     .map(|row| row.iter().map(|value| value.eval(&scope, &[])).collect())
                     .collect::<Result<_, _>>()?;
-                *place = end;
+                *position = end;
                 Ok(Some(batch))
             }
             (SourceState::Series(series), Source::Series(plan)) => match series {
                 Some(running) => {
                     let mut values = Vec::with_capacity(BATCH_ROWS);
-                    if !running.take(plan, &run.context, BATCH_ROWS, &mut values)? {
+                    if !running.take(plan, &frame.context, BATCH_ROWS, &mut values)? {
                         *series = None;
                     }
                     if values.len() == BATCH_ROWS {
@@ -234,21 +234,21 @@ impl SourceState {
                 let batch: Vec<Row> = rows.take(BATCH_ROWS).collect();
                 Ok((!batch.is_empty()).then_some(batch))
             }
-            (SourceState::Materialized(rows, given), _) => {
-                let end = (*given + BATCH_ROWS).min(rows.len());
-                let batch = rows[*given..end].to_vec();
-                *given = end;
+            (SourceState::Materialized(rows, returned), _) => {
+                let end = (*returned + BATCH_ROWS).min(rows.len());
+                let batch = rows[*returned..end].to_vec();
+                *returned = end;
                 Ok((!batch.is_empty()).then_some(batch))
             }
             (SourceState::Cte(reader), Source::Cte(scan)) => {
-                poll_with_stack(reader.next(scan, run, storage, demand)).await
+                poll_with_stack(reader.next(scan, frame, storage, demand)).await
             }
             (SourceState::Table(reader), Source::Table(access)) => {
-                let found = reader.next(access, run, storage).await?;
+                let found = reader.next(access, frame, storage).await?;
                 Ok(found.map(|found| found.into_iter().map(|found| found.into_row(access)).collect()))
             }
             (SourceState::Subquery(stream), Source::Subquery(plan, wanted)) => {
-                let batch = poll_with_stack(Box::pin(stream.pull(plan, run, storage, demand))).await?;
+                let batch = poll_with_stack(Box::pin(stream.pull(plan, frame, storage, demand))).await?;
                 if wanted.iter().copied().eq(0..plan.columns.len()) {
                     return Ok(batch);
                 }
@@ -256,10 +256,10 @@ impl SourceState {
                 Ok(batch.map(|rows| rows.into_iter().map(pick).collect()))
             }
             (SourceState::Locked(locker), Source::Locked(plan)) => {
-                Box::pin(locker.next(demand, plan, run, storage)).await
+                Box::pin(locker.next(demand, plan, frame, storage)).await
             }
             (SourceState::Operator(state), Source::Operator(operator)) => {
-                poll_with_stack(state.next(operator, run, storage, demand)).await
+                poll_with_stack(state.next(operator, frame, storage, demand)).await
             }
             _ => Err(Error::internal("a source and its state differ")),
         }
@@ -270,7 +270,6 @@ impl SourceState {
 pub(crate) enum PushdownPage {
     /// Rows as they are stored: the pushdown plan was not run.
     Stored(Vec<Row>),
-    /// The output of the pushdown plan.
     Output(Bytes),
 }
 
@@ -284,7 +283,7 @@ pub(crate) enum TableReader {
 impl TableReader {
     pub(crate) fn new(
         access: &Access,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         limit: Option<u64>,
         pushdown: Option<&ScanPushdown>,
     ) -> Result<TableReader, Error> {
@@ -297,27 +296,28 @@ impl TableReader {
         if access.table.is_partitioned() {
             return Err(Error::internal("the partitions of a table were not planned"));
         }
-        let is_whole = access.path.is_full_scan();
-        let used = TableCounters { scans: is_whole.into(), lookups: (!is_whole).into(), ..TableCounters::default() };
-        run.context.count(&access.table, used);
-        super::tracing::trace_read(access, run);
+        let is_full_scan = access.path.is_full_scan();
+        let used =
+            TableCounters { scans: is_full_scan.into(), lookups: (!is_full_scan).into(), ..TableCounters::default() };
+        frame.context.count(&access.table, used);
+        super::tracing::trace_read(access, frame);
         // Reads by primary key are not counted per index. They are the table's lookups that no other index accounts
         // for.
         for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
-            run.context.count_index_scan(&access.table, path.bound.index.id);
+            frame.context.count_index_scan(&access.table, path.bound.index.id);
         }
-        let is_retryable = !matches!(run.plan.body, Body::CopyOut(..));
+        let is_retryable = !matches!(frame.plan.body, Body::CopyOut(..));
         match &access.path {
             Path::Index(_) | Path::Union(_) => {
-                Ok(TableReader::Index(Box::new(IndexReader::new(access, run, limit, is_retryable)?)))
+                Ok(TableReader::Index(Box::new(IndexReader::new(access, frame, limit, is_retryable)?)))
             }
             Path::Keys(values) => {
-                let keys = keys(access, values, run)?;
+                let keys = keys(access, values, frame)?;
                 // Under a LIMIT most of the rows may not be needed, so they are locked later.
                 let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
                 Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
             }
-            Path::Range(path) => Ok(match key_range(access, path, run)? {
+            Path::Range(path) => Ok(match key_range(access, path, frame)? {
                 Some((placement, range)) => {
                     let limit = limit.filter(|_| access.limited);
                     let (ordered, reverse) = (access.ordered, access.reverse);
@@ -332,7 +332,7 @@ impl TableReader {
                         short: path.short && is_retryable && limit.is_none_or(|rows| rows <= KEYS_AT_ONCE as u64),
                         client: true,
                     };
-                    let mut range = RangeReader::new(scan, !is_whole || limit.is_some());
+                    let mut range = RangeReader::new(scan, !is_full_scan || limit.is_some());
                     range.is_short_in_batch = is_retryable;
                     TableReader::Scan(range)
                 }
@@ -350,7 +350,7 @@ impl TableReader {
         }
     }
 
-    /// Whether its next rows are read without a pushdown plan, together with those of other runs.
+    /// Whether the next rows are read without a pushdown plan, together with those of other runs.
     pub(super) fn is_batched(&self, storage: &Reader<'_>) -> bool {
         matches!(self, TableReader::Scan(range) if range.is_batched(storage))
     }
@@ -374,11 +374,11 @@ impl TableReader {
     pub(crate) async fn next(
         &mut self,
         access: &Access,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<FoundRow>>, Error> {
-        let mut past = access.as_of.as_ref().map(|past| past.begin());
-        let storage = &mut storage.or_historical(&mut past);
+        let mut historical = access.as_of.as_ref().map(|historical| historical.begin());
+        let storage = &mut storage.or_historical(&mut historical);
         match self {
             TableReader::Keys(keys, mode) => {
                 let wanted: Vec<(Placement, Bytes)> = keys.take(KEYS_AT_ONCE).collect();
@@ -399,7 +399,7 @@ impl TableReader {
                     };
                     found.push(FoundRow::of_stored(access, placement, stored.key, &stored.value)?);
                 }
-                if run.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
+                if frame.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
                     // Pages may come from memory without a wait; let interrupts be seen.
                     crate::cancel::yield_now().await;
                 }
@@ -412,15 +412,15 @@ impl TableReader {
     pub(super) async fn next_page(
         &mut self,
         access: &Access,
-        run: &Frame<'_>,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<Option<PushdownPage>, Error> {
         let TableReader::Scan(range) = self else {
-            let found = self.next(access, run, storage).await?;
+            let found = self.next(access, frame, storage).await?;
             return Ok(found.map(|found| PushdownPage::Stored(found.into_iter().map(|found| found.row).collect())));
         };
-        let mut past = access.as_of.as_ref().map(|past| past.begin());
-        let Some(page) = range.next(&mut storage.or_historical(&mut past)).await? else { return Ok(None) };
+        let mut historical = access.as_of.as_ref().map(|historical| historical.begin());
+        let Some(page) = range.next(&mut storage.or_historical(&mut historical)).await? else { return Ok(None) };
         if let Some(output) = page.output {
             return Ok(Some(PushdownPage::Output(output)));
         }
@@ -431,7 +431,7 @@ impl TableReader {
             .map(|rows| Some(PushdownPage::Stored(rows)))
     }
 
-    /// Whether rows come unlocked although the plan wants locks.
+    /// Whether the plan requires row locks that this reader does not take.
     pub(crate) fn needs_locking(&self, access: &Access) -> bool {
         access.lock.is_some()
             && match self {
@@ -488,8 +488,8 @@ pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
 }
 
 /// The distinct keys formed by all combinations of the key columns' values, in order.
-fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
-    let scope = run.scope();
+fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
+    let scope = frame.scope();
     let table = &access.table;
     // The common case: one key.
     if let Some(values) = columns
@@ -509,7 +509,7 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(
         let encoded = key::encode_key(table.storage_id, row)?;
         return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)]);
     }
-    let mut made: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
+    let mut prefixes: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
     for column in columns {
         let values = column.eval(&scope)?;
         let mut encoded: Vec<Vec<u8>> = Vec::with_capacity(values.len());
@@ -520,25 +520,25 @@ fn keys(access: &Access, columns: &[KeyValues], run: &Frame<'_>) -> Result<Vec<(
         }
         encoded.sort_unstable();
         encoded.dedup();
-        if made.len().saturating_mul(encoded.len()) > KEYS_MAX {
+        if prefixes.len().saturating_mul(encoded.len()) > KEYS_MAX {
             let message = format!("a statement can look up at most {KEYS_MAX} rows by key");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        made = made
+        prefixes = prefixes
             .iter()
             .flat_map(|prefix| encoded.iter().map(move |value| [prefix.as_slice(), value.as_slice()].concat()))
             .collect();
     }
-    made.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into()))).collect()
+    prefixes.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into()))).collect()
 }
 
 /// The range of keys to scan, and its placement; `None` if it is empty or a bound is NULL.
 fn key_range(
     access: &Access,
     range: &RangePath,
-    run: &Frame<'_>,
+    frame: &Frame<'_>,
 ) -> Result<Option<(Placement, std::ops::Range<Bytes>)>, Error> {
-    let scope = run.scope();
+    let scope = frame.scope();
     let table = &access.table;
     let mut prefix = key::storage_prefix(table.storage_id).to_vec();
     for value in &range.prefix {

@@ -19,7 +19,7 @@ use crate::value::Value;
 /// Only this many keys of a longer list are recorded.
 const KEYS_MAX: usize = 32;
 
-/// The position of a column in its table, and the slots of the values that a read asks for.
+/// A column's position in its table, and the slots of the values that a read looks up in it.
 type BoundColumn = (usize, Vec<u16>);
 type Read = (AccessKind, Vec<BoundColumn>, Option<IndexRead>);
 
@@ -64,10 +64,10 @@ fn index_read(access: &Access, path: &IndexPath, scope: &Scope<'_>) -> Read {
 }
 
 /// Records the start of a read.
-pub(super) fn trace_read(access: &Access, run: &Frame<'_>) {
+pub(super) fn trace_read(access: &Access, frame: &Frame<'_>) {
     let table = &*access.table;
-    let Some(tracer) = tracer(table, &run.context).filter(|_| access.as_of.is_none()) else { return };
-    let (scope, columns) = (run.scope(), table.key_columns().iter().copied());
+    let Some(tracer) = tracer(table, &frame.context).filter(|_| access.as_of.is_none()) else { return };
+    let (scope, columns) = (frame.scope(), table.key_columns().iter().copied());
     let reads = match &access.path {
         path if path.is_full_scan() && !access.limited => vec![(AccessKind::Scan, Vec::new(), None)],
         Path::Keys(values) => {
@@ -79,13 +79,13 @@ pub(super) fn trace_read(access: &Access, run: &Frame<'_>) {
         }
         path => path.index_paths().iter().map(|path| index_read(access, path, &scope)).collect(),
     };
-    let is_validated = run.context.settings.isolation() == Isolation::Serializable
+    let is_validated = frame.context.settings.isolation() == Isolation::Serializable
         || (access.lock.is_some() && matches!(access.path, Path::Keys(_)));
     for (kind, bound, index) in reads {
-        for turn in 0..bound.iter().map(|(_, slots)| slots.len()).fold(1, usize::max) {
+        for number in 0..bound.iter().map(|(_, slots)| slots.len()).fold(1, usize::max) {
             let slot_at = |position| {
                 let (_, slots) = bound.iter().find(|(column, _)| *column == position)?;
-                slots.get(turn.checked_rem(slots.len())?).copied()
+                slots.get(number.checked_rem(slots.len())?).copied()
             };
             tracer.record(table.id, kind, is_validated, key_slots(table, slot_at), index);
         }

@@ -79,7 +79,7 @@ fn check_limits() -> Result<(), Error> {
     check_interrupt()
 }
 
-/// A pass that is still getting its rows.
+/// A pass that is still collecting its input rows.
 struct PassInput {
     /// Indexes into [`Window::calls`].
     calls: Vec<usize>,
@@ -97,7 +97,7 @@ impl PassInput {
         let window = &plan.calls[calls[0]];
         let partition_by = window.partition_by.iter().map(|_| (false, false));
         let order_by = window.order_by.iter().map(|(_, _, descending, nulls_first)| (*descending, *nulls_first));
-        let key = |(place, (descending, nulls_first))| SortKey { ordinal: place, descending, nulls_first };
+        let key = |(ordinal, (descending, nulls_first))| SortKey { ordinal, descending, nulls_first };
         let keys: Vec<SortKey> = (result_width(plan)..).zip(partition_by.chain(order_by)).map(key).collect();
         let rows = match keys[..] {
             [] => InputRows::Whole(Partition::new(result_width(plan), calls.len(), frame)),
@@ -142,10 +142,10 @@ struct Pass {
     current: Option<Evaluation>,
 }
 
-/// A partition whose rows from `at` on are still to be returned.
+/// A partition whose rows from `position` on are still to be returned.
 struct Evaluation {
     partition: Partition,
-    at: Position,
+    position: Position,
     /// The state of each call of the pass.
     states: Vec<CallState>,
 }
@@ -153,7 +153,7 @@ struct Evaluation {
 impl Evaluation {
     fn start(partition: Partition, calls: usize) -> Option<Evaluation> {
         Some(Evaluation {
-            at: partition.first()?,
+            position: partition.first()?,
             states: (0..calls).map(|_| CallState::default()).collect(),
             partition,
         })
@@ -167,16 +167,16 @@ impl Pass {
             if self.current.is_none() {
                 self.current = self.next_partition(plan, frame)?;
             }
-            let Some(Evaluation { partition, at, states }) = &mut self.current else { break };
+            let Some(Evaluation { partition, position, states }) = &mut self.current else { break };
             check_limits()?;
-            let mut row = partition.row(at.row)?[..result_width(plan)].to_vec();
+            let mut row = partition.row(position.row)?[..result_width(plan)].to_vec();
             for ((number, offsets), state) in self.calls.iter().zip(states) {
-                let result = state.evaluate(&plan.calls[*number], offsets, at, partition, &scope)?;
+                let result = state.evaluate(&plan.calls[*number], offsets, position, partition, &scope)?;
                 row[plan.input.columns.len() + number] = result;
             }
             bytes += row_memory(&row);
             rows.push(row);
-            if !partition.advance(at) {
+            if !partition.advance(position) {
                 self.current = None;
             }
         }

@@ -39,7 +39,6 @@ impl Partitions {
         Partitions { spools: (0..count).map(|_| Spool::on_disk(context.spool_space())).collect(), depth }
     }
 
-    /// The number of a key's partition.
     pub(crate) fn number_of(&self, key: &[Value]) -> usize {
         (hash_key(key, self.depth) % self.spools.len() as u64) as usize
     }
@@ -48,7 +47,7 @@ impl Partitions {
         self.spools[number].push(row)
     }
 
-    /// All partitions by number, empty ones too.
+    /// Returns all partitions in order, including empty ones.
     pub(crate) fn finish(self) -> Result<Vec<Spool>, Error> {
         self.spools.into_iter().map(Spool::seal).collect()
     }

@@ -60,14 +60,14 @@ impl Reservation {
             self.granted = STEP_BYTES.min(self.granted);
             return false;
         }
-        let own = context.spill_threshold() / self.parts;
-        if held <= own {
-            self.granted = wanted.min(own);
+        let share = context.spill_threshold() / self.parts;
+        if held <= share {
+            self.granted = wanted.min(share);
             return true;
         }
         let is_lent = self.may_borrow
             && !context.has_fixed_work_memory()
-            && self.loan.get_or_insert_with(|| MemoryLoan::new(scratch.clone())).grow_to(wanted - own);
+            && self.loan.get_or_insert_with(|| MemoryLoan::new(scratch.clone())).grow_to(wanted - share);
         if is_lent {
             self.granted = wanted;
         }

@@ -15,7 +15,7 @@ use crate::value::{Row, Value, row_memory};
 
 /// With a LIMIT, surplus rows are dropped once there are this many, and at least as many as are wanted.
 const SURPLUS_MIN: usize = 4096;
-/// The runs that one merge reads at most.
+/// The limit on the runs that one merge reads.
 const FAN_IN_MAX: usize = 256;
 /// A merge may take this much memory even if its runs were shorter.
 const MERGE_BYTES_MIN: usize = 512 << 10;
@@ -59,7 +59,7 @@ fn prefix(value: &Value, key: &SortKey) -> Option<u64> {
     Some(if key.descending { !ascending } else { ascending })
 }
 
-/// Sorts in memory. Prefixes of the first key decide most comparisons without a visit to the rows.
+/// Sorts in memory. Prefixes of the first key decide most comparisons without reading the rows.
 pub(crate) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
     let (Some(first), count) = (keys.first(), rows.len()) else { return };
     let mut sort = || {
@@ -158,7 +158,6 @@ impl Sorter {
     }
 }
 
-/// The result of a sort.
 pub(crate) struct SortedRows(Source);
 
 enum Source {
@@ -175,7 +174,7 @@ struct Merge {
 
 struct Input {
     /// The run's number, 0 for the oldest. Among equal rows, the older run's comes first, so the sort is stable.
-    age: usize,
+    run_number: usize,
     rows: std::vec::IntoIter<Row>,
     rest: Option<SpoolReader>,
 }
@@ -188,15 +187,16 @@ impl Merge {
         }
         if let [row, ..] = input.rows.as_slice() {
             let order = |other: &Input| compare_rows(&other.rows.as_slice()[0], row, &self.keys);
-            let place = self.inputs.partition_point(|other| order(other).then(other.age.cmp(&input.age)).is_gt());
-            self.inputs.insert(place, input);
+            let index =
+                self.inputs.partition_point(|other| order(other).then(other.run_number.cmp(&input.run_number)).is_gt());
+            self.inputs.insert(index, input);
         }
         Ok(())
     }
 }
 
 impl SortedRows {
-    /// Rows that are in order already.
+    /// Wraps rows that are already sorted.
     pub(crate) fn of(rows: Vec<Row>) -> SortedRows {
         SortedRows(Source::Memory(rows.into_iter()))
     }
@@ -204,8 +204,8 @@ impl SortedRows {
     fn merging(runs: Vec<(Spool, u32)>, newest: Vec<Row>, keys: Vec<SortKey>) -> Result<SortedRows, Error> {
         let mut merge = Merge { keys, inputs: Vec::with_capacity(runs.len() + 1) };
         let runs = runs.into_iter().map(|(run, _)| (Vec::new(), Some(run.into_reader())));
-        for (age, (rows, rest)) in runs.chain([(newest, None)]).enumerate() {
-            merge.insert(Box::new(Input { age, rows: rows.into_iter(), rest }))?;
+        for (run_number, (rows, rest)) in runs.chain([(newest, None)]).enumerate() {
+            merge.insert(Box::new(Input { run_number, rows: rows.into_iter(), rest }))?;
         }
         Ok(SortedRows(Source::Merge(merge)))
     }

@@ -29,7 +29,7 @@ const BLOCK_SHARE: usize = 16;
 const SHARED_FILE_BYTES: u64 = 16 << 20;
 const SHARED_FILE_SHARE: u64 = 8;
 
-/// The memory and the temporary files of a group of spools, all of which one task fills.
+/// The memory budget and the temporary files that a group of spools shares. Only one task writes to the group.
 pub(crate) struct SpoolSpace {
     scratch: Arc<Scratch>,
     block_bytes: usize,
@@ -49,7 +49,7 @@ impl SpoolSpace {
         })
     }
 
-    /// The bytes that its spools have written to disk so far.
+    /// The bytes that the spools have written to disk so far.
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Relaxed)
     }
@@ -71,7 +71,7 @@ impl SpoolSpace {
 }
 
 struct Block {
-    /// The position after its last row.
+    /// The spool position after the block's last row.
     end: usize,
     offset: u64,
     bytes: usize,
@@ -137,7 +137,7 @@ impl Spool {
         self.len() == 0
     }
 
-    /// The memory that all its rows would take.
+    /// The memory that all rows would take if none were on disk.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -214,7 +214,7 @@ impl Spool {
         if position < self.head.len() {
             return Some(&self.head[position..]);
         }
-        position.checked_sub(self.tail_start()).map(|at| &self.tail[at..])
+        position.checked_sub(self.tail_start()).map(|index| &self.tail[index..])
     }
 
     /// The block that holds a row which is not resident, with the position of the block's first row.
@@ -274,7 +274,7 @@ impl SpoolReader {
         let (spool, position) = (&mut self.spool, self.position);
         let take = |rows: &mut [Row]| Vec::from_iter(rows.iter_mut().take(BATCH_ROWS).map(std::mem::take));
         let rows = match position.checked_sub(spool.tail_start()) {
-            Some(at) => take(&mut spool.tail[at..]),
+            Some(index) => take(&mut spool.tail[index..]),
             None if position < spool.head.len() => take(&mut spool.head[position..]),
             None => spool.read(position)?.into_owned(),
         };

@@ -53,7 +53,7 @@ pub(super) enum Preference {
 pub(super) struct Traits {
     /// That of the first quantifier or alternation.
     pub preference: Option<Preference>,
-    /// It contains both preferences.
+    /// Whether the subexpression contains both preferences.
     pub is_mixed: bool,
     pub has_groups: bool,
     pub has_backrefs: bool,

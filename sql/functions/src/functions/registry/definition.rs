@@ -131,7 +131,7 @@ impl Definition {
         Definition { strict: false, ..self }
     }
 
-    /// It exists only after CREATE EXTENSION.
+    /// Makes the function available only after CREATE EXTENSION.
     pub const fn extension(self, name: &'static str) -> Definition {
         Definition { extension: Some(name), ..self }
     }

@@ -15,7 +15,7 @@ struct Spans {
     ends: Vec<usize>,
     /// The distance from their first word to their last.
     width: usize,
-    /// It matches everywhere except at `ends`.
+    /// Whether the subquery matches everywhere except at `ends`.
     is_negated: bool,
 }
 

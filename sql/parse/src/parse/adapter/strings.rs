@@ -121,7 +121,7 @@ struct Scanner<'a> {
 /// The meaning of a backslash in a constant.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Backslash {
-    /// It is a character like others.
+    /// A backslash is an ordinary character.
     Nothing,
     /// `E'…'`: it escapes the next character, even a quote.
     Escapes,

@@ -20,11 +20,11 @@ pub enum Syntax {
 /// Why an escape is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EscapeError {
-    /// It lacks hexadecimal digits.
+    /// The escape lacks hexadecimal digits.
     Malformed,
     /// Its code point is zero or too large.
     CodePoint(u32),
-    /// It is half of a surrogate pair.
+    /// The code point is half of a surrogate pair.
     Surrogate,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct PlanNode {
     pub actual: Option<Actual>,
     /// The table access that it stands for, by its number in the statement.
     pub scan: Option<usize>,
-    /// It finds its rows by a key that comes from an outer row.
+    /// Whether the node finds its rows by a key that comes from an outer row.
     pub is_lookup: bool,
     pub children: Vec<Child>,
 }

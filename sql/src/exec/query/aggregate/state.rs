@@ -1,4 +1,4 @@
-//! One aggregate of one group.
+//! The state of one aggregate call for one group.
 //!
 //! The *inputs* of a call for one row are its arguments, followed by its ORDER BY keys.
 
@@ -55,8 +55,8 @@ pub(super) fn take_inputs<'r>(call: &AggregateCall, rest: &mut &'r [Value]) -> O
 
 fn order_of(call: &AggregateCall) -> impl Iterator<Item = SortKey> {
     let keys = (call.arguments.len()..).zip(&call.order_by);
-    keys.map(|(place, (_, _, descending, nulls_first))| SortKey {
-        ordinal: place,
+    keys.map(|(ordinal, (_, _, descending, nulls_first))| SortKey {
+        ordinal,
         descending: *descending,
         nulls_first: *nulls_first,
     })
@@ -130,7 +130,6 @@ impl State {
         self.buffer.as_ref().is_some_and(|buffer| buffer.seen.contains(&inputs[..call.arguments.len()]))
     }
 
-    /// Takes out the inputs that were buffered for ORDER BY.
     pub(super) fn take_unsorted(&mut self) -> Vec<Row> {
         self.buffer.take_if(|buffer| !buffer.unsorted.is_empty()).map_or_else(Vec::new, |buffer| buffer.unsorted)
     }

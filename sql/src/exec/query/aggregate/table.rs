@@ -31,14 +31,14 @@ pub(crate) struct Aggregation {
     width: usize,
     /// Empty once the first group has been returned.
     table: Table,
-    finished: RemainingGroups,
+    remaining: RemainingGroups,
     /// The spilled partitions that have not been aggregated yet, each with its recursion depth.
     pending: Vec<(Spool, u32)>,
 }
 
 struct Table {
     /// The number of each key's group. Groups are numbered in the order of their first rows.
-    numbers: KeyIndex,
+    key_index: KeyIndex,
     /// The aggregate states, ordered by group and then by aggregate.
     states: Vec<State>,
     held: usize,
@@ -55,7 +55,6 @@ struct Overflow {
     deferred: Vec<Option<Sorter>>,
 }
 
-/// The groups of a table that have not been returned yet.
 #[derive(Default)]
 struct RemainingGroups {
     groups: std::ops::Range<usize>,
@@ -66,9 +65,9 @@ struct RemainingGroups {
 }
 
 impl Aggregation {
-    /// Creates an aggregation whose group keys have `width` columns.
+    /// `width` is the number of key columns.
     pub(crate) fn new(width: usize) -> Aggregation {
-        Aggregation { width, table: Table::new(width, 0), finished: RemainingGroups::default(), pending: Vec::new() }
+        Aggregation { width, table: Table::new(width, 0), remaining: RemainingGroups::default(), pending: Vec::new() }
     }
 
     /// Adds a group that is returned even if it gets no rows. Must be called before any row is added.
@@ -78,7 +77,7 @@ impl Aggregation {
 
     /// Loads the groups of `rows` into the CPU's cache.
     pub(super) fn prefetch(&self, rows: &[Row], grouping: &Grouping) {
-        for number in self.table.numbers.prefetch(rows, &grouping.keys) {
+        for number in self.table.key_index.prefetch(rows, &grouping.keys) {
             black_box(self.table.states.get(number * grouping.aggregates.len()).map(State::is_buffered));
         }
     }
@@ -104,24 +103,24 @@ impl Aggregation {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.finished.groups.is_empty() && self.table.numbers.len() == 0 && self.pending.is_empty()
+        self.remaining.groups.is_empty() && self.table.key_index.len() == 0 && self.pending.is_empty()
     }
 
     /// Returns the next groups, each as its key followed by its aggregate results. Call it only after the last input
     /// row. Never returns an empty batch.
     pub(crate) fn next_batch(&mut self, calls: &[AggregateCall], frame: &Frame<'_>) -> Result<Option<Vec<Row>>, Error> {
-        if self.finished.groups.is_empty() {
-            self.finished = RemainingGroups::default();
-            let table = if self.table.numbers.len() > 0 {
+        if self.remaining.groups.is_empty() {
+            self.remaining = RemainingGroups::default();
+            let table = if self.table.key_index.len() > 0 {
                 std::mem::replace(&mut self.table, Table::new(self.width, 0))
             } else if let Some((partition, depth)) = self.pending.pop() {
                 self.aggregate_partition(partition, depth, calls, frame)?
             } else {
                 return Ok(None);
             };
-            self.finished = table.finish(&mut self.pending)?;
+            self.remaining = table.finish(&mut self.pending)?;
         }
-        let RemainingGroups { groups, keys, states, deferred, .. } = &mut self.finished;
+        let RemainingGroups { groups, keys, states, deferred, .. } = &mut self.remaining;
         let (mut rows, mut bytes) = (Vec::with_capacity(groups.len().min(BATCH_ROWS)), 0);
         while rows.len() < BATCH_ROWS
             && bytes < BATCH_BYTES
@@ -167,20 +166,20 @@ impl Aggregation {
 
 impl Table {
     fn new(width: usize, depth: u32) -> Table {
-        let (numbers, reservation) = (KeyIndex::new(width), Reservation::for_hash_table());
-        Table { numbers, states: Vec::new(), held: 0, reservation, depth, overflow: None }
+        let (key_index, reservation) = (KeyIndex::new(width), Reservation::for_hash_table());
+        Table { key_index, states: Vec::new(), held: 0, reservation, depth, overflow: None }
     }
 
     /// The number of a key's group, which is added if it is new; `None` if the table is full.
     #[inline]
     fn group_of(&mut self, key: &[Value], calls: &[AggregateCall]) -> Option<usize> {
-        let known = if key.is_empty() && self.numbers.len() > 0 { Some(0) } else { self.numbers.find(key) };
-        if known.is_some() || self.overflow.is_some() {
-            return known;
+        let existing = if key.is_empty() && self.key_index.len() > 0 { Some(0) } else { self.key_index.find(key) };
+        if existing.is_some() || self.overflow.is_some() {
+            return existing;
         }
         self.held += row_memory(key) + GROUP_BYTES + STATE_BYTES * calls.len();
         self.states.extend(calls.iter().map(State::new));
-        Some(self.numbers.push(key))
+        Some(self.key_index.push(key))
     }
 
     fn add(
@@ -283,8 +282,8 @@ impl Table {
             }
         }
         Ok(RemainingGroups {
-            groups: 0..self.numbers.len(),
-            keys: self.numbers.into_keys().into_iter(),
+            groups: 0..self.key_index.len(),
+            keys: self.key_index.into_keys().into_iter(),
             states: self.states.into_iter(),
             deferred,
             _reservation: Some(self.reservation),

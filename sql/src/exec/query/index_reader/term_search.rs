@@ -30,7 +30,7 @@ const MERGED_TERMS_MAX: usize = 64;
 /// A cursor that has collected this many entries gives up, and no longer restricts the search.
 const COLLECTED_MAX: usize = 200_000;
 /// Divided by the number of cursors, this gives the search steps between two checks for an interrupt.
-const STEPS_AT_ONCE: usize = 20_000;
+const STEPS_PER_YIELD: usize = 20_000;
 /// With more cursors than this, scanning the table costs less than merging them.
 const CURSORS_MAX: usize = 2000;
 
@@ -38,7 +38,7 @@ const CURSORS_MAX: usize = 2000;
 pub(super) enum Candidates {
     /// The keys of candidate rows. The list may be empty even if more follow.
     Rows(Vec<Bytes>),
-    /// The index cannot restrict the rows from this key on. It ends the search.
+    /// Ends the search: the index cannot rule out any row from this key on.
     AllFrom(Bytes),
 }
 
@@ -51,36 +51,36 @@ enum Unread {
     Ranges(Vec<Range<Bytes>>, Vec<Bytes>),
     /// The cursor does not restrict the search: it has too many entries, or the query has no term.
     Abandoned,
-    Nothing,
+    Exhausted,
 }
 
 struct Cursor {
     /// Row keys at or after the search's position, without gaps.
     rows: VecDeque<Bytes>,
     unread: Unread,
-    /// The number of entries in its last page.
+    /// The number of entries in the last page that was read.
     page_entries: usize,
     /// The search's step at which that page was read.
-    read_at: usize,
+    read_step: usize,
     /// The step at which the search passed the page's last row.
-    passed_at: usize,
+    passed_step: usize,
 }
 
 impl Cursor {
     fn new(unread: Unread) -> Cursor {
-        Cursor { rows: VecDeque::new(), unread, page_entries: 0, read_at: 0, passed_at: 0 }
+        Cursor { rows: VecDeque::new(), unread, page_entries: 0, read_step: 0, passed_step: 0 }
     }
 
     /// Whether the cursor cannot tell if the row at the search's position has the cursor's term.
     fn is_undecided(&self) -> bool {
-        self.rows.is_empty() && !matches!(self.unread, Unread::Nothing)
+        self.rows.is_empty() && !matches!(self.unread, Unread::Exhausted)
     }
 
     fn skip_to(&mut self, position: &[u8], step: usize) {
         let passed = self.rows.partition_point(|row| &row[..] < position);
         self.rows.drain(..passed);
         if passed > 0 {
-            self.passed_at = step;
+            self.passed_step = step;
         }
     }
 
@@ -88,8 +88,8 @@ impl Cursor {
     fn is_worth_reading(&self, step: usize) -> bool {
         // A cursor over ranges rules out no row until it is read completely. So it reads further pages in proportion to
         // the search steps taken since its last page.
-        let until = if let Unread::Term(_) = self.unread { self.passed_at } else { step };
-        until.saturating_sub(self.read_at) * ENTRIES_PER_ROW >= self.page_entries
+        let until = if let Unread::Term(_) = self.unread { self.passed_step } else { step };
+        until.saturating_sub(self.read_step) * ENTRIES_PER_ROW >= self.page_entries
     }
 
     fn ranges(&self, position: &[u8]) -> Vec<Range<Bytes>> {
@@ -98,11 +98,11 @@ impl Cursor {
                 vec![[&prefix[..], position].concat().into()..key::prefix_range(prefix.clone()).end]
             }
             Unread::Ranges(ranges, _) => ranges.iter().take(KEYS_AT_ONCE).cloned().collect(),
-            Unread::Abandoned | Unread::Nothing => Vec::new(),
+            Unread::Abandoned | Unread::Exhausted => Vec::new(),
         }
     }
 
-    /// Takes one page for each of its [`Cursor::ranges`].
+    /// Adds `pages`, one for each of [`Cursor::ranges`].
     fn add(&mut self, pages: Vec<RangeRows>, step: usize) -> Result<(), Error> {
         let mut rows = Vec::new();
         for entry in pages.iter().flat_map(|page| &page.rows) {
@@ -110,11 +110,11 @@ impl Cursor {
             // The key is copied, since a slice would keep its whole page in memory.
             rows.push(Bytes::copy_from_slice(row_key.get(STORAGE_ID_LENGTH..).unwrap_or_default()));
         }
-        (self.page_entries, self.read_at) = (rows.len(), step);
+        (self.page_entries, self.read_step) = (rows.len(), step);
         let Unread::Ranges(ranges, collected) = &mut self.unread else {
             self.rows = rows.into();
             if pages.iter().all(|page| page.complete) {
-                self.unread = Unread::Nothing;
+                self.unread = Unread::Exhausted;
             }
             return Ok(());
         };
@@ -131,7 +131,7 @@ impl Cursor {
             collected.sort_unstable();
             collected.dedup();
             self.rows = std::mem::take(collected).into();
-            self.unread = Unread::Nothing;
+            self.unread = Unread::Exhausted;
         } else if collected.len() > COLLECTED_MAX {
             self.unread = Unread::Abandoned;
         }
@@ -144,7 +144,7 @@ fn key_after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// A query over cursors, which are given by their numbers.
+/// A query tree whose leaves are indexes into the search's cursors.
 enum Node {
     Cursor(usize),
     AtLeast(usize, Vec<Node>),
@@ -198,7 +198,6 @@ impl Node {
     }
 }
 
-/// A search in progress.
 pub(super) struct TermSearch {
     root: Node,
     cursors: Vec<Cursor>,
@@ -227,7 +226,7 @@ impl TermSearch {
     /// stop early.
     pub(super) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Candidates, Error> {
         let mut found = Vec::new();
-        for _ in 0..STEPS_AT_ONCE / self.cursors.len().max(1) {
+        for _ in 0..STEPS_PER_YIELD / self.cursors.len().max(1) {
             let Some(position) = self.position.clone() else { return Ok(Candidates::Rows(found)) };
             self.cursors.iter_mut().for_each(|cursor| cursor.skip_to(&position, self.step));
             self.position = self.root.lower_bound(&self.cursors, &position).cloned();
@@ -243,7 +242,8 @@ impl TermSearch {
                 let can_read = cursor.is_undecided() && !matches!(cursor.unread, Unread::Abandoned);
                 !is_certain && can_read && (is_unbounded || cursor.is_worth_reading(self.step))
             };
-            let wanted: Vec<usize> = (0..self.cursors.len()).filter(|at| is_wanted(&self.cursors[*at])).collect();
+            let wanted: Vec<usize> =
+                (0..self.cursors.len()).filter(|number| is_wanted(&self.cursors[*number])).collect();
             if wanted.is_empty() && !is_unbounded {
                 self.position = Some(key_after(&position));
                 found.push(position);
@@ -263,14 +263,14 @@ impl TermSearch {
     /// Reads the next page of each of the `wanted` cursors.
     async fn read(&mut self, wanted: &[usize], position: &[u8], storage: &mut Reader<'_>) -> Result<(), Error> {
         crate::cancel::check_interrupt()?;
-        let of_cursors: Vec<_> = wanted.iter().map(|number| self.cursors[*number].ranges(position)).collect();
-        let ranges = of_cursors.iter().flatten().map(|range| (self.placement, range.clone())).collect();
+        let ranges_by_cursor: Vec<_> = wanted.iter().map(|number| self.cursors[*number].ranges(position)).collect();
+        let ranges = ranges_by_cursor.iter().flatten().map(|range| (self.placement, range.clone())).collect();
         // The number of matches is unknown, so the scan is not `short`: it takes a snapshot instead of risking a failed
         // validation.
         let scan = RangeScan { ranges, reverse: false, rows_max: self.page_rows, short: false, client: true };
         self.page_rows = (self.page_rows * 2).min(PAGE_MAX);
         let mut pages = storage.scan_ranges(scan).await?.into_iter();
-        for (number, ranges) in wanted.iter().zip(of_cursors) {
+        for (number, ranges) in wanted.iter().zip(ranges_by_cursor) {
             self.cursors[*number].add(pages.by_ref().take(ranges.len()).collect(), self.step)?;
         }
         Ok(())

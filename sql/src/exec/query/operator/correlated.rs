@@ -42,7 +42,6 @@ impl BatchSize {
 
 /// One run of a correlated plan.
 pub(super) struct Probe {
-    /// The rows read so far.
     pub rows: Vec<Row>,
     /// The open stream and its arguments; `None` once the run has ended or has returned as many rows as were wanted.
     rest: Option<(Box<SelectStream>, Vec<ExecParam>)>,
@@ -53,7 +52,7 @@ impl Probe {
         self.rest.is_none()
     }
 
-    /// Starts a run for the outer `row`, and reads its first rows. At most `wanted` rows are of interest.
+    /// Starts a run for the outer `row`, and reads its first rows. The caller needs at most `wanted` rows.
     pub(super) async fn start(
         plan: &CorrelatedPlan,
         row: &[Value],
@@ -61,14 +60,14 @@ impl Probe {
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
     ) -> Result<Probe, Error> {
-        let arguments =
-            frame.bind(plan.arguments.iter().map(|(number, place)| (*number, ExecParam::Value(row[*place].clone()))));
-        let own = frame.with(&arguments);
-        let mut stream = SelectStream::start(&plan.plan, &own, wanted.map(|wanted| wanted as u64))?;
+        let arguments = frame
+            .bind(plan.arguments.iter().map(|(number, ordinal)| (*number, ExecParam::Value(row[*ordinal].clone()))));
+        let bound_frame = frame.with(&arguments);
+        let mut stream = SelectStream::start(&plan.plan, &bound_frame, wanted.map(|wanted| wanted as u64))?;
         let mut rows: Vec<Row> = Vec::new();
         while rows.len() < wanted.unwrap_or(if plan.is_sequential { 1 } else { RANGE_ROWS as usize }) {
             let demand = wanted.map_or(usize::MAX, |wanted| wanted - rows.len());
-            match stream.pull(&plan.plan, &own, reader, demand).await? {
+            match stream.pull(&plan.plan, &bound_frame, reader, demand).await? {
                 Some(batch) if rows.is_empty() => rows = batch,
                 Some(batch) => rows.extend(batch),
                 None => return Ok(Probe { rows, rest: None }),
@@ -87,7 +86,7 @@ impl Probe {
     }
 }
 
-/// The runs for a batch of outer rows.
+/// The runs of a correlated plan for a batch of outer rows.
 pub(super) struct Probes {
     pub probes: Vec<Probe>,
     /// By outer row: the index of its run. Rows with equal arguments share one if the plan allows.
@@ -96,7 +95,7 @@ pub(super) struct Probes {
 
 /// The values that `row` passes to `plan`.
 pub(super) fn arguments_of(plan: &CorrelatedPlan, row: &[Value]) -> Row {
-    plan.arguments.iter().map(|(_, place)| row[*place].clone()).collect()
+    plan.arguments.iter().map(|(_, ordinal)| row[*ordinal].clone()).collect()
 }
 
 impl Probes {
@@ -107,23 +106,20 @@ impl Probes {
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
     ) -> Result<Probes, Error> {
-        let (mut distinct, mut known) = (Vec::new(), HashMap::with_hasher(RandomState::default()));
-        let mut places = Vec::with_capacity(rows.len());
+        let (mut distinct, mut index_by_arguments) = (Vec::new(), HashMap::with_hasher(RandomState::default()));
+        let mut probe_indexes = Vec::with_capacity(rows.len());
         for row in rows {
             let is_shared = plan.is_repeatable && rows.len() > 1;
-            let place = if is_shared {
-                *known.entry(arguments_of(plan, row)).or_insert(distinct.len())
+            let index = if is_shared {
+                *index_by_arguments.entry(arguments_of(plan, row)).or_insert(distinct.len())
             } else {
                 distinct.len()
             };
-            distinct.extend((place == distinct.len()).then_some(*row));
-            places.push(place);
+            distinct.extend((index == distinct.len()).then_some(*row));
+            probe_indexes.push(index);
         }
         if let [row] = distinct[..] {
-            return Ok(Probes {
-                probes: vec![Probe::start(plan, row, wanted, frame, reader).await?],
-                probe_indexes: places,
-            });
+            return Ok(Probes { probes: vec![Probe::start(plan, row, wanted, frame, reader).await?], probe_indexes });
         }
         let batcher = &Batcher::default();
         let mut runs = Vec::with_capacity(distinct.len());
@@ -132,10 +128,7 @@ impl Probes {
                 async move { Probe::start(plan, row, wanted, frame, &mut Reader::Batched(batcher)).await },
             ));
         }
-        Ok(Probes {
-            probes: batcher.drive(futures::future::try_join_all(runs), frame, reader).await?,
-            probe_indexes: places,
-        })
+        Ok(Probes { probes: batcher.drive(futures::future::try_join_all(runs), frame, reader).await?, probe_indexes })
     }
 
     pub(super) fn bytes(&self) -> usize {

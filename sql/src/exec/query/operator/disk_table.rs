@@ -1,6 +1,6 @@
 //! Rows on disk that can be found by the values of key expressions, at the cost of about one small read.
 //!
-//! The rows are sorted by the hash of their key, and a sparse index in memory says where to begin. As in a
+//! The rows are sorted by the hash of their key, and a lookup starts from a sparse in-memory index. As in a
 //! [`RowTable`](super::row_table::RowTable), equal keys keep their order, and a key with a NULL matches nothing.
 
 use super::Pulled;
@@ -38,7 +38,6 @@ fn stored_hash(row: &[Value]) -> i64 {
     row.last().and_then(Value::as_i64).expect("a stored row ends with its hash")
 }
 
-/// Collects the rows of a [`DiskTable`].
 pub(super) struct DiskTableBuilder {
     sorter: Sorter,
     has_keys: bool,
@@ -102,7 +101,6 @@ impl DiskTable {
         Ok(false)
     }
 
-    /// The number of rows.
     pub(super) fn len(&self) -> usize {
         self.rows.len()
     }

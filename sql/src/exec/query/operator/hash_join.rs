@@ -114,9 +114,10 @@ impl State {
             return Ok(());
         }
         for (number, key) in plan.outer_keys.iter().enumerate() {
-            if let Some((place, filter)) = column_of(key).and_then(|at| Some((at, KeyFilter::new(table.key(number))?)))
+            if let Some((ordinal, filter)) =
+                column_of(key).and_then(|column| Some((column, KeyFilter::new(table.key_column(number))?)))
             {
-                self.outer.add_key_filter(&plan.outer, frame, place, &filter)?;
+                self.outer.add_key_filter(&plan.outer, frame, ordinal, &filter)?;
             }
         }
         Ok(())

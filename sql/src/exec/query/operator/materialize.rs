@@ -64,9 +64,9 @@ impl State {
             (State::Direct(stream), Some(direct)) => stream.pull(direct, frame, reader, usize::MAX).await,
             (State::InMemory(table, key, next @ Some(_)), _) => {
                 let mut output = Output::default();
-                while let Some(place) = next.filter(|_| !output.is_full()) {
-                    output.push(table.rows[place].clone());
-                    *next = table.find_after(place, key);
+                while let Some(index) = next.filter(|_| !output.is_full()) {
+                    output.push(table.rows[index].clone());
+                    *next = table.find_after(index, key);
                 }
                 output.finish().await
             }
@@ -81,22 +81,22 @@ impl State {
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
     ) -> Result<State, Error> {
-        let kept = frame.materialized.entry(plan.id);
+        let entry = frame.materialized.entry(plan.id);
         // Concurrent runs wait here for the one that reads the input.
-        let mut kept = kept.lock().await;
-        match (&*kept, &plan.direct) {
+        let mut entry = entry.lock().await;
+        match (&*entry, &plan.direct) {
             (MaterializedInput::Unread, Some(direct)) if !plan.has_ambiguous_ties => {
-                *kept = MaterializedInput::ReadOnce;
+                *entry = MaterializedInput::ReadOnce;
                 return Ok(State::Direct(Box::new(SelectStream::start(direct, frame, hint)?)));
             }
             (MaterializedInput::Unread | MaterializedInput::ReadOnce, _) => {
-                *kept = Box::pin(keep(plan, frame, reader)).await?
+                *entry = Box::pin(materialize_input(plan, frame, reader)).await?
             }
             _ => {}
         }
         let mut key = Vec::new();
         Expr::eval_all(&plan.values, &frame.scope(), &[], &mut key)?;
-        match &*kept {
+        match &*entry {
             MaterializedInput::Table { rows, .. } => {
                 let first = rows.find(&key);
                 Ok(State::InMemory(rows.clone(), key, first))
@@ -107,7 +107,11 @@ impl State {
     }
 }
 
-async fn keep(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<MaterializedInput, Error> {
+async fn materialize_input(
+    plan: &Materialize,
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<MaterializedInput, Error> {
     let mut stream = SelectStream::start(&plan.input, frame, None)?;
     let (mut input, mut reservation) = (TableInput::new(&plan.keys), Reservation::for_hash_table());
     if input.read(&mut stream, &plan.input, &mut reservation, frame, reader).await? {

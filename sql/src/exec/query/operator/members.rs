@@ -89,69 +89,70 @@ impl Members {
         Ok(Members { resident: MemberSet::new(rows, operands), overflow, bytes, _reservation: reservation })
     }
 
-    /// For each index in `places`, evaluates IN for that element of `tuples` and stores the outcome in `results`.
-    pub(super) fn test(
+    /// For each index in `indexes`, evaluates IN for that element of `tuples` and stores the outcome in `results`.
+    pub(super) fn evaluate_in(
         &self,
         tuples: &[Row],
-        places: &[usize],
+        indexes: &[usize],
         results: &mut [Value],
         operands: &Operands,
         frame: &Frame<'_>,
     ) -> Result<(), Error> {
         if self.overflow.is_none() && self.resident.others.len() <= UNHASHED_MAX {
-            return self.test_each(tuples, places, results, operands, frame);
+            return self.evaluate_each(tuples, indexes, results, operands, frame);
         }
         // Testing one tuple may read many rows, so each distinct tuple is tested only once.
         let mut first: HashMap<&Row, usize, RandomState> = HashMap::default();
-        let distinct = places.iter().copied().filter(|place| *first.entry(&tuples[*place]).or_insert(*place) == *place);
-        self.test_each(tuples, &Vec::from_iter(distinct), results, operands, frame)?;
-        for place in places {
-            results[*place] = results[first[&tuples[*place]]].clone();
+        let distinct =
+            indexes.iter().copied().filter(|index| *first.entry(&tuples[*index]).or_insert(*index) == *index);
+        self.evaluate_each(tuples, &Vec::from_iter(distinct), results, operands, frame)?;
+        for index in indexes {
+            results[*index] = results[first[&tuples[*index]]].clone();
         }
         Ok(())
     }
 
-    fn test_each(
+    fn evaluate_each(
         &self,
         tuples: &[Row],
-        places: &[usize],
+        indexes: &[usize],
         results: &mut [Value],
         operands: &Operands,
         frame: &Frame<'_>,
     ) -> Result<(), Error> {
-        for place in places {
-            results[*place] = self.resident.contains(&tuples[*place], operands, frame)?.into();
+        for index in indexes {
+            results[*index] = self.resident.contains(&tuples[*index], operands, frame)?.into();
         }
         let Some(Overflow { hashed, others }) = &self.overflow else { return Ok(()) };
-        for place in places {
-            if results[*place] != Value::Bool(true) && hashed.contains(tuples[*place].clone())? {
-                results[*place] = Value::Bool(true);
+        for index in indexes {
+            if results[*index] != Value::Bool(true) && hashed.contains(tuples[*index].clone())? {
+                results[*index] = Value::Bool(true);
             }
         }
-        let mut scan = |mut open: Vec<usize>, count: usize, read: &dyn Fn(usize) -> Result<Vec<Row>, Error>| {
+        let mut scan = |mut undecided: Vec<usize>, count: usize, read: &dyn Fn(usize) -> Result<Vec<Row>, Error>| {
             let mut position = 0;
             loop {
                 // An unknown result cannot become true if the tuple has a NULL, or if every remaining row has one.
-                open.retain(|place| match &results[*place] {
-                    Value::Null => !can_hash(operands) && !has_null(&tuples[*place]),
+                undecided.retain(|index| match &results[*index] {
+                    Value::Null => !can_hash(operands) && !has_null(&tuples[*index]),
                     result => *result != Value::Bool(true),
                 });
-                if open.is_empty() || position == count {
+                if undecided.is_empty() || position == count {
                     return Ok::<_, Error>(());
                 }
                 let rows = read(position)?;
                 position += rows.len();
                 let block = MemberSet::new(rows, operands);
-                for place in &open {
-                    let found = block.contains(&tuples[*place], operands, frame)?;
-                    results[*place] = logic::or(results[*place].as_bool()?, found).into();
+                for index in &undecided {
+                    let found = block.contains(&tuples[*index], operands, frame)?;
+                    results[*index] = logic::or(results[*index].as_bool()?, found).into();
                 }
                 quorate_budget::check()?;
             }
         };
-        let with_nulls = places.iter().copied().filter(|place| has_null(&tuples[*place])).collect();
+        let with_nulls = indexes.iter().copied().filter(|index| has_null(&tuples[*index])).collect();
         scan(with_nulls, hashed.len(), &|position| hashed.keys_from(position))?;
-        scan(places.to_vec(), others.len(), &|position| Ok(others.read(position)?.into_owned()))
+        scan(indexes.to_vec(), others.len(), &|position| Ok(others.read(position)?.into_owned()))
     }
 }
 

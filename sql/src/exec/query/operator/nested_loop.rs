@@ -69,9 +69,9 @@ impl State {
             self.batch = rows.into_iter().zip(probes.probe_indexes).collect();
             self.probes = probes.probes.into_iter().map(Some).collect();
         }
-        while let Some((mut row, place)) = (!output.is_full()).then(|| self.batch.pop_front()).flatten() {
-            let Some(probe) = self.probes[place].as_ref().filter(|probe| probe.is_complete()) else {
-                let mut probe = match self.probes[place].take() {
+        while let Some((mut row, probe_index)) = (!output.is_full()).then(|| self.batch.pop_front()).flatten() {
+            let Some(probe) = self.probes[probe_index].as_ref().filter(|probe| probe.is_complete()) else {
+                let mut probe = match self.probes[probe_index].take() {
                     Some(probe) => probe,
                     None => Probe::start(&plan.inner, &row, None, frame, reader).await?,
                 };

@@ -43,8 +43,8 @@ pub(crate) struct State {
 
 impl State {
     pub(super) fn new(scan: &PartitionScan, frame: &Frame<'_>, hint: Option<u64>) -> State {
-        let kept = scan.pruning.leaves_in(&frame.scope());
-        let plans = kept.iter().filter_map(|leaf| scan.leaves.binary_search(leaf).ok());
+        let leaves = scan.pruning.leaves_in(&frame.scope());
+        let plans = leaves.iter().filter_map(|leaf| scan.leaves.binary_search(leaf).ok());
         State { hint, inputs: plans.map(|plan| Input { plan, stream: None, rows: VecDeque::new() }).collect() }
     }
 
@@ -74,11 +74,11 @@ impl State {
         reader: &mut Reader<'_>,
         demand: usize,
     ) -> Pulled {
-        while let Some(at) = self.inputs.iter().position(|input| input.rows.is_empty()) {
-            match self.inputs[at].pull(scan, self.hint, frame, reader, demand).await? {
+        while let Some(index) = self.inputs.iter().position(|input| input.rows.is_empty()) {
+            match self.inputs[index].pull(scan, self.hint, frame, reader, demand).await? {
                 Some(rows) if rows.is_empty() => return Ok(Some(rows)),
-                Some(rows) => self.inputs[at].rows = rows.into(),
-                None => drop(self.inputs.remove(at)),
+                Some(rows) => self.inputs[index].rows = rows.into(),
+                None => drop(self.inputs.remove(index)),
             }
         }
         let mut merged = Vec::new();

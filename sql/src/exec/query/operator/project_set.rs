@@ -33,9 +33,9 @@ impl Elements {
     /// Appends the next element to `row`, if there is one.
     fn append_to(&mut self, row: &mut Row, set: &Expr, frame: &Frame<'_>) -> Result<(), Error> {
         match (&mut *self, set) {
-            (Elements::Array(Value::Array(array), place), _) => {
-                row.extend(array.values().get(*place).cloned());
-                *place += 1;
+            (Elements::Array(Value::Array(array), index), _) => {
+                row.extend(array.values().get(*index).cloned());
+                *index += 1;
             }
             (Elements::Series(Some(series)), Expr::Series(plan)) => {
                 let has_more = series.take(plan, &frame.context, 1, row)?;

@@ -18,7 +18,7 @@ const ENTRY_BYTES: usize = 40;
 /// The rows that have been read so far to build a [`RowTable`].
 pub(super) struct TableInput {
     pub rows: Vec<Row>,
-    /// The memory that their table will take.
+    /// The bytes that the hash table of these rows will take.
     pub held: usize,
     entry_bytes: usize,
 }
@@ -76,9 +76,8 @@ impl RowTable {
         Ok(RowTable { index: KeyIndex::for_join(exprs.len(), rows.len(), keys), rows })
     }
 
-    /// The values of one part of the key, for all rows.
-    pub(super) fn key(&self, number: usize) -> impl Iterator<Item = &Value> {
-        (0..self.rows.len()).map(move |place| &self.index.key(place)[number])
+    pub(super) fn key_column(&self, number: usize) -> impl Iterator<Item = &Value> {
+        (0..self.rows.len()).map(move |index| &self.index.key(index)[number])
     }
 
     /// The first row that has `key`.
@@ -86,15 +85,15 @@ impl RowTable {
         self.index.find(key)
     }
 
-    /// The next row after `place` that has `key`.
-    pub(super) fn find_after(&self, place: usize, key: &[Value]) -> Option<usize> {
-        self.index.find_after(place, key)
+    /// The next row after `index` that has `key`.
+    pub(super) fn find_after(&self, index: usize, key: &[Value]) -> Option<usize> {
+        self.index.find_after(index, key)
     }
 
     /// Loads the first match of each of the `probes` into the CPU's cache.
     pub(super) fn prefetch(&self, probes: &[Row], keys: &[Expr]) {
-        for place in self.index.prefetch(probes, keys) {
-            black_box(self.rows[place].first().is_some_and(Value::is_null));
+        for index in self.index.prefetch(probes, keys) {
+            black_box(self.rows[index].first().is_some_and(Value::is_null));
         }
     }
 }

@@ -14,7 +14,6 @@ use crate::value::Row;
 
 pub(crate) struct Append {
     hint: Option<u64>,
-    /// The index of the input being read.
     input_index: usize,
     stream: Option<SelectStream>,
 }

@@ -23,12 +23,12 @@ impl State {
         match self {
             State::Unstarted => self.start(plan, frame, reader).await,
             State::Direct(stream) => stream.pull(&plan.input, frame, reader, usize::MAX).await,
-            State::InMemory(table, given) if *given == table.rows.len() => Ok(None),
-            State::InMemory(table, given) => {
+            State::InMemory(table, returned) if *returned == table.rows.len() => Ok(None),
+            State::InMemory(table, returned) => {
                 let mut output = Output::default();
-                while let Some(row) = table.rows.get(*given).filter(|_| !output.is_full()) {
+                while let Some(row) = table.rows.get(*returned).filter(|_| !output.is_full()) {
                     output.push(row.clone());
-                    *given += 1;
+                    *returned += 1;
                 }
                 output.finish().await
             }
@@ -38,9 +38,9 @@ impl State {
     /// Reads the input unless its rows are already materialized, and moves `self` out of the `Unstarted` state. If the
     /// rows do not fit in memory, returns those read so far.
     async fn start(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
-        let kept = frame.materialized.entry(plan.id);
-        let mut kept = kept.lock().await;
-        if let MaterializedInput::Table { rows, .. } = &*kept {
+        let entry = frame.materialized.entry(plan.id);
+        let mut entry = entry.lock().await;
+        if let MaterializedInput::Table { rows, .. } = &*entry {
             *self = State::InMemory(rows.clone(), 0);
             return Ok(Some(Vec::new()));
         }
@@ -49,13 +49,13 @@ impl State {
         while let Some(batch) = stream.pull(&plan.input, frame, reader, usize::MAX).await? {
             held += memory(&batch);
             rows.extend(batch);
-            if matches!(*kept, MaterializedInput::TooLarge) || !reservation.fits(held, frame) {
-                (*kept, *self) = (MaterializedInput::TooLarge, State::Direct(Box::new(stream)));
+            if matches!(*entry, MaterializedInput::TooLarge) || !reservation.fits(held, frame) {
+                (*entry, *self) = (MaterializedInput::TooLarge, State::Direct(Box::new(stream)));
                 return Ok(Some(rows));
             }
         }
         let table = Arc::new(RowTable::new(rows, &[], &frame.scope())?);
-        (*kept, *self) =
+        (*entry, *self) =
             (MaterializedInput::Table { rows: table.clone(), _reservation: reservation }, State::InMemory(table, 0));
         Ok(Some(Vec::new()))
     }

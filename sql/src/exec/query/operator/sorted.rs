@@ -89,12 +89,13 @@ impl Segments {
         };
         let mut is_one_segment = true;
         if let Some(mut rows) = rows {
-            let begins = |place: &usize| {
-                let previous = place.checked_sub(1).map_or(self.last.as_ref(), |previous| Some(&rows[previous]));
-                previous.is_some_and(|previous| !have_equal_keys(previous, &rows[*place], &plan.keys))
+            let is_boundary = |index: &usize| {
+                let previous = index.checked_sub(1).map_or(self.last.as_ref(), |previous| Some(&rows[previous]));
+                previous.is_some_and(|previous| !have_equal_keys(previous, &rows[*index], &plan.keys))
             };
             is_one_segment = self.segment.bytes() > frame.spill_threshold() / LONG_SEGMENT_SHARE;
-            let end = if is_one_segment { (0..rows.len()).find(begins) } else { (0..rows.len()).rfind(begins) };
+            let end =
+                if is_one_segment { (0..rows.len()).find(is_boundary) } else { (0..rows.len()).rfind(is_boundary) };
             let Some(end) = end else {
                 self.last = rows.last().cloned();
                 return self.segment.extend(rows).map(|()| Some(Vec::new()));
@@ -116,19 +117,19 @@ pub(crate) struct LimitWithTies {
     /// `None` after the last tie.
     input: Option<SelectStream>,
     skip: u64,
-    left: u64,
+    remaining: u64,
     /// The last row within the limit.
     last: Option<Row>,
 }
 
 impl LimitWithTies {
     pub(super) fn new(plan: &plan::LimitWithTies, frame: &Frame<'_>) -> Result<LimitWithTies, Error> {
-        let left = row_count(Some(&plan.limit), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", frame)?;
+        let remaining = row_count(Some(&plan.limit), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", frame)?;
         let skip =
             row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", frame)?.unwrap_or(0);
-        let hint = left.map(|left| left.saturating_add(skip).saturating_add(1));
-        let input = Some(SelectStream::start(&plan.input, frame, hint)?).filter(|_| left != Some(0));
-        Ok(LimitWithTies { input, skip, left: left.unwrap_or(u64::MAX), last: None })
+        let hint = remaining.map(|remaining| remaining.saturating_add(skip).saturating_add(1));
+        let input = Some(SelectStream::start(&plan.input, frame, hint)?).filter(|_| remaining != Some(0));
+        Ok(LimitWithTies { input, skip, remaining: remaining.unwrap_or(u64::MAX), last: None })
     }
 
     pub(super) async fn next(
@@ -149,10 +150,10 @@ impl LimitWithTies {
                 self.input = None;
                 break;
             }
-            if self.left == 1 {
+            if self.remaining == 1 {
                 self.last = Some(row.clone());
             }
-            self.left = self.left.saturating_sub(1);
+            self.remaining = self.remaining.saturating_sub(1);
             output.push(row);
         }
         Ok(Some(output))

@@ -123,7 +123,7 @@ struct Evaluator<'e> {
     rows: &'e mut [Row],
     cache: &'e mut Cache,
     frame: &'e Frame<'e>,
-    /// The size of what the subplans have returned.
+    /// The size of the subplans' results.
     bytes: usize,
 }
 
@@ -178,17 +178,17 @@ impl Evaluator<'_> {
                 SubplanExpr::Coalesce(parts) => self.fold(parts, None, selected, reader).await,
                 SubplanExpr::Case { branches, otherwise } => {
                     let mut results = vec![Value::Null; selected.len()];
-                    let mut open: Vec<usize> = (0..selected.len()).collect();
+                    let mut undecided: Vec<usize> = (0..selected.len()).collect();
                     for (when, then) in branches {
-                        let holds = self.values(when, &pick(selected, &open), reader).await?;
+                        let holds = self.values(when, &pick(selected, &undecided), reader).await?;
                         let mut holds = holds.into_iter();
                         let chosen: Vec<usize> =
-                            open.extract_if(.., |_| holds.next() == Some(Value::Bool(true))).collect();
+                            undecided.extract_if(.., |_| holds.next() == Some(Value::Bool(true))).collect();
                         let values = self.values(then, &pick(selected, &chosen), reader).await?;
-                        chosen.into_iter().zip(values).for_each(|(place, value)| results[place] = value);
+                        chosen.into_iter().zip(values).for_each(|(index, value)| results[index] = value);
                     }
-                    let values = self.values(otherwise, &pick(selected, &open), reader).await?;
-                    open.into_iter().zip(values).for_each(|(place, value)| results[place] = value);
+                    let values = self.values(otherwise, &pick(selected, &undecided), reader).await?;
+                    undecided.into_iter().zip(values).for_each(|(index, value)| results[index] = value);
                     Ok(results)
                 }
             }
@@ -207,13 +207,13 @@ impl Evaluator<'_> {
     ) -> Result<Vec<Value>, Error> {
         let neutral = Value::from(neutral);
         let mut results = vec![neutral.clone(); selected.len()];
-        let mut open: Vec<usize> = (0..selected.len()).collect();
+        let mut undecided: Vec<usize> = (0..selected.len()).collect();
         for part in parts {
-            let mut values = self.values(part, &pick(selected, &open), reader).await?.into_iter();
-            open.retain(|place| {
+            let mut values = self.values(part, &pick(selected, &undecided), reader).await?.into_iter();
+            undecided.retain(|index| {
                 let Some(value) = values.next().filter(|value| *value != neutral) else { return true };
-                results[*place] = value;
-                results[*place].is_null()
+                results[*index] = value;
+                results[*index].is_null()
             });
         }
         Ok(results)
@@ -248,35 +248,35 @@ impl Evaluator<'_> {
             SubplanKind::Array(_) => (&[][..], None),
         };
         let tuples = self.tuples(operands.iter().map(|(operand, _)| operand).collect(), selected, reader).await?;
-        let answer = |outcome: &Outcome, places: &[usize], results: &mut [Value]| match outcome {
+        let store_results = |outcome: &Outcome, indexes: &[usize], results: &mut [Value]| match outcome {
             Outcome::Value(value) => {
-                places.iter().for_each(|place| results[*place] = value.clone());
+                indexes.iter().for_each(|index| results[*index] = value.clone());
                 Ok(())
             }
-            Outcome::Members(members) => members.test(&tuples, places, results, operands, frame),
+            Outcome::Members(members) => members.evaluate_in(&tuples, indexes, results, operands, frame),
         };
         let (mut results, mut missing) = (vec![Value::Null; selected.len()], Vec::new());
         // All rows share the result of an uncorrelated subquery. They are tested together, so that a spilled result is
         // read only once.
         let step = if query.arguments.is_empty() { selected.len() } else { 1 };
-        for places in Vec::from_iter(0..selected.len()).chunks(step) {
-            let is_known = query.is_repeatable && !self.cache.results.is_empty();
-            let key = || (subplan.id, arguments_of(query, &self.rows[selected[places[0]]]));
-            match is_known.then(|| self.cache.results.get(&key())).flatten() {
-                Some(outcome) => answer(outcome, places, &mut results)?,
-                None => missing.extend_from_slice(places),
+        for indexes in Vec::from_iter(0..selected.len()).chunks(step) {
+            let may_be_cached = query.is_repeatable && !self.cache.results.is_empty();
+            let key = || (subplan.id, arguments_of(query, &self.rows[selected[indexes[0]]]));
+            match may_be_cached.then(|| self.cache.results.get(&key())).flatten() {
+                Some(outcome) => store_results(outcome, indexes, &mut results)?,
+                None => missing.extend_from_slice(indexes),
             }
         }
-        let outer: Vec<&[Value]> = missing.iter().map(|place| &self.rows[selected[*place]][..]).collect();
+        let outer: Vec<&[Value]> = missing.iter().map(|index| &self.rows[selected[*index]][..]).collect();
         let probes = Probes::start(query, &outer, wanted, frame, reader).await?;
         self.bytes += probes.bytes();
-        let mut users = vec![Vec::new(); probes.probes.len()];
-        missing.into_iter().zip(probes.probe_indexes).for_each(|(place, probe)| users[probe].push(place));
-        for (probe, users) in probes.probes.into_iter().zip(users) {
+        let mut probe_rows = vec![Vec::new(); probes.probes.len()];
+        missing.into_iter().zip(probes.probe_indexes).for_each(|(index, probe)| probe_rows[probe].push(index));
+        for (probe, probe_rows) in probes.probes.into_iter().zip(probe_rows) {
             let (outcome, bytes) = outcome(probe, subplan, frame, reader).await?;
-            answer(&outcome, &users, &mut results)?;
+            store_results(&outcome, &probe_rows, &mut results)?;
             if query.is_repeatable && (query.arguments.is_empty() || self.cache.bytes + bytes < CACHE_BYTES_MAX) {
-                let arguments = arguments_of(query, &self.rows[selected[users[0]]]);
+                let arguments = arguments_of(query, &self.rows[selected[probe_rows[0]]]);
                 self.cache.bytes += if arguments.is_empty() { 0 } else { bytes + row_memory(&arguments) };
                 self.cache.results.insert((subplan.id, arguments), outcome);
             }
@@ -319,6 +319,6 @@ async fn outcome(
     Ok((Outcome::Value(value), bytes))
 }
 
-fn pick(selected: &[usize], places: &[usize]) -> Vec<usize> {
-    places.iter().map(|place| selected[*place]).collect()
+fn pick(selected: &[usize], indexes: &[usize]) -> Vec<usize> {
+    indexes.iter().map(|index| selected[*index]).collect()
 }

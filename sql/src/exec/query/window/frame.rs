@@ -59,9 +59,9 @@ impl FrameRows {
 /// The frame of one call as it moves through a partition.
 #[derive(Default)]
 pub(super) struct FrameCursor {
-    /// At the first row of the frame.
+    /// The first row of the frame.
     start: Edge,
-    /// At the first row after the frame.
+    /// The first row after the frame.
     end: Edge,
 }
 
@@ -83,25 +83,25 @@ impl FrameCursor {
     /// The frame of a row, which must not come before the row of the previous call.
     pub(super) fn advance(
         &mut self,
-        at: &Position,
+        position: &Position,
         call: &WindowCall,
         offsets: &Offsets,
         partition: &mut Partition,
         scope: &Scope<'_>,
     ) -> Result<FrameRows, Error> {
         let start = Bound { bound: &call.frame.start, offset: &offsets.start, is_end: false };
-        self.start.advance(&start, at, call, partition, scope)?;
+        self.start.advance(&start, position, call, partition, scope)?;
         let end = Bound { bound: &call.frame.end, offset: &offsets.end, is_end: true };
-        self.end.advance(&end, at, call, partition, scope)?;
+        self.end.advance(&end, position, call, partition, scope)?;
         let (start, end) = (self.start.row, self.end.row.max(self.start.row));
         let exclusion = call.frame.exclusion;
         let excluded = match exclusion {
             FrameExclusion::NoOthers => return Ok(FrameRows([start..end, 0..0, 0..0])),
-            FrameExclusion::CurrentRow => at.row..at.row + 1,
-            FrameExclusion::Group | FrameExclusion::Ties => at.peers.clone(),
+            FrameExclusion::CurrentRow => position.row..position.row + 1,
+            FrameExclusion::Group | FrameExclusion::Ties => position.peers.clone(),
         };
-        let keeps_current = exclusion == FrameExclusion::Ties && (start..end).contains(&at.row);
-        let current = if keeps_current { at.row..at.row + 1 } else { 0..0 };
+        let keeps_current = exclusion == FrameExclusion::Ties && (start..end).contains(&position.row);
+        let current = if keeps_current { position.row..position.row + 1 } else { 0..0 };
         Ok(FrameRows([start..excluded.start.clamp(start, end), current, excluded.end.clamp(start, end)..end]))
     }
 }
@@ -110,19 +110,19 @@ impl Edge {
     fn advance(
         &mut self,
         bound: &Bound<'_>,
-        at: &Position,
+        position: &Position,
         call: &WindowCall,
         partition: &mut Partition,
         scope: &Scope<'_>,
     ) -> Result<(), Error> {
         let unit = call.frame.unit;
         let distance = bound.offset.as_i64().map_or(0, |distance| usize::try_from(distance).unwrap_or(usize::MAX));
-        let current = usize::from(bound.is_end) + if unit == FrameUnit::Rows { at.row } else { at.group };
+        let current = usize::from(bound.is_end) + if unit == FrameUnit::Rows { position.row } else { position.group };
         let target = match bound.bound {
             FrameBound::Start => 0,
             FrameBound::End => usize::MAX,
             _ if unit == FrameUnit::Range && !bound.offset.is_null() => {
-                return self.advance_by_value(bound, at, call, partition, scope);
+                return self.advance_by_value(bound, position, call, partition, scope);
             }
             FrameBound::Preceding(_) => current.saturating_sub(distance),
             FrameBound::Current | FrameBound::Following(_) => current.saturating_add(distance),
@@ -141,7 +141,7 @@ impl Edge {
     fn advance_by_value(
         &mut self,
         bound: &Bound<'_>,
-        at: &Position,
+        position: &Position,
         call: &WindowCall,
         partition: &mut Partition,
         scope: &Scope<'_>,
@@ -150,7 +150,7 @@ impl Edge {
             return Err(Error::internal("a RANGE frame with an offset does not have one sort key"));
         };
         let subtract = matches!(bound.bound, FrameBound::Preceding(_)) != descending;
-        let current = partition.key(at.row, call.partition_by.len())?.clone();
+        let current = partition.key(position.row, call.partition_by.len())?.clone();
         while self.row < partition.len() {
             let key = partition.key(self.row, call.partition_by.len())?;
             let order = if key.is_null() || current.is_null() {

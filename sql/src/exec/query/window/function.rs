@@ -8,7 +8,7 @@ use crate::logical::expression::Scope;
 use crate::logical::relational::{WindowCall, WindowFunction};
 use crate::value::Value;
 
-/// The state of one call within one partition.
+/// The state of one window call within one partition.
 #[derive(Default)]
 pub(super) struct CallState {
     frames: FrameCursor,
@@ -24,27 +24,29 @@ impl CallState {
         &mut self,
         call: &WindowCall,
         offsets: &Offsets,
-        at: &Position,
+        position: &Position,
         partition: &mut Partition,
         scope: &Scope<'_>,
     ) -> Result<Value, Error> {
         let count = partition.len();
         let argument = |n: usize, row: usize, rows: &mut Partition| call.arguments[n].eval(scope, rows.row(row)?);
         let ordinal = |index: usize| Ok(Value::Int64(index as i64 + 1));
-        let mut frame = |rows: &mut Partition| self.frames.advance(at, call, offsets, rows, scope);
+        let mut frame = |rows: &mut Partition| self.frames.advance(position, call, offsets, rows, scope);
         let source = match &call.function {
-            WindowFunction::RowNumber => return ordinal(at.row),
-            WindowFunction::Rank => return ordinal(at.peers.start),
-            WindowFunction::DenseRank => return ordinal(at.group),
-            WindowFunction::PercentRank => return Ok(Value::Float8(at.peers.start as f64 / (count - 1).max(1) as f64)),
-            WindowFunction::CumeDist => return Ok(Value::Float8(at.peers.end as f64 / count as f64)),
+            WindowFunction::RowNumber => return ordinal(position.row),
+            WindowFunction::Rank => return ordinal(position.peers.start),
+            WindowFunction::DenseRank => return ordinal(position.group),
+            WindowFunction::PercentRank => {
+                return Ok(Value::Float8(position.peers.start as f64 / (count - 1).max(1) as f64));
+            }
+            WindowFunction::CumeDist => return Ok(Value::Float8(position.peers.end as f64 / count as f64)),
             WindowFunction::Ntile => {
                 if self.buckets.is_none() {
                     let (buckets, code) =
-                        (argument(0, at.row, partition)?, SqlState::INVALID_ARGUMENT_FOR_NTILE_FUNCTION);
-                    self.buckets = positive(&buckets, code, "ntile")?.map(|buckets| (at.row, buckets));
+                        (argument(0, position.row, partition)?, SqlState::INVALID_ARGUMENT_FOR_NTILE_FUNCTION);
+                    self.buckets = positive(&buckets, code, "ntile")?.map(|buckets| (position.row, buckets));
                 }
-                return Ok(self.buckets.map(|(first, buckets)| bucket(at.row - first, count, buckets)).into());
+                return Ok(self.buckets.map(|(first, buckets)| bucket(position.row - first, count, buckets)).into());
             }
             WindowFunction::Aggregate(function) => {
                 let frame = frame(partition)?;
@@ -53,18 +55,19 @@ impl CallState {
             }
             WindowFunction::Lag | WindowFunction::Lead => {
                 let distance =
-                    if call.arguments.len() > 1 { argument(1, at.row, partition)?.as_i64() } else { Some(1) };
+                    if call.arguments.len() > 1 { argument(1, position.row, partition)?.as_i64() } else { Some(1) };
                 let Some(distance) = distance else { return Ok(Value::Null) };
                 let distance = if matches!(call.function, WindowFunction::Lag) { -distance } else { distance };
-                match usize::try_from(at.row as i64 + distance).ok().filter(|row| *row < count) {
-                    None if call.arguments.len() > 2 => return argument(2, at.row, partition),
+                match usize::try_from(position.row as i64 + distance).ok().filter(|row| *row < count) {
+                    None if call.arguments.len() > 2 => return argument(2, position.row, partition),
                     row => row,
                 }
             }
             WindowFunction::FirstValue => frame(partition)?.nth(0),
             WindowFunction::LastValue => frame(partition)?.last(),
             WindowFunction::NthValue => {
-                let (n, code) = (argument(1, at.row, partition)?, SqlState::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION);
+                let (n, code) =
+                    (argument(1, position.row, partition)?, SqlState::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION);
                 let Some(n) = positive(&n, code, "nth_value")? else { return Ok(Value::Null) };
                 frame(partition)?.nth(n - 1)
             }

@@ -71,7 +71,7 @@ impl Partition {
         }
         let holds = |(start, rows): &(usize, Vec<Row>)| (*start..start + rows.len()).contains(&position);
         match self.cache.iter().rposition(holds) {
-            Some(at) => self.cache[at..].rotate_left(1),
+            Some(index) => self.cache[index..].rotate_left(1),
             None => {
                 self.cache.drain(..usize::from(self.cache.len() == self.cached_max));
                 self.cache.push(self.rows.read_block(position)?);
@@ -87,7 +87,7 @@ impl Partition {
         Ok(&self.row(position)?[column])
     }
 
-    /// The row after the peer group of `row`.
+    /// The first row after the peer group of `row`.
     pub(super) fn group_end(&self, row: usize) -> usize {
         self.group_starts.first_from(row + 1).unwrap_or(self.len())
     }
@@ -98,11 +98,11 @@ impl Partition {
     }
 
     /// Moves to the next row, and returns whether there is one.
-    pub(super) fn advance(&self, at: &mut Position) -> bool {
-        at.row += 1;
-        if at.row == at.peers.end {
-            (at.group, at.peers) = (at.group + 1, at.row..self.group_end(at.row));
+    pub(super) fn advance(&self, position: &mut Position) -> bool {
+        position.row += 1;
+        if position.row == position.peers.end {
+            (position.group, position.peers) = (position.group + 1, position.row..self.group_end(position.row));
         }
-        at.row < self.len()
+        position.row < self.len()
     }
 }

@@ -57,7 +57,7 @@ pub trait Encoding: Datum + Sized {
     fn read_key(bytes: &[u8], ty: &Type) -> Result<Self, Error>;
 
     /// Appends a sort key: bytes that order as `Ord` does, and are equal for equal values. This is an on-disk format.
-    /// It need not delimit itself.
+    /// The key need not be self-delimiting.
     ///
     /// # Errors
     /// Only those of encoding the values that it contains.

@@ -4,7 +4,7 @@
 /// digits.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write_float8(value: f64, extra: i32, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     if extra <= 0 {
         return write_general(value, 15 + extra, out);
@@ -16,7 +16,7 @@ pub fn write_float8(value: f64, extra: i32, out: &mut impl std::fmt::Write) -> s
 /// As [`write_float8`] for `real`, with 6 digits instead of 15.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write_float4(value: f32, extra: i32, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     let wide = f64::from(value);
     if extra <= 0 {

@@ -26,33 +26,33 @@ pub(super) struct Prober {
     pending: std::vec::IntoIter<Row>,
     /// The number of pending rows whose matches are prefetched.
     prefetched: usize,
-    current: Option<Probe>,
+    current: Option<ProbeRow>,
     /// The key of the current outer row.
     key: Vec<Value>,
     /// The number of outer rows so far, including the current one.
-    count: usize,
+    outer_count: usize,
     /// After the last outer row: the next inner row to return if it has had no match.
-    unmatched: Option<usize>,
+    next_unmatched: Option<usize>,
     pub history: Option<MatchHistory>,
 }
 
 #[derive(Default)]
 pub(super) struct MatchHistory {
-    /// The outer rows that have had a match in any chunk so far, and their number.
+    /// The outer rows that have matched in any chunk so far. `matched` counts them.
     rows: Bitmap,
     pub matched: usize,
     pub has_more_chunks: bool,
 }
 
 /// An outer row whose matches are being returned.
-struct Probe {
+struct ProbeRow {
     row: Row,
     tag: Option<Value>,
     candidate: Option<usize>,
     has_matched: bool,
 }
 
-impl Probe {
+impl ProbeRow {
     fn result(&self, mut row: Row) -> Row {
         row.extend(self.tag.clone());
         row
@@ -70,7 +70,7 @@ impl Prober {
     }
 
     pub(super) fn needs_rows(&self) -> bool {
-        self.unmatched.is_none() && self.current.is_none() && self.pending.len() == 0
+        self.next_unmatched.is_none() && self.current.is_none() && self.pending.len() == 0
     }
 
     pub(super) fn feed(&mut self, rows: Vec<Row>) {
@@ -78,7 +78,7 @@ impl Prober {
     }
 
     pub(super) fn end_outer(&mut self) {
-        self.unmatched = Some(0);
+        self.next_unmatched = Some(0);
     }
 
     pub(super) fn into_pending(self) -> Vec<Row> {
@@ -87,11 +87,11 @@ impl Prober {
 
     /// Whether no further row can come from this table.
     pub(super) fn is_done(&self, plan: &HashJoin, table: &RowTable) -> bool {
-        self.unmatched.is_some_and(|next| next == table.rows.len() || !plan.join_type.keeps_inner())
+        self.next_unmatched.is_some_and(|next| next == table.rows.len() || !plan.join_type.keeps_inner())
             || (table.rows.is_empty() && !plan.join_type.keeps_outer())
     }
 
-    /// Joins pending rows, and also returns whether it stopped before their end.
+    /// Joins pending rows. The flag is true if the call stopped early, at a full batch or at `PAIRS_MAX`.
     pub(super) async fn next_rows(
         &mut self,
         plan: &HashJoin,
@@ -100,19 +100,19 @@ impl Prober {
         reader: &mut Reader<'_>,
     ) -> Result<(Vec<Row>, bool), Error> {
         let (scope, outer_width, mut output) = (frame.scope(), plan.outer.columns.len(), Output::default());
-        let is_filter = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
+        let is_semi_or_anti = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
         // Only a full join can have a condition that must be awaited here. Other joins use another join method for it.
-        let waits = plan.condition.as_ref().is_some_and(Expr::must_await);
+        let must_await = plan.condition.as_ref().is_some_and(Expr::must_await);
         for _ in 0..PAIRS_MAX {
             if output.is_full() {
                 break;
             }
-            if let Some(place) = &mut self.unmatched {
-                let Some(row) = table.rows.get(*place) else { return Ok((output.rows, false)) };
-                if !self.matched.contains(*place) {
+            if let Some(inner_index) = &mut self.next_unmatched {
+                let Some(row) = table.rows.get(*inner_index) else { return Ok((output.rows, false)) };
+                if !self.matched.contains(*inner_index) {
                     output.push(std::iter::repeat_n(Value::Null, outer_width).chain(row.iter().cloned()).collect());
                 }
-                *place += 1;
+                *inner_index += 1;
                 continue;
             }
             let Some(probe) = &mut self.current else {
@@ -121,21 +121,23 @@ impl Prober {
                     table.prefetch(&self.pending.as_slice()[..self.prefetched], &plan.outer_keys);
                 }
                 let Some(mut row) = self.pending.next() else { return Ok((output.rows, false)) };
-                (self.prefetched, self.count) = (self.prefetched - 1, self.count + 1);
-                let has_matched = self.history.as_ref().is_some_and(|history| history.rows.contains(self.count));
-                if !(has_matched && is_filter) {
+                (self.prefetched, self.outer_count) = (self.prefetched - 1, self.outer_count + 1);
+                let has_matched = self.history.as_ref().is_some_and(|history| history.rows.contains(self.outer_count));
+                if !(has_matched && is_semi_or_anti) {
                     Expr::eval_all(&plan.outer_keys, &scope, &row, &mut self.key)?;
                     let tag = if row.len() > outer_width { row.pop() } else { None };
-                    self.current = Some(Probe { row, tag, candidate: table.find(&self.key), has_matched });
+                    self.current = Some(ProbeRow { row, tag, candidate: table.find(&self.key), has_matched });
                 }
                 continue;
             };
-            let is_result = if let Some(place) = probe.candidate {
-                probe.candidate = table.find_after(place, &self.key);
-                probe.row.extend_from_slice(&table.rows[place]);
+            let is_result = if let Some(inner_index) = probe.candidate {
+                probe.candidate = table.find_after(inner_index, &self.key);
+                probe.row.extend_from_slice(&table.rows[inner_index]);
                 let holds = match &plan.condition {
                     None => true,
-                    Some(it) if waits => Box::pin(evaluate::value(it, &probe.row, frame, reader)).await?.is_true()?,
+                    Some(it) if must_await => {
+                        Box::pin(evaluate::value(it, &probe.row, frame, reader)).await?.is_true()?
+                    }
                     Some(condition) => condition.holds(&scope, &probe.row)?,
                 };
                 if !holds {
@@ -144,12 +146,12 @@ impl Prober {
                 }
                 probe.has_matched = true;
                 if plan.join_type.keeps_inner() {
-                    self.matched.insert(place);
+                    self.matched.insert(inner_index);
                 }
                 if let Some(history) = &mut self.history {
-                    history.matched += usize::from(history.rows.insert(self.count));
+                    history.matched += usize::from(history.rows.insert(self.outer_count));
                 }
-                if is_filter {
+                if is_semi_or_anti {
                     probe.row.truncate(outer_width);
                 } else if probe.candidate.is_some() {
                     output.push(probe.result(probe.row.clone()));

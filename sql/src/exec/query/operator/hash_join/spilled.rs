@@ -21,7 +21,7 @@ use crate::logical::query::SortKey;
 use crate::physical::operator::{HashJoin, JoinType};
 use crate::value::{Row, Value};
 
-/// Each round may read the whole inner side, so there must be few.
+/// The factor by which rounds grow. Each round may read the whole inner side, so there must be few.
 const ROUND_GROWTH: usize = 16;
 
 pub(super) struct SpilledJoin {
@@ -30,7 +30,7 @@ pub(super) struct SpilledJoin {
     outer: Partitions,
     outer_rows: usize,
     /// The next round begins once `outer_rows` reaches this number; `None` after the last round has begun.
-    round_at: Option<usize>,
+    round_threshold: Option<usize>,
     pairs: Vec<Pair>,
     current: Option<PairJoin>,
     reservation: Reservation,
@@ -126,7 +126,7 @@ impl SpilledJoin {
             inner: inner.finish()?.into_iter().map(Arc::new).collect(),
             outer: Partitions::new(count, 0, frame),
             outer_rows: 0,
-            round_at: Some(if has_rounds { BATCH_ROWS } else { usize::MAX }),
+            round_threshold: Some(if has_rounds { BATCH_ROWS } else { usize::MAX }),
             pairs: Vec::new(),
             current: None,
             reservation: Reservation::for_hash_table(),
@@ -167,8 +167,8 @@ impl SpilledJoin {
             rows.iter_mut().for_each(|row| drop(row.pop()));
             return Ok(Some(rows));
         } else {
-            let Some(round_at) = self.round_at else { return Ok(None) };
-            if self.outer_rows >= round_at {
+            let Some(round_threshold) = self.round_threshold else { return Ok(None) };
+            if self.outer_rows >= round_threshold {
                 self.begin_round(Some(self.outer_rows.saturating_mul(ROUND_GROWTH)), plan, frame)?;
             } else {
                 match outer.pull(&plan.outer, frame, reader, demand).await? {
@@ -180,13 +180,13 @@ impl SpilledJoin {
         Ok(Some(Vec::new()))
     }
 
-    fn begin_round(&mut self, next_round_at: Option<usize>, plan: &HashJoin, frame: &Frame<'_>) -> Result<(), Error> {
-        self.round_at = next_round_at;
+    fn begin_round(&mut self, next_threshold: Option<usize>, plan: &HashJoin, frame: &Frame<'_>) -> Result<(), Error> {
+        self.round_threshold = next_threshold;
         let outer = std::mem::replace(&mut self.outer, Partitions::new(self.inner.len(), 0, frame)).finish()?;
-        let inner = if next_round_at.is_some() { self.inner.clone() } else { std::mem::take(&mut self.inner) };
+        let inner = if next_threshold.is_some() { self.inner.clone() } else { std::mem::take(&mut self.inner) };
         self.add_pairs(inner, outer, 0, plan.join_type);
-        let is_filter = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
-        let width = plan.outer.columns.len() + if is_filter { 0 } else { plan.inner.columns.len() };
+        let is_semi_or_anti = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
+        let width = plan.outer.columns.len() + if is_semi_or_anti { 0 } else { plan.inner.columns.len() };
         self.unsorted = plan.keeps_order.then(|| Sorter::new(vec![SortKey::ascending(width)]));
         Ok(())
     }
