@@ -173,6 +173,7 @@ impl SessionState {
         self.has_transaction_state.load(Ordering::Relaxed) && self.deferred().has_pending_checks()
     }
 
+    /// Clears the state that lasts for one transaction.
     pub(crate) fn reset_transaction_state(&self) {
         self.sequences.invalidate_epochs();
         self.coordination.restore(Mark::default());
@@ -208,7 +209,7 @@ pub struct Identity {
     rights: Mutex<Option<CachedRights>>,
 }
 
-/// The `session_authorization` and `role` settings, and the rights computed from them.
+/// The session authorization and the role that were set, and the rights that follow from them.
 type CachedRights = ([Option<String>; 2], Arc<Rights>);
 
 impl Identity {
@@ -249,8 +250,8 @@ impl Identity {
 
     fn rights_as(&self, database: &dyn Database, user: Option<&str>, role: Option<&str>) -> Result<Arc<Rights>, Error> {
         let (roles, mut cached) = (database.roles(), self.rights.lock());
-        if let Some((_, rights)) = cached.as_ref().filter(|(key, rights)| {
-            key[0].as_deref() == user && key[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
+        if let Some((_, rights)) = cached.as_ref().filter(|(names, rights)| {
+            names[0].as_deref() == user && names[1].as_deref() == role && Arc::ptr_eq(&rights.roles, &roles)
         }) {
             return Ok(rights.clone());
         }
@@ -317,11 +318,11 @@ impl SessionInfo for StatementContext {
         let source = databases.clone();
         let owners = self.awaited(Request::DatabaseOwners, async move |_| Ok(source.owners().await))?;
         let mut owners = owners.unwrap_or_default();
-        let shown = |info: DatabaseInfo| {
+        let with_owner = |info: DatabaseInfo| {
             let owner = owners.remove(&info.oid);
             (DatabaseInfo { oid: oids::database(info.oid), ..info }, owner)
         };
-        Ok(databases.list().into_iter().map(shown).collect())
+        Ok(databases.list().into_iter().map(with_owner).collect())
     }
 
     fn user(&self) -> &str {
@@ -439,23 +440,25 @@ impl SideEffects for StatementContext {
                     return Ok(number.into());
                 }
                 let sequence = sequence.clone();
-                self.awaited(Request::Call, async move |it| {
-                    it.session_state.sequences.next(&*it.database, &sequence).await
+                self.awaited(Request::Call, async move |this| {
+                    this.session_state.sequences.next(&*this.database, &sequence).await
                 })?
             }
             SequenceCall::Set(oid, value, called) => {
                 let sequence = find(oid)?.clone();
-                let set =
-                    async move |it: Self| it.session_state.sequences.set(&*it.database, &sequence, value, called).await;
+                let set = async move |this: Self| {
+                    this.session_state.sequences.set(&*this.database, &sequence, value, called).await
+                };
                 self.awaited(Request::Call, set)?.map(|()| value)
             }
             SequenceCall::Current(oid) => Some(sequences.current(find(oid)?)?),
             SequenceCall::Last => Some(sequences.last(&self.catalog)?),
-            SequenceCall::Position(oid, even_if_unused) => {
+            SequenceCall::Position(oid, even_if_not_called) => {
                 let sequence = find(oid)?.clone();
-                let read = async move |it: Self| it.session_state.sequences.position(&*it.database, &sequence).await;
+                let read =
+                    async move |this: Self| this.session_state.sequences.position(&*this.database, &sequence).await;
                 let position = self.awaited(Request::SequencePosition(oid), read)?;
-                position.and_then(|(last, called)| (called || even_if_unused).then_some(last))
+                position.and_then(|(last, called)| (called || even_if_not_called).then_some(last))
             }
         };
         Ok(number.into())
@@ -471,16 +474,17 @@ impl SideEffects for StatementContext {
 
     fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
         let rights = self.rights()?;
-        let run =
-            async move |it: Self| it.session_state.coordination.call(call, &rights, it.settings.lock_timeout()).await;
+        let run = async move |this: Self| {
+            this.session_state.coordination.call(call, &rights, this.settings.lock_timeout()).await
+        };
         Ok(self.awaited(Request::Call, run)?.into())
     }
 
     fn call_replication(&self, call: ReplicationCall) -> Result<Vec<crate::value::Row>, Error> {
         let SessionState { holds_tables, xmin, .. } = &*self.session_state;
         let has_written = holds_tables.load(Ordering::Relaxed) || xmin.load(Ordering::Relaxed) != 0;
-        let run = async move |it: Self| {
-            it.session_state.coordination.call_replication(call, has_written, Arc::new(it.clone())).await
+        let run = async move |this: Self| {
+            this.session_state.coordination.call_replication(call, has_written, Arc::new(this.clone())).await
         };
         self.awaited(Request::Call, run).map(Option::unwrap_or_default)
     }
@@ -563,11 +567,11 @@ impl CatalogInfo for StatementContext {
     fn sampled_statistics(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
         let table =
             self.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a sampled table is missing"))?.clone();
-        let sample = self.awaited(Request::TableSample(table.id), async move |it| {
+        let sample = self.awaited(Request::TableSample(table.id), async move |this| {
             if table.is_temporary() {
-                it.session_state.temporary.sample(&table).await
+                this.session_state.temporary.sample(&table).await
             } else {
-                crate::sampling::recent_statistics(&*it.database, &table).await
+                crate::sampling::recent_statistics(&*this.database, &table).await
             }
         })?;
         Ok(sample.unwrap_or_default())
@@ -589,41 +593,43 @@ impl CatalogInfo for StatementContext {
 
 impl virtual_tables::Gateways for StatementContext {
     fn sessions(&self) -> Result<Vec<SessionActivity>, Error> {
-        self.awaited(Request::Sessions, async |it| Ok(it.session_state.coordination.sessions().await))
+        self.awaited(Request::Sessions, async |this| Ok(this.session_state.coordination.sessions().await))
             .map(Option::unwrap_or_default)
     }
 
     fn session_defaults(&self) -> Result<Vec<crate::session_registry::SessionDefault>, Error> {
-        self.awaited(Request::SessionDefaults, async |it| it.session_state.coordination.stored_defaults().await)
+        self.awaited(Request::SessionDefaults, async |this| this.session_state.coordination.stored_defaults().await)
             .map(Option::unwrap_or_default)
     }
 
     fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error> {
-        self.awaited(Request::ReplicationSlots, async |it| it.session_state.coordination.feed().list_slots().await)
+        self.awaited(Request::ReplicationSlots, async |this| this.session_state.coordination.feed().list_slots().await)
             .map(Option::unwrap_or_default)
     }
 
     fn locks(&self) -> Result<Vec<Lock>, Error> {
-        self.awaited(Request::Locks, async |it| Ok(it.session_state.coordination.locks().await))
+        self.awaited(Request::Locks, async |this| Ok(this.session_state.coordination.locks().await))
             .map(Option::unwrap_or_default)
     }
 
     fn statements(&self) -> Result<Vec<StatementStats>, Error> {
-        self.awaited(Request::Statements, async |it| Ok(it.session_state.coordination.statements().await))
+        self.awaited(Request::Statements, async |this| Ok(this.session_state.coordination.statements().await))
             .map(Option::unwrap_or_default)
     }
 
     fn database_usage(&self) -> Result<DatabaseCounters, Error> {
-        self.awaited(Request::DatabaseCounters, async |it| Ok(it.session_state.coordination.database_counters().await))
-            .map(Option::unwrap_or_default)
+        self.awaited(Request::DatabaseCounters, async |this| {
+            Ok(this.session_state.coordination.database_counters().await)
+        })
+        .map(Option::unwrap_or_default)
     }
 
     fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error> {
-        let advise = async |it: Self| {
+        let advise = async |this: Self| {
             crate::advisor::advise(
-                &*it.database,
-                &it.catalog,
-                &it.session_state.coordination,
+                &*this.database,
+                &this.catalog,
+                &this.session_state.coordination,
                 &crate::advisor::Constraints::NONE,
             )
             .await
@@ -632,7 +638,7 @@ impl virtual_tables::Gateways for StatementContext {
     }
 
     fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error> {
-        self.awaited(Request::TableCounters, async |it| Ok(it.session_state.coordination.table_counters().await))
+        self.awaited(Request::TableCounters, async |this| Ok(this.session_state.coordination.table_counters().await))
             .map(Option::unwrap_or_default)
     }
 }
@@ -691,6 +697,7 @@ impl StatementContext {
         }
     }
 
+    /// Fails with 42501 unless the user has the privileges for this sequence function.
     fn check_sequence_privilege(&self, call: &SequenceCall) -> Result<(), Error> {
         let (oid, privileges) = match *call {
             SequenceCall::Next(oid) => (oid, Privileges::USAGE | Privileges::UPDATE),
@@ -707,7 +714,7 @@ impl StatementContext {
         let rights = self.rights()?;
         let Some(sequence) = self.catalog.sequence_by_id(oid).filter(|_| !rights.is_superuser) else { return Ok(()) };
         // The right to write a table includes the use of its identity sequences.
-        let may_write =
+        let can_write_table =
             |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
         // A historical transaction has an old catalog, but current privileges apply. The cached catalog has them,
         // because the transaction has just refreshed it.
@@ -715,8 +722,8 @@ impl StatementContext {
             .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();
         rights.require(&acl, privileges, ObjectKind::Sequence, &sequence.name).or_else(|refusal| {
-            let is_identity_use =
-                matches!(call, SequenceCall::Next(_)) && self.catalog.identity_of(sequence).is_some_and(may_write);
+            let is_identity_use = matches!(call, SequenceCall::Next(_))
+                && self.catalog.identity_of(sequence).is_some_and(can_write_table);
             if is_identity_use { Ok(()) } else { Err(refusal) }
         })
     }
@@ -754,7 +761,7 @@ impl StatementContext {
     ) -> Result<Vec<crate::value::Row>, Error> {
         let builds = || {
             let all =
-                self.awaited(Request::IndexBuilds, async |it| with_retries(|| Build::all(&*it.database)).await)?;
+                self.awaited(Request::IndexBuilds, async |this| with_retries(|| Build::all(&*this.database)).await)?;
             Ok(all
                 .unwrap_or_default()
                 .into_iter()
@@ -771,7 +778,7 @@ impl StatementContext {
             builds: &builds,
             gateways: self,
             epochs: &|| {
-                self.awaited(Request::Epochs, async |it| it.database.history().epochs().await)
+                self.awaited(Request::Epochs, async |this| this.database.history().epochs().await)
                     .map(Option::unwrap_or_default)
             },
             catalog: &self.catalog,
