@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::order::{KeyMoves, Step};
+use self::order::{KeyChanges, Step};
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
@@ -25,11 +25,11 @@ use crate::value::{Row, Value};
 pub(crate) struct ChangeCapture {
     /// The positions of the replica identity's columns.
     identity: Option<Vec<usize>>,
-    pub keys: KeyMoves,
-    held: Option<Spool>,
+    pub keys: KeyChanges,
+    buffered: Option<Spool>,
 }
 
-/// A row change with its stored rows.
+/// A row change with its encoded rows.
 struct Change {
     /// The replica identity of the old row, if the table has one and the change needs it.
     old: Option<Bytes>,
@@ -41,7 +41,7 @@ struct Change {
 enum Kind {
     Insert,
     Delete,
-    /// An update whose entry needs its old row.
+    /// An update whose log entry must include the old replica identity.
     UpdateOfIdentity,
     Update,
 }
@@ -70,7 +70,7 @@ impl Change {
 
 impl ChangeCapture {
     pub(crate) fn new(table: &Table) -> ChangeCapture {
-        ChangeCapture { identity: table.identity_columns(), keys: KeyMoves::default(), held: None }
+        ChangeCapture { identity: table.identity_columns(), keys: KeyChanges::default(), buffered: None }
     }
 
     /// Logs a change whose unique keys are already recorded in `self.keys`. `new` has all column values of the new row,
@@ -89,37 +89,37 @@ impl ChangeCapture {
             (_, None) => Kind::Delete,
             _ if table.replica_identity == ReplicaIdentity::Full => Kind::UpdateOfIdentity,
             (Some(old), Some((new, _))) => {
-                let is_kept = self.identity.iter().flatten().all(|at| is_identical(&old[*at], &new[*at]));
-                if is_kept { Kind::Update } else { Kind::UpdateOfIdentity }
+                let keeps_identity = self.identity.iter().flatten().all(|i| is_identical(&old[*i], &new[*i]));
+                if keeps_identity { Kind::Update } else { Kind::UpdateOfIdentity }
             }
         };
         let old =
             old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || may_split).map(|(old, identity)| {
                 let mut stored = vec![Value::Null; table.layout.len()];
-                identity.iter().for_each(|at| stored[table.columns[*at].id] = old[*at].clone());
+                identity.iter().for_each(|i| stored[table.columns[*i].id] = old[*i].clone());
                 target.codec.encode(&stored)
             });
         let change = Change { old: old.transpose()?, new: new.map(|(_, stored)| stored), kind };
-        if !self.keys.must_hold() {
+        if !self.keys.must_buffer() {
             return append(transaction, &change.entry(table.id)).await;
         }
-        self.held.get_or_insert_with(|| context.session_state.cursor_spool()).push(change.to_row())
+        self.buffered.get_or_insert_with(|| context.session_state.cursor_spool()).push(change.to_row())
     }
 
-    pub(super) fn holds_changes(&self) -> bool {
-        self.held.is_some()
+    pub(super) fn has_buffered_changes(&self) -> bool {
+        self.buffered.is_some()
     }
 
     /// Logs the buffered changes.
     pub(crate) async fn flush(&mut self, table: u32, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        let Some(held) = self.held.take() else { return Ok(()) };
+        let Some(buffered) = self.buffered.take() else { return Ok(()) };
         let mut block = (0, Vec::new());
         for (position, step) in self.keys.take_order() {
-            if held.resident(position).is_none() && !(block.0..block.0 + block.1.len()).contains(&position) {
-                block = held.read_block(position)?;
+            if buffered.resident(position).is_none() && !(block.0..block.0 + block.1.len()).contains(&position) {
+                block = buffered.read_block(position)?;
             }
             let change =
-                Change::from_row(held.resident(position).map_or_else(|| &block.1[position - block.0], |it| &it[0]));
+                Change::from_row(buffered.resident(position).map_or_else(|| &block.1[position - block.0], |it| &it[0]));
             // Without a replica identity, an update cannot be split into a delete and an insert. It is logged whole.
             let kind = match (step, change.old.is_some(), change.new.is_some()) {
                 (Step::Whole, ..) | (Step::Insert, false, _) => change.kind,
@@ -144,11 +144,11 @@ pub(super) fn check_publications(catalog: &Catalog, table: &Arc<Table>, deletes:
     let publications = catalog.publications().filter(|it| if deletes { it.actions.delete } else { it.actions.update });
     for published in publications.filter_map(|publication| catalog.published_as(publication, table)) {
         let identity = table.identity_columns();
-        let in_identity = |name: &String| identity.iter().flatten().any(|at| table.columns[*at].name == *name);
+        let in_identity = |name: &String| identity.iter().flatten().any(|i| table.columns[*i].name == *name);
         let names = |ids: &[usize]| Vec::from_iter(ids.iter().map(|id| published.table.column_by_id(*id).name.clone()));
         if let Some(membership) = published.membership {
             let (listed, is_full) = (names(&membership.columns), table.replica_identity == ReplicaIdentity::Full);
-            let is_listed = |at: &usize| listed.contains(&table.columns[*at].name);
+            let is_listed = |i: &usize| listed.contains(&table.columns[*i].name);
             let detail = if !names(&membership.filter_columns(published.table)).iter().all(in_identity) {
                 Some("Column used in the publication WHERE expression is not part of the replica identity.")
             } else if !listed.is_empty() && (is_full || !identity.iter().flatten().all(is_listed)) {

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::integrity::{first_parts, parent_entries, whole_rows};
+use super::integrity::{index_prefix, parent_entries, whole_rows};
 use crate::catalog::{Index, Link, Role};
 use crate::error::Error;
 use crate::exec::context::StatementContext;
@@ -27,9 +27,8 @@ use crate::value::Row;
 /// For more parents than this, one validated scan replaces the separate range or guard of each parent.
 const RANGES_MAX: usize = 20_000;
 
-/// The reason for finding children.
 #[derive(Clone, Copy)]
-pub(crate) enum Purpose {
+pub(crate) enum SearchPurpose {
     /// All children are about to be deleted or updated.
     Change { deletes: bool },
     /// Any child is a violation, and the search stops after `enough` of them. `of_parent` is true if the transaction
@@ -44,21 +43,21 @@ type Child = (Bytes, usize);
 pub(crate) async fn children(
     link: Link<'_>,
     parents: &[Row],
-    purpose: Purpose,
+    purpose: SearchPurpose,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Child>, Error> {
     let (table, columns) = (link.child, &link.key.columns);
     transaction.catalog().uses_table(table);
-    let of_rows = table.row_index();
+    let row_index = table.row_index();
     let complete =
         table.indexes.iter().filter(|index| !index.building && index.predicate.is_none() && index.role != Role::Anchor);
     let complete = complete.filter(|index| !index.is_inverted());
-    let parts = |index: &&Index| first_parts(index, columns, &parents[0]).len();
+    let parts = |index: &&Index| index_prefix(index, columns, &parents[0]).len();
     let are_few = parents.len() <= RANGES_MAX;
-    let index = complete.chain(&of_rows).max_by_key(parts).filter(|index| parts(index) > 0 && are_few);
+    let index = complete.chain(&row_index).max_by_key(parts).filter(|index| parts(index) > 0 && are_few);
     let is_exact = index.is_some_and(|index| parts(&index) == columns.len());
-    let position = |(values, at): (&Row, usize)| Ok((key::encode_key(0, values)?, at));
+    let position = |(values, parent_index): (&Row, usize)| Ok((key::encode_key(0, values)?, parent_index));
     let search = ChildSearch {
         catalog: &context.catalog,
         link,
@@ -75,15 +74,15 @@ pub(crate) async fn children(
         let mode = match purpose {
             // Lock at once: a child that is read first may change during the lock wait, which would abort the
             // transaction.
-            Purpose::Change { deletes } if is_exact || isolation != Isolation::Serializable => {
+            SearchPurpose::Change { deletes } if is_exact || isolation != Isolation::Serializable => {
                 ReadMode::Lock(RowLock { only_existing_rows: false, ..RowLock::for_change(deletes) })
             }
             _ => ReadMode::Validated,
         };
         search.scan(mode, transaction).await?
     };
-    // A child that another transaction is deleting is waited for.
-    if matches!(purpose, Purpose::Restrict { .. })
+    // If another transaction is deleting the child, wait for it.
+    if matches!(purpose, SearchPurpose::Restrict { .. })
         && !found.is_empty()
         && let Some(newest) = transaction.row_locks().wait_for_deletes(&search.keys_of(&found[..1])?).await?
         && newest.contains(&None)
@@ -103,7 +102,7 @@ struct ChildSearch<'a> {
     catalog: &'a crate::catalog::Catalog,
     link: Link<'a>,
     parents: &'a [Row],
-    purpose: Purpose,
+    purpose: SearchPurpose,
     /// An index that begins with columns of the foreign key.
     index: Option<&'a Index>,
     /// Reads the columns of the foreign key.
@@ -116,8 +115,8 @@ impl ChildSearch<'_> {
     /// Guards the parents' entries. Returns whether that keeps new children from committing, so that the scan needs no
     /// validation.
     async fn guard(&self, transaction: &mut dyn Transaction) -> Result<bool, Error> {
-        // Others cannot add children to parents that do not exist.
-        let has_entries = !matches!(self.purpose, Purpose::Restrict { of_parent: false, .. });
+        // Other transactions cannot add children to parents that do not exist.
+        let has_entries = !matches!(self.purpose, SearchPurpose::Restrict { of_parent: false, .. });
         transaction
             .row_locks()
             .guard_entries(&parent_entries(self.catalog, self.link, if has_entries { self.parents } else { &[] })?)
@@ -137,7 +136,7 @@ impl ChildSearch<'_> {
         };
         transaction.marks().read_as_of(mark);
         transaction.statement().swap_read_view(&mut *outer);
-        let Purpose::Change { deletes } = self.purpose else { return seen };
+        let SearchPurpose::Change { deletes } = self.purpose else { return seen };
         let mut found = Vec::new();
         for chunk in seen?.chunks(KEYS_AT_ONCE) {
             let mode = ReadMode::Lock(RowLock::for_change(deletes));
@@ -155,16 +154,16 @@ impl ChildSearch<'_> {
     /// scan itself is not validated either.
     async fn scan(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
         let (table, client) = (self.link.child, mode == ReadMode::Client);
-        // Short scans ask all replica sets at once, and for many parents together.
+        // A short scan reads from all replica sets at once, and batches the ranges of many parents.
         let scan = Scan { short: self.index.is_some() && !client, client, ..Scan::of_all(table, table.storage_id) };
-        let span = |index, values: &Row| Span::of(table, index, &first_parts(index, &self.link.key.columns, values));
+        let span = |index, values: &Row| Span::of(table, index, &index_prefix(index, &self.link.key.columns, values));
         let mut spans = match self.index {
             Some(index) => self.parents.iter().map(|values| span(index, values)).collect::<Result<_, _>>()?,
             None => vec![Span { placement: scan.placement, range: scan.range.clone(), single: false }],
         };
         Span::sort_and_dedup(&mut spans);
         let (mut entries, mut found) = (Entries::new(spans, scan), Vec::new());
-        while !matches!(self.purpose, Purpose::Restrict { enough, .. } if found.len() >= enough)
+        while !matches!(self.purpose, SearchPurpose::Restrict { enough, .. } if found.len() >= enough)
             && let Some(page) = entries.next(&mut Reader::Direct(transaction)).await?
         {
             let rows = match self.index.filter(|index| !index.is_row_index()) {
@@ -180,7 +179,7 @@ impl ChildSearch<'_> {
     fn add_children(&self, rows: Vec<FoundRow>, found: &mut Vec<Child>) -> Result<(), Error> {
         for row in rows {
             let position = self.positions.get(&key::encode_key(0, &row.row)?);
-            found.extend(position.map(|at| (Bytes::copy_from_slice(&row.key), *at)));
+            found.extend(position.map(|parent_index| (Bytes::copy_from_slice(&row.key), *parent_index)));
         }
         check_pending_limit(found.len())
     }

@@ -67,9 +67,9 @@ impl CopyInState {
         let has_effects = plan.target.has_effects()
             || plan.defaults.iter().any(Expr::has_effects)
             || plan.filter.as_ref().is_some_and(Expr::has_effects)
-            || triggers.as_ref().is_some_and(|triggers| triggers.run_between_rows());
+            || triggers.as_ref().is_some_and(|triggers| triggers.may_run_between_rows());
         let mut writer = Box::new(RowWriter::new(plan.target.clone(), check));
-        if !has_effects && triggers.as_ref().is_some_and(|triggers| triggers.queue_rows()) {
+        if !has_effects && triggers.as_ref().is_some_and(|triggers| triggers.need_changed_rows()) {
             writer.check_all_keys();
         }
         Ok(CopyInState {
@@ -169,7 +169,7 @@ impl CopyInState {
             && !Box::pin(triggers.before_row(None, Some(&mut *row), run, transaction)).await?
         {
             // As in PostgreSQL, a row copied into a view is counted even if the trigger returns NULL.
-            self.rows += u64::from(triggers.are_of_view());
+            self.rows += u64::from(triggers.are_instead_of());
             return Ok(());
         }
         if plan.target.table.has_storage() {
@@ -187,7 +187,7 @@ impl CopyInState {
         Ok(())
     }
 
-    /// The next line as a whole row.
+    /// Decodes the next line into a row with all columns of the table.
     fn row(&mut self, plan: &CopyInPlan, run: &Run, last: bool) -> Result<Option<Vec<Value>>, Error> {
         self.input.next_row(plan, &self.defaults, &run.context, last)
     }
@@ -197,11 +197,11 @@ impl CopyInState {
     }
 }
 
-/// Some lines of COPY TO.
+/// A batch of COPY TO output lines.
 #[derive(Default)]
 pub struct CopyLines {
     data: BytesMut,
-    /// Where each line ends.
+    /// The end offset of each line in `data`.
     ends: Vec<usize>,
 }
 

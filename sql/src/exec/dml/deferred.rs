@@ -47,25 +47,25 @@ pub(crate) async fn set_constraints(
 /// This function runs before DDL, which may change the referenced tables.
 pub(crate) async fn narrow_checks(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let open: Vec<(usize, ConstraintCheck)> =
-        context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(at, it)| (at, it.clone())).collect();
-    let (mut places, mut joined) = (Vec::new(), BTreeMap::<u32, ConstraintCheck>::new());
-    for (at, mut constraint_check) in open {
-        places.push(at);
+        context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(i, it)| (i, it.clone())).collect();
+    let (mut positions, mut merged) = (Vec::new(), BTreeMap::<u32, ConstraintCheck>::new());
+    for (position, mut constraint_check) in open {
+        positions.push(position);
         let values = std::mem::take(&mut constraint_check.values);
-        joined.entry(constraint_check.constraint).or_insert(constraint_check).values.extend(values);
+        merged.entry(constraint_check.constraint).or_insert(constraint_check).values.extend(values);
     }
-    let (before, mut left) =
-        (joined.values().map(|constraint_check| constraint_check.values.len()).sum::<usize>(), Vec::new());
-    for mut constraint_check in joined.into_values() {
+    let (before, mut remaining) =
+        (merged.values().map(|constraint_check| constraint_check.values.len()).sum::<usize>(), Vec::new());
+    for mut constraint_check in merged.into_values() {
         constraint_check.narrow(context, transaction).await?;
-        left.extend((!constraint_check.values.is_empty()).then_some(constraint_check));
+        remaining.extend((!constraint_check.values.is_empty()).then_some(constraint_check));
     }
-    if left.iter().map(|constraint_check| constraint_check.values.len()).sum::<usize>() == before {
+    if remaining.iter().map(|constraint_check| constraint_check.values.len()).sum::<usize>() == before {
         return Ok(());
     }
     let mut deferred = context.deferred();
-    deferred.clear(places);
-    left.into_iter().try_for_each(|constraint_check| deferred.queue_check(constraint_check))
+    deferred.clear(positions);
+    remaining.into_iter().try_for_each(|constraint_check| deferred.queue_check(constraint_check))
 }
 
 /// Fires the pending triggers, including those that they queue in turn. Deferred ones fire only if `all` is set.
@@ -75,15 +75,15 @@ async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dy
         return Ok(());
     }
     let mut run = execution_in(context)?;
-    while let Some((at, event)) = next {
+    while let Some((position, event)) = next {
         check_interrupt()?;
         // An earlier trigger may have run DDL.
         run.context.catalog = transaction.catalog().read().await?;
         event.fire(&run, transaction).await?;
-        if at.is_multiple_of(BATCH_ROWS) {
+        if position.is_multiple_of(BATCH_ROWS) {
             yield_now().await;
         }
-        next = context.deferred().take_event(at, all);
+        next = context.deferred().take_event(position, all);
     }
     Ok(())
 }
@@ -98,24 +98,24 @@ pub(crate) async fn run_deferred(
     Box::pin(fire_events(all, context, transaction)).await?;
     // The checks of one constraint are merged, because finding children may take a scan.
     let mut due: BTreeMap<(u32, bool), ConstraintCheck> = BTreeMap::new();
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     {
         let deferred = context.deferred();
-        for (at, constraint_check) in deferred.open_checks() {
+        for (position, constraint_check) in deferred.open_checks() {
             if !all && deferred.defers(constraint_check, &context.catalog) {
                 continue;
             }
-            places.push(at);
-            let joined = due
+            positions.push(position);
+            let merged = due
                 .entry((constraint_check.constraint, constraint_check.of_parent))
                 .or_insert(ConstraintCheck { values: Vec::new(), ..*constraint_check });
-            joined.values.extend_from_slice(&constraint_check.values);
+            merged.values.extend_from_slice(&constraint_check.values);
         }
     }
     for mut constraint_check in due.into_values() {
         constraint_check.narrow(context, transaction).await?;
         constraint_check.report_violation(false, context, transaction).await?;
     }
-    context.deferred().clear(places);
+    context.deferred().clear(positions);
     Ok(())
 }

@@ -34,7 +34,7 @@ fn group_width(index: &Index) -> usize {
     index.exclusion.iter().take_while(|operator| operator.symbol == "=").count()
 }
 
-/// The key that the writers of the group of these values lock.
+/// The lock key of the group that these values belong to.
 pub(super) fn group_lock(table: &Table, index: &Index, values: &[Value]) -> Result<(Placement, Bytes), Error> {
     let group = &values[..group_width(index)];
     let placement = match Placement::of_all(table) {
@@ -89,11 +89,11 @@ impl<'a> Exclusion<'a> {
         Ok(true)
     }
 
-    /// Waits for the other writers of the groups of these values.
+    /// Locks the groups of these values, which waits for their other writers.
     pub(crate) async fn lock(&self, all: &[Row], transaction: &mut dyn Transaction) -> Result<(), Error> {
-        let locks = all.iter().map(|values| group_lock(self.table, self.index, values).map(|(at, key)| (key, at)));
+        let locks = all.iter().map(|values| group_lock(self.table, self.index, values).map(|(p, key)| (key, p)));
         let sorted: BTreeMap<Bytes, Placement> = locks.collect::<Result<_, _>>()?;
-        for keys in Vec::from_iter(sorted.into_iter().map(|(key, at)| (at, key))).chunks(KEYS_AT_ONCE) {
+        for keys in Vec::from_iter(sorted.into_iter().map(|(key, p)| (p, key))).chunks(KEYS_AT_ONCE) {
             transaction.get(keys, ReadMode::UniqueCheck).await?;
         }
         Ok(())
@@ -115,8 +115,8 @@ impl<'a> Exclusion<'a> {
         Ok(found)
     }
 
-    /// Two conflicting entries that involve `values`. If `is_written` is false, the check acts as if `values` already
-    /// had an entry.
+    /// Finds two conflicting entries that involve `values`. If `is_written` is false, the check acts as if `values`
+    /// already had an entry.
     pub(super) async fn find_conflict(
         &self,
         values: &Row,
@@ -139,7 +139,7 @@ impl<'a> Exclusion<'a> {
         Ok(Scan::of_prefix(Placement::of_entries(self.table, self.index, group)?, self.index.prefix(group)?))
     }
 
-    /// The values of the first entries of a scan in key order.
+    /// The values of the first `count` entries of a scan, in key order.
     async fn first(&self, count: usize, scan: Scan, transaction: &mut dyn Transaction) -> Result<Vec<Row>, Error> {
         let mut pages = Scan { ordered: true, short: true, limit: Some(count as u64), ..scan }.pages();
         let mut found = Vec::with_capacity(count);
@@ -227,7 +227,7 @@ impl<'a> Exclusion<'a> {
         Ok(())
     }
 
-    /// 23P01 if these written values are part of a conflict.
+    /// Fails with 23P01 if these written values are part of a conflict.
     pub(super) async fn refuse(&self, values: &Row, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let Some([own, other]) = self.find_conflict(values, true, transaction).await? else { return Ok(()) };
         let message = format!("conflicting key value violates exclusion constraint \"{}\"", self.index.name);
@@ -237,8 +237,8 @@ impl<'a> Exclusion<'a> {
     fn error(&self, message: String, keys: [&Row; 2], other: &str) -> Error {
         let (table, order) = (self.table, self.index.written_order());
         let columns = index_columns(table, self.index, &|text| self.context.deparse(table, text, None, true));
-        let columns = Vec::from_iter(order.iter().map(|at| columns[*at].as_str())).join(", ");
-        let [first, second] = keys.map(|key| show_values(&Vec::from_iter(order.iter().map(|at| key[*at].clone()))));
+        let columns = Vec::from_iter(order.iter().map(|i| columns[*i].as_str())).join(", ");
+        let [first, second] = keys.map(|key| show_values(&Vec::from_iter(order.iter().map(|i| key[*i].clone()))));
         let detail = format!("Key ({columns})=({first}) conflicts with {other} ({columns})=({second}).");
         // The other key belongs to a row that the user may not be allowed to read.
         let may_read = self.context.rights().is_ok_and(|rights| {

@@ -13,8 +13,7 @@ use crate::value::{Row, row_memory};
 pub(crate) struct InputSpool {
     parts: Vec<Part>,
     rows: Vec<Row>,
-    /// The memory that `rows` takes.
-    held: usize,
+    rows_bytes: usize,
 }
 
 pub(crate) enum Part {
@@ -24,13 +23,13 @@ pub(crate) enum Part {
 
 impl InputSpool {
     pub(crate) fn push(&mut self, row: Row, run: &Run) -> Result<(), Error> {
-        self.held += size_of::<Row>() + row_memory(&row);
+        self.rows_bytes += size_of::<Row>() + row_memory(&row);
         self.rows.push(row);
-        if self.held > run.spill_threshold() {
+        if self.rows_bytes > run.spill_threshold() {
             let mut spool = Spool::on_disk(run.spool_space());
             spool.extend(std::mem::take(&mut self.rows))?;
             self.parts.push(Part::Disk(Box::new(spool.seal()?)));
-            self.held = 0;
+            self.rows_bytes = 0;
         }
         Ok(())
     }
@@ -63,7 +62,7 @@ impl Part {
     }
 }
 
-/// Spooled rows that are being read.
+/// Reads the rows of a spool, one part at a time.
 pub(crate) struct Batches {
     parts: std::vec::IntoIter<Part>,
     last: Option<Vec<Row>>,

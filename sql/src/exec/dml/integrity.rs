@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 use quorate_levels::Feature;
 
-use super::children::{Purpose, children};
+use super::children::{SearchPurpose, children};
 use super::exclusion::Exclusion;
 use super::referenced_partitions::by_leaf;
-use super::referential_actions::{Actions, CycleDetector, Firing, Step};
+use super::referential_actions::{Actions, CycleDetector, Step, TriggerContext};
 use super::triggers::is_replica;
 use crate::catalog::definition::column_list;
 use crate::catalog::{Catalog, Constraint, ForeignKey, Index, Link, Role, Table, show_values};
@@ -77,8 +77,8 @@ impl PendingConstraintChecks {
         Ok(removes_key)
     }
 
-    /// Turns the deletion of `old` from a partition, which was noted last, into an update to `new` for the foreign
-    /// keys that reference an ancestor: the row moves to another partition.
+    /// Records that a row moves to another partition. For foreign keys that reference an ancestor, the deletion of
+    /// `old`, which was recorded last, becomes an update to `new`.
     pub(super) fn note_move(
         &mut self,
         catalog: &Catalog,
@@ -107,7 +107,6 @@ impl PendingConstraintChecks {
         self.added.is_empty() && self.removed.is_empty()
     }
 
-    /// Whether [`PendingConstraintChecks::prune`] is due.
     pub(super) fn needs_pruning(&self) -> bool {
         self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
     }
@@ -130,8 +129,9 @@ impl PendingConstraintChecks {
     }
 
     fn take_checks(&mut self, table: u32) -> Vec<ConstraintCheck> {
-        let got = std::mem::take(&mut self.added);
-        got.into_iter()
+        let added = std::mem::take(&mut self.added);
+        added
+            .into_iter()
             .map(|(constraint, values)| ConstraintCheck { table, constraint, values, of_parent: false })
             .collect()
     }
@@ -152,12 +152,12 @@ impl PendingConstraintChecks {
     /// child rows.
     pub(super) async fn enforce_constraints(
         mut changed: Vec<(u32, PendingConstraintChecks)>,
-        mut firing: Option<Firing<'_>>,
+        mut firing: Option<TriggerContext<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // `acted` is true if triggers or referential actions may have changed the written rows again.
-        let (mut constraint_checks, mut acted) =
+        // `may_have_changed` is true if triggers or referential actions may have changed the written rows again.
+        let (mut constraint_checks, mut may_have_changed) =
             (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
         let mut cycles = CycleDetector::default();
         while !changed.is_empty() {
@@ -195,17 +195,17 @@ impl PendingConstraintChecks {
             let mut moved = Vec::new();
             for (child, actions) in actions {
                 let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
-                let follows = actions.execute(&mut moved, firing, context, transaction).await?;
-                changed.extend(follows.map(|follows| (child, follows)));
+                let next_checks = actions.execute(&mut moved, firing, context, transaction).await?;
+                changed.extend(next_checks.map(|next_checks| (child, next_checks)));
             }
             for rows in moved {
                 let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
                 changed.extend(Box::pin(rows.insert(firing, context, transaction)).await?);
             }
-            acted |= !changed.is_empty();
+            may_have_changed |= !changed.is_empty();
         }
         for mut constraint_check in constraint_checks {
-            if constraint_check.is_checked_late(context) {
+            if constraint_check.can_defer_unchecked(context) {
                 context.deferred().queue_check(constraint_check)?;
                 continue;
             }
@@ -216,7 +216,9 @@ impl PendingConstraintChecks {
             if context.deferred().defers(&constraint_check, &context.catalog) {
                 context.deferred().queue_check(constraint_check)?;
             } else {
-                constraint_check.report_violation(!acted && !constraint_check.of_parent, context, transaction).await?;
+                constraint_check
+                    .report_violation(!may_have_changed && !constraint_check.of_parent, context, transaction)
+                    .await?;
             }
         }
         Ok(())
@@ -226,7 +228,7 @@ impl PendingConstraintChecks {
 impl ConstraintCheck {
     /// Whether this is a deferred foreign key check of child rows that can be queued without being tried first. As in
     /// PostgreSQL, the parent is then locked only when the constraint is due.
-    fn is_checked_late(&self, context: &StatementContext) -> bool {
+    fn can_defer_unchecked(&self, context: &StatementContext) -> bool {
         !self.of_parent
             && context.settings.isolation() != Isolation::Serializable
             && context.database.feature_level() >= Feature::RowLockModes.level()
@@ -234,7 +236,7 @@ impl ConstraintCheck {
             && context.deferred().can_queue_unchecked(self, &context.catalog)
     }
 
-    /// Keeps only the values that have no parent, or that occur in several rows.
+    /// Keeps only the values that may violate the constraint: they have no parent, or conflict with another row.
     pub(crate) async fn narrow(
         &mut self,
         context: &StatementContext,
@@ -313,8 +315,8 @@ pub(crate) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) ->
     Ok(nulls == 0)
 }
 
-/// The `values` of `columns` in the order of an index, for its longest key prefix that consists of those columns.
-pub(super) fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
+/// The longest key prefix of `index` that consists of `columns`, filled with their `values`.
+pub(super) fn index_prefix(index: &Index, columns: &[usize], values: &[Value]) -> Row {
     index
         .keys
         .iter()
@@ -339,11 +341,11 @@ pub(super) fn parent_entries(
 }
 
 fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
-    let span = |values: &Row| Span::of(link.parent, index, &first_parts(index, &link.key.referenced, values));
+    let span = |values: &Row| Span::of(link.parent, index, &index_prefix(index, &link.key.referenced, values));
     values.iter().map(|values| span(values).map(|span| (span.placement, span.range.start))).collect()
 }
 
-/// The keys that no parent has, each once. Nothing is locked.
+/// The distinct keys among `all` that have no parent row. Takes no locks.
 pub(crate) async fn without_parent(
     catalog: &Catalog,
     link: Link<'_>,
@@ -353,17 +355,16 @@ pub(crate) async fn without_parent(
     find_parents(catalog, link, all, false, transaction).await
 }
 
-/// As [`without_parent`]. If `holds` is true, it locks the parents, and so waits for transactions that are removing
-/// them.
+/// As [`without_parent`]. With `locks_parents`, it waits for transactions that are removing the parents.
 async fn find_parents(
     catalog: &Catalog,
     link: Link<'_>,
     all: Vec<Row>,
-    holds: bool,
+    locks_parents: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
     if !link.parent.is_partitioned() {
-        return find_stored_parents(link, all, holds, transaction).await;
+        return find_stored_parents(link, all, locks_parents, transaction).await;
     }
     // The partition bounds at every level select the leaf to search, so the transaction depends on all levels.
     let levels = catalog.descendants_of(link.parent).into_iter().filter(|table| table.is_partitioned());
@@ -371,7 +372,7 @@ async fn find_parents(
     let (leaves, mut missing) = by_leaf(catalog, link, all)?;
     for mut keys in leaves {
         let values = std::mem::take(&mut keys.values);
-        missing.extend(Box::pin(find_stored_parents(keys.link()?, values, holds, transaction)).await?);
+        missing.extend(Box::pin(find_stored_parents(keys.link()?, values, locks_parents, transaction)).await?);
     }
     Ok(missing)
 }
@@ -379,7 +380,7 @@ async fn find_parents(
 async fn find_stored_parents(
     link: Link<'_>,
     mut all: Vec<Row>,
-    holds: bool,
+    locks_parents: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
     transaction.catalog().uses_table(link.parent);
@@ -388,12 +389,12 @@ async fn find_stored_parents(
     let (mut missing, of_rows) = (Vec::new(), link.parent.row_index().filter(|_| link.index.role == Role::Anchor));
     for chunk in all.chunks(KEYS_AT_ONCE) {
         let keys = keys_in(link, link.index, chunk)?;
-        let found = match of_rows.as_ref().filter(|_| holds) {
+        let found = match of_rows.as_ref().filter(|_| locks_parents) {
             Some(of_rows) => transaction.row_locks().lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
             None => transaction.get(&keys, ReadMode::Validated).await?,
         };
         // The parents' row keys are known only from their index entries.
-        if holds && of_rows.is_none() {
+        if locks_parents && of_rows.is_none() {
             let entries = keys.into_iter().zip(&found);
             let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));
             transaction
@@ -418,10 +419,10 @@ async fn refuse_children(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    let purpose = Purpose::Restrict { enough: 1, of_parent: blames_parent };
+    let purpose = SearchPurpose::Restrict { enough: 1, of_parent: blames_parent };
     match children(link, parents, purpose, context, transaction).await?.first() {
-        Some((_, at)) if blames_parent => Err(still_referenced_error(link, &parents[*at])),
-        Some((_, at)) => Err(missing_parent_error(link, &parents[*at])),
+        Some((_, parent_index)) if blames_parent => Err(still_referenced_error(link, &parents[*parent_index])),
+        Some((_, parent_index)) => Err(missing_parent_error(link, &parents[*parent_index])),
         None => Ok(()),
     }
 }

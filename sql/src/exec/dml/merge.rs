@@ -36,7 +36,7 @@ pub async fn merge(
     let table = &plan.target.table;
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
-    changes.writer().mix_changes();
+    changes.writer().allow_mixed_changes();
     if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
@@ -73,7 +73,7 @@ pub async fn merge(
 }
 
 fn action_of(plan: &MergePlan, row: &Row) -> RowAction {
-    row[2 * plan.target.table.columns.len()].as_i64().map_or(RowAction::Nothing, |at| plan.actions[at as usize])
+    row[2 * plan.target.table.columns.len()].as_i64().map_or(RowAction::Nothing, |index| plan.actions[index as usize])
 }
 
 /// Locks the target rows of spooled join rows, and then carries out their actions.
@@ -104,7 +104,7 @@ async fn apply(
             check_interrupt()?;
             let action = action_of(&row);
             let key = (action != RowAction::Insert && table.has_storage()).then(|| key_of(&row)).transpose()?;
-            let beside = row.split_off(2 * width + 1);
+            let joined = row.split_off(2 * width + 1);
             row.truncate(2 * width);
             let new = Some(row.split_off(width)).filter(|_| action != RowAction::Delete);
             let old = match key {
@@ -112,7 +112,7 @@ async fn apply(
                 None if action == RowAction::Insert => None,
                 None => Some(FoundRow::of_row(Placement::AllSlots, Bytes::new(), row)),
             };
-            changes.change_row(old, new, beside, transaction).await?;
+            changes.change_row(old, new, joined, transaction).await?;
         }
         yield_now().await;
     }

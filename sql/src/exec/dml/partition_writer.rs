@@ -28,11 +28,11 @@ pub(crate) struct LeafWriter {
 pub(crate) struct PartitionWriter {
     target: Arc<Target>,
     routing: Arc<Routing>,
-    /// The events in the leaves. An update that moves a row is a delete and an insert there.
+    /// The trigger events that can occur in the leaves. An update that moves a row is a delete and an insert there.
     events: Vec<TriggerEvent>,
     statement_triggers: Option<Box<Triggers>>,
     pub(crate) queue: TriggerQueue,
-    /// Whether the statement looks up every new key itself, instead of leaving duplicates to the storage.
+    /// Whether the statement looks up every new key itself, instead of leaving duplicate detection to storage.
     checks_keys: bool,
     key_check: KeyCheck,
     /// The index of the current leaf; `None` before the first row, when `current` is only a placeholder.
@@ -45,14 +45,13 @@ pub(crate) struct PartitionWriter {
     pub(super) fires_early: bool,
 }
 
-/// The leaf with this index, bound at its first use by any run of the plan.
+/// The leaf with this index. Leaves are bound on first use, and shared by all executions of the plan.
 pub(super) fn bind_leaf<'r>(routing: &'r Routing, index: usize, run: &Run) -> Result<&'r LeafTarget, Error> {
     routing.bound_leaf(index).map_or_else(|| run.context.binder().leaf_target(routing, index), Ok)
 }
 
 impl PartitionWriter {
-    /// `None` unless `target` is partitioned. `key_check` applies only if the statement updates no rows and fires no
-    /// triggers.
+    /// `None` unless `target` is partitioned. `key_check` applies only if there are no updates and no triggers.
     pub(crate) fn of(
         target: &Arc<Target>,
         events: &[TriggerEvent],
@@ -67,16 +66,16 @@ impl PartitionWriter {
         } else {
             events.to_vec()
         };
-        let mut of_leaves = Vec::new();
+        let mut leaf_triggers = Vec::new();
         for (index, _) in routing.tree.leaves.iter().enumerate().filter(|(_, leaf)| !leaf.triggers.is_empty()) {
-            of_leaves.extend(Triggers::of(&bind_leaf(&routing, index, run)?.target, &events, &run.context));
+            leaf_triggers.extend(Triggers::of(&bind_leaf(&routing, index, run)?.target, &events, &run.context));
         }
-        let all = || of_leaves.iter().chain(&statement_triggers);
+        let all = || leaf_triggers.iter().chain(&statement_triggers);
         // A moved row must not overwrite one that the statement has yet to change.
-        let checks_keys = updates || all().any(|triggers| triggers.queue_rows());
+        let checks_keys = updates || all().any(|triggers| triggers.need_changed_rows());
         Ok(Some(Box::new(PartitionWriter {
-            runs_between_rows: of_leaves.iter().any(|triggers| triggers.run_between_rows()),
-            fires_early: all().any(|triggers| triggers.fire_early()),
+            runs_between_rows: leaf_triggers.iter().any(|triggers| triggers.may_run_between_rows()),
+            fires_early: all().any(|triggers| triggers.may_fire_early()),
             key_check: if checks_keys || all().next().is_some() { KeyCheck::Statement } else { key_check },
             checks_keys,
             current: LeafWriter { writer: RowWriter::new(target.clone(), KeyCheck::Storage), triggers: None },
@@ -144,13 +143,12 @@ impl PartitionWriter {
             writer.check_all_keys();
         }
         if self.events.len() > 1 {
-            writer.mix_changes();
+            writer.allow_mixed_changes();
         }
         let triggers = Triggers::of(target, &self.events, &run.context);
-        Ok(LeafWriter { writer, triggers: triggers.inspect(|triggers| triggers.announce_in(&mut self.queue)) })
+        Ok(LeafWriter { writer, triggers: triggers.inspect(|triggers| triggers.register_in(&mut self.queue)) })
     }
 
-    /// The current leaf.
     pub(crate) fn leaf(&self) -> &LeafTarget {
         let leaf = self.index.and_then(|index| self.routing.bound_leaf(index));
         leaf.expect("a leaf is entered, which binds it, before its rows are handled")

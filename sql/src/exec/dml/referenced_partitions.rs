@@ -36,16 +36,16 @@ pub(super) fn by_leaf<'c>(
     link: Link<'c>,
     all: Vec<Row>,
 ) -> Result<(Vec<LeafKeys<'c>>, Vec<Row>), Error> {
-    let (mut groups, mut homeless) = (BTreeMap::<u32, (&Table, Vec<Row>)>::new(), Vec::new());
+    let (mut groups, mut unroutable) = (BTreeMap::<u32, (&Table, Vec<Row>)>::new(), Vec::new());
     for values in all {
         match catalog.referenced_leaf(link, &values)? {
             Some(leaf) => groups.entry(leaf.id).or_insert((leaf, Vec::new())).1.push(values),
-            None => homeless.push(values),
+            None => unroutable.push(values),
         }
     }
     let keys = groups.into_values().map(|(leaf, values)| {
         let referenced = leaf.column_ids_of(link.parent, &link.key.referenced)?;
         Ok(LeafKeys { child: link.child, leaf, key: ForeignKey { referenced, ..link.key.clone() }, values })
     });
-    Ok((keys.collect::<Result<_, Error>>()?, homeless))
+    Ok((keys.collect::<Result<_, Error>>()?, unroutable))
 }

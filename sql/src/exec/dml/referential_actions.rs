@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use self::moves::{MovedRow, MovedRows};
 use self::triggers::ActionTriggers;
-use super::children::{Purpose, children};
+use super::children::{SearchPurpose, children};
 use super::integrity::{PendingConstraintChecks, RemovedKey, still_referenced_error, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::{TriggerQueue, already_modified};
@@ -40,8 +40,8 @@ use crate::value::{Row, Value};
 /// Shorter cascades are not checked for cycles, because the check takes memory for every key.
 const ROUNDS_BEFORE_CYCLE_CHECK: u32 = 64;
 
-/// The statement whose referential actions fire triggers, and its queue.
-pub(crate) type Firing<'a> = (&'a Run, &'a mut TriggerQueue);
+/// The statement whose referential actions fire triggers, and its trigger queue.
+pub(crate) type TriggerContext<'a> = (&'a Run, &'a mut TriggerQueue);
 
 /// Detects updates that cascade forever, as when two self-referencing rows swap their keys.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl CycleDetector {
         self.rounds = self.rounds.saturating_add(1);
     }
 
-    /// 54000 if a key has changed in the same way before.
+    /// Fails with 54000 if a key has changed in the same way before.
     pub(super) fn refuse_cycle(&mut self, Link { key, .. }: Link<'_>, updated: &[RemovedKey]) -> Result<(), Error> {
         if self.rounds > ROUNDS_BEFORE_CYCLE_CHECK
             && !updated.iter().all(|removed| self.seen.insert((key.id, removed.clone())))
@@ -69,7 +69,7 @@ impl CycleDetector {
     }
 }
 
-/// The action of one foreign key for some parents, which were all deleted or all updated.
+/// The action of one foreign key for a set of parents, which were either all deleted or all updated.
 pub(crate) struct Step<'c> {
     pub link: Link<'c>,
     pub action: Action,
@@ -79,7 +79,6 @@ pub(crate) struct Step<'c> {
     pub new: Vec<Option<Row>>,
 }
 
-/// A column that a step sets.
 struct ColumnAssignment {
     /// The column's ordinal in the foreign key.
     part: usize,
@@ -137,7 +136,7 @@ impl<'c> Step<'c> {
 struct Child {
     key: Bytes,
     step: usize,
-    /// The index of its parent among those of the step.
+    /// The index of its parent in the step's `old`.
     parent: usize,
 }
 
@@ -160,8 +159,8 @@ impl<'c> Actions<'c> {
         // that, the constraint is certainly violated.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
-            Some(enough) => Purpose::Restrict { enough, of_parent: true },
-            None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
+            Some(enough) => SearchPurpose::Restrict { enough, of_parent: true },
+            None => SearchPurpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
         let found = children(step.link, &step.old, purpose, context, transaction).await?;
         // Keep a step without children if its table has triggers: statement triggers fire even if no row changes, and
@@ -183,7 +182,7 @@ impl<'c> Actions<'c> {
     pub(crate) async fn execute(
         mut self,
         moved: &mut Vec<MovedRows>,
-        firing: Option<Firing<'_>>,
+        firing: Option<TriggerContext<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<PendingConstraintChecks>, Error> {
@@ -226,15 +225,15 @@ impl<'c> Actions<'c> {
             if locked.len() != chunk.len() && !may_be_stale {
                 return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
             }
-            let runs_between = changes.triggers.as_ref().is_some_and(ActionTriggers::run_between_rows);
-            let watched =
+            let runs_between = changes.triggers.as_ref().is_some_and(ActionTriggers::may_run_between_rows);
+            let guard =
                 MarkGuard { mark: runs_between.then(|| transaction.marks().mark(&[table.storage_id])), transaction };
             let mut rest = chunk.iter();
             for old in &locked {
                 let Some(steps) = rest.find(|steps| steps[0].key == old.key) else { break };
-                changes.change(old, steps, may_be_stale, watched.mark, context, watched.transaction).await?;
+                changes.change(old, steps, may_be_stale, guard.mark, context, guard.transaction).await?;
             }
-            drop(watched);
+            drop(guard);
             crate::cancel::yield_now().await;
         }
         let mut pending_checks = changes.writer.flush(transaction).await?;
@@ -275,12 +274,12 @@ struct ChildChanges<'a, 't> {
     unchanged: Vec<(u32, Row)>,
     triggers: Option<ActionTriggers<'t>>,
     target: &'a Target,
-    /// By the id of the ancestor that routes them: the rows that have left this partition.
+    /// The rows that have left this partition, by the id of the ancestor that routes them.
     moved: BTreeMap<u32, (Arc<Table>, Vec<MovedRow>)>,
 }
 
-/// The index of a step that has changed a row, and the row as that step found it.
-type Version = (usize, Row);
+/// The index of a step that has changed a row, and the row before that change.
+type RowVersion = (usize, Row);
 
 impl ChildChanges<'_, '_> {
     /// Changes one row. If `may_be_stale` is set, a step applies only if the row still references that step's parent.
@@ -295,7 +294,7 @@ impl ChildChanges<'_, '_> {
     ) -> Result<(), Error> {
         let (table, steps) = (self.table, self.steps);
         // The row's intermediate versions are kept only if there are triggers.
-        let (mut new, mut applied, mut versions) = (Some(old.row.clone()), Vec::new(), Vec::<Version>::new());
+        let (mut new, mut applied, mut versions) = (Some(old.row.clone()), Vec::new(), Vec::<RowVersion>::new());
         for child in children {
             let (step, Some(row)) = (&steps[child.step], &mut new) else { break };
             let reference = table.column_values(&step.link.key.columns, &old.row);
@@ -305,7 +304,7 @@ impl ChildChanges<'_, '_> {
             if !versions.is_empty() {
                 self.writer.generate(row, context)?;
             }
-            // As in PostgreSQL, a row that an earlier step has made refer to something else is left alone.
+            // As in PostgreSQL, skip the row if an earlier step has changed its reference.
             if table.column_values(&step.link.key.columns, row) != reference {
                 continue;
             }
@@ -387,13 +386,13 @@ impl ChildChanges<'_, '_> {
     /// Queues the AFTER triggers for the change from each version of a row to the next, and finally to `last`.
     async fn after_row(
         &mut self,
-        versions: &[Version],
+        versions: &[RowVersion],
         last: Option<&[Value]>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let Some(triggers) = &mut self.triggers else { return Ok(()) };
-        for (at, (step, old)) in versions.iter().enumerate() {
-            let rows = [Some(&old[..]), versions.get(at + 1).map(|(_, next)| &next[..]).or(last)];
+        for (index, (step, old)) in versions.iter().enumerate() {
+            let rows = [Some(&old[..]), versions.get(index + 1).map(|(_, next)| &next[..]).or(last)];
             triggers.after_row(*step, rows, transaction).await?;
             triggers.capture(*step, rows)?;
         }
@@ -401,12 +400,12 @@ impl ChildChanges<'_, '_> {
     }
 
     /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`].
-    /// Triggers see the move as the work of the last step.
+    /// Triggers attribute the move to the last step.
     async fn move_out(
         &mut self,
         old: &FoundRow,
         new: Row,
-        mut versions: Vec<Version>,
+        mut versions: Vec<RowVersion>,
         ancestor: &Arc<Table>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,

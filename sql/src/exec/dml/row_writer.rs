@@ -43,7 +43,7 @@ const CHUNK_ROWS: u64 = 500;
 /// The number of a statement's rows that are looked up before they are written.
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
 /// Changed unique entries are buffered until the end of their statement, or until they take this many bytes.
-const REKEYED_BYTES_MAX: usize = 16 << 20;
+const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
 
 /// The component that detects a duplicate key of an inserted row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,10 +76,10 @@ impl WriteBuffer {
                 .map(|record| (record.placement, record.key.clone()))
                 .collect();
             if !keys.is_empty() {
-                let there = transaction.get(&keys, ReadMode::UniqueCheck).await?;
+                let stored = transaction.get(&keys, ReadMode::UniqueCheck).await?;
                 let mut seen = HashSet::with_capacity(keys.len());
                 if let Some(((_, key), _)) =
-                    keys.iter().zip(there).find(|((_, key), there)| there.is_some() || !seen.insert(&key[..]))
+                    keys.iter().zip(stored).find(|((_, key), stored)| stored.is_some() || !seen.insert(&key[..]))
                 {
                     return Err(table.duplicate_key(key));
                 }
@@ -92,10 +92,8 @@ impl WriteBuffer {
     }
 }
 
-/// A row's key, and the whole row.
 type KeyedRow<'a> = (&'a [u8], &'a [Value]);
 
-/// The effect of a change on a row's key.
 #[derive(Clone, Copy, PartialEq)]
 enum ChangeKind {
     Inserted,
@@ -108,17 +106,17 @@ enum ChangeKind {
 /// Changes the rows of one table for one statement, which is complete only after [`RowWriter::finish`].
 pub(crate) struct RowWriter {
     target: Arc<Target>,
-    /// The number of further inserted rows to look up.
-    to_check: u64,
-    /// Whether `to_check` starts over when it runs out.
+    /// The number of further inserted rows whose keys are looked up.
+    lookups_left: u64,
+    /// Whether `lookups_left` starts over when it runs out.
     checks_all: bool,
-    /// Inserted rows with their entries, which wait to be looked up together.
+    /// Inserted rows and their index entries, buffered so that their keys are looked up together.
     inserted: WriteBuffer,
     /// Rows whose key changes, with their entries. They are written after all old rows were deleted, so that `SET id =
     /// id + 1` neither reads them again nor reports false duplicates.
     moved: WriteBuffer,
     /// Unique entries of updated rows, which are also buffered to avoid false duplicates.
-    rekeyed: WriteBuffer,
+    unique_entries: WriteBuffer,
     /// Below SERIALIZABLE: the keys of removed unique entries, up to `KEYS_AT_ONCE`. They are locked, so that a
     /// transaction which inserts the same key waits instead of making this transaction's commit fail.
     removed_unique_keys: Vec<(Placement, Bytes)>,
@@ -129,8 +127,8 @@ pub(crate) struct RowWriter {
     evaluator: StoredEvaluator,
     /// Set while a replication slot may need the changes.
     capture: Option<Box<ChangeCapture>>,
-    /// The rows are copied unchanged. Their generated columns and checks are skipped, since those could give other
-    /// results today.
+    /// Whether rows are copied unchanged. Generated columns and checks are then skipped, because their results may have
+    /// changed since the row was written.
     keeps_values: bool,
 }
 
@@ -143,16 +141,16 @@ impl RowWriter {
     pub(crate) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
         // A generated row id is always unique.
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
-        let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
-        let (inserted, moved, rekeyed, pending_checks) = Default::default();
+        let lookups_left = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
+        let (inserted, moved, unique_entries, pending_checks) = Default::default();
         RowWriter {
             capture: target.table.is_captured.then(|| Box::new(ChangeCapture::new(&target.table))),
             target,
-            to_check,
+            lookups_left,
             checks_all: false,
             inserted,
             moved,
-            rekeyed,
+            unique_entries,
             removed_unique_keys: Vec::new(),
             with_new_keys: Vec::new(),
             pending_checks,
@@ -167,9 +165,9 @@ impl RowWriter {
         RowWriter { capture: None, keeps_values, ..RowWriter::new(target, KeyCheck::Storage) }
     }
 
-    /// Declares that the statement both inserts rows and changes others, in no certain order.
-    pub(super) fn mix_changes(&mut self) {
-        self.capture.iter_mut().for_each(|capture| capture.keys.watches_inserts = true);
+    /// Declares that the statement may interleave inserts with updates or deletes.
+    pub(super) fn allow_mixed_changes(&mut self) {
+        self.capture.iter_mut().for_each(|capture| capture.keys.tracks_inserts = true);
     }
 
     /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
@@ -269,15 +267,15 @@ impl RowWriter {
         if let (Some(capture), Some(new)) = (&mut self.capture, captured) {
             Box::pin(capture.log(&target, before, new, context, transaction)).await?;
         }
-        if change_kind == ChangeKind::Inserted && self.to_check > 0 {
-            self.to_check -= 1;
-            if self.to_check.is_multiple_of(CHUNK_ROWS) {
+        if change_kind == ChangeKind::Inserted && self.lookups_left > 0 {
+            self.lookups_left -= 1;
+            if self.lookups_left.is_multiple_of(CHUNK_ROWS) {
                 self.inserted.write(table, transaction).await?;
             }
             // A savepoint or a handler can recover only from an error that the statement itself reports.
             let may_recover = context.nesting.in_subtransaction || context.nesting.below_savepoint;
-            if self.to_check == 0 && (self.checks_all || may_recover) {
-                self.to_check = CHECKED_ROWS;
+            if self.lookups_left == 0 && (self.checks_all || may_recover) {
+                self.lookups_left = CHECKED_ROWS;
             }
         }
         // Pruning the pending checks reads the table and cannot see buffered rows. So inserted rows are written first,
@@ -361,7 +359,7 @@ impl RowWriter {
             }
             let (table, index) = (&target.table, &bound.index);
             if index.is_inverted() {
-                Box::pin(self.change_terms(table, bound, [old, new], change_kind, &scope, transaction)).await?;
+                Box::pin(self.change_inverted(table, bound, [old, new], change_kind, &scope, transaction)).await?;
                 continue;
             }
             let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
@@ -374,7 +372,7 @@ impl RowWriter {
                 continue;
             }
             if let Some(capture) = self.capture.as_mut().filter(|_| index.role == Role::Exclusion) {
-                capture.keys.note_excluded(before.is_none() && change_kind == ChangeKind::Inserted, after.is_none());
+                capture.keys.note_exclusion(before.is_none() && change_kind == ChangeKind::Inserted, after.is_none());
             }
             if let Some(before) = before {
                 let is_weak = context.settings.isolation() != Isolation::Serializable;
@@ -407,14 +405,14 @@ impl RowWriter {
             after.exclusive &= index.role != Role::Anchor;
             self.put(after, change_kind, transaction).await?;
         }
-        if self.rekeyed.bytes > REKEYED_BYTES_MAX {
-            self.rekeyed.write(&self.target.table, transaction).await?;
+        if self.unique_entries.bytes > UNIQUE_ENTRY_BYTES_MAX {
+            self.unique_entries.write(&self.target.table, transaction).await?;
         }
         Ok(())
     }
 
     /// Writes only those entries of an inverted index that differ between the two rows.
-    async fn change_terms(
+    async fn change_inverted(
         &mut self,
         table: &Table,
         bound: &BoundIndex,
@@ -460,8 +458,8 @@ impl RowWriter {
             capture.keys.note_taken(&record.key, change_kind == ChangeKind::Inserted);
         }
         match change_kind {
-            ChangeKind::Inserted if self.to_check > 0 => self.inserted.push(record),
-            ChangeKind::Updated if record.exclusive => self.rekeyed.push(record),
+            ChangeKind::Inserted if self.lookups_left > 0 => self.inserted.push(record),
+            ChangeKind::Updated if record.exclusive => self.unique_entries.push(record),
             ChangeKind::Moved => self.moved.push(record),
             ChangeKind::Inserted | ChangeKind::Updated => {
                 transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?
@@ -475,7 +473,7 @@ impl RowWriter {
         self.moved.bytes
     }
 
-    /// Locks a row that moves to another partition like one whose primary key changes.
+    /// Takes the same lock on a row that moves to another partition as on one whose primary key changes.
     pub(super) async fn lock_for_move(
         &mut self,
         old: &FoundRow,
@@ -504,12 +502,12 @@ impl RowWriter {
         if !self.removed_unique_keys.is_empty() && !transaction.statement().is_optimistic() {
             transaction.get(&std::mem::take(&mut self.removed_unique_keys), ReadMode::UniqueRemoval).await?;
         }
-        for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
-            if held.bytes > 0 {
-                held.write(&self.target.table, transaction).await?;
+        for buffer in [&mut self.inserted, &mut self.moved, &mut self.unique_entries] {
+            if buffer.bytes > 0 {
+                buffer.write(&self.target.table, transaction).await?;
             }
         }
-        if let Some(capture) = self.capture.as_mut().filter(|capture| capture.holds_changes()) {
+        if let Some(capture) = self.capture.as_mut().filter(|capture| capture.has_buffered_changes()) {
             Box::pin(capture.flush(self.target.table.id, transaction)).await?;
         }
         Ok(())
@@ -684,7 +682,7 @@ fn violation(table: &Table, check: &Check, row: &[Value]) -> Error {
     with_failing_row(table.violation(SqlState::CHECK_VIOLATION, &check.name, message), row)
 }
 
-/// The stored form of a row. Without `xmin`, it gets the transaction's version.
+/// Encodes a row for storage. Without `xmin`, it gets the transaction's version.
 fn encode(
     target: &Target,
     (key, row): KeyedRow<'_>,
@@ -696,7 +694,7 @@ fn encode(
     let encoded = if table.layout.len() == table.columns.len() {
         codec.encode_version(row, xmin)?
     } else {
-        // Dropped columns keep their places in stored rows.
+        // Dropped columns keep their positions in stored rows.
         let mut whole = vec![Value::Null; table.layout.len()];
         for (column, value) in table.columns.iter().zip(row) {
             whole[column.id] = value.clone();

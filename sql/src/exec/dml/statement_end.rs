@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::exec::query::Run;
 use crate::storage::Transaction;
 
-/// The work that the parts of a statement leave for its end.
+/// The work that is pending until the end of a statement, collected from all its parts.
 #[derive(Default)]
 pub struct StatementEnd {
     /// The pending checks, each with the id of its table.

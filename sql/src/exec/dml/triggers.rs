@@ -96,50 +96,49 @@ impl Triggers {
         })
     }
 
-    fn condition_must_await(&self, at: usize) -> bool {
-        let condition = self.target.triggers.as_ref().and_then(|bound| bound.conditions[at].as_ref());
+    fn condition_must_await(&self, ordinal: usize) -> bool {
+        let condition = self.target.triggers.as_ref().and_then(|bound| bound.conditions[ordinal].as_ref());
         condition.is_some_and(|condition| condition.expr.must_await())
     }
 
     /// Whether these are a view's INSTEAD OF triggers, which make the changes themselves.
-    pub(super) fn are_of_view(&self) -> bool {
+    pub(super) fn are_instead_of(&self) -> bool {
         !self.target.table.has_storage()
     }
 
     /// Whether a routine may run between the changes of two rows.
-    pub(super) fn run_between_rows(&self) -> bool {
-        self.enabled().any(|(at, trigger)| {
-            trigger.for_each_row && (trigger.time != TriggerTime::After || self.condition_must_await(at))
+    pub(super) fn may_run_between_rows(&self) -> bool {
+        self.enabled().any(|(ordinal, trigger)| {
+            trigger.for_each_row && (trigger.time != TriggerTime::After || self.condition_must_await(ordinal))
         })
     }
 
-    /// Whether an AFTER trigger is given the changed rows, one by one or as a transition table.
-    pub(super) fn queue_rows(&self) -> bool {
+    /// Whether an AFTER trigger receives the changed rows, one by one or as a transition table.
+    pub(super) fn need_changed_rows(&self) -> bool {
         self.enabled().any(|(_, trigger)| {
             trigger.time == TriggerTime::After && (trigger.for_each_row || trigger.new_table.is_some())
         })
     }
 
     /// Whether a trigger may fire before the last row has changed.
-    pub(super) fn fire_early(&self) -> bool {
+    pub(super) fn may_fire_early(&self) -> bool {
         self.enabled().any(|(_, trigger)| trigger.time != TriggerTime::After)
     }
 
-    /// Whether the trigger with this ordinal fires on this occasion. For a statement-level event, `old` and `new` are
-    /// both `None`.
+    /// Whether the trigger fires at this time and event. For a statement-level event, `old` and `new` are both `None`.
     async fn fires(
         &self,
-        at: usize,
+        ordinal: usize,
         (time, event): (TriggerTime, TriggerEvent),
         [old, new]: [Option<&[Value]>; 2],
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
-        let trigger = &self.target.table.triggers[at];
+        let trigger = &self.target.table.triggers[ordinal];
         if trigger.time != time || trigger.for_each_row != old.or(new).is_some() || !self.applies(trigger, event) {
             return Ok(false);
         }
-        let Some(condition) = self.target.triggers.as_ref().and_then(|bound| bound.conditions[at].as_ref()) else {
+        let Some(condition) = self.target.triggers.as_ref().and_then(|bound| bound.conditions[ordinal].as_ref()) else {
             return Ok(true);
         };
         let input = condition.input(old, new);
@@ -159,9 +158,9 @@ impl Triggers {
         transaction: &mut dyn Transaction,
     ) -> Result<Vec<usize>, Error> {
         let mut fired = Vec::new();
-        for at in 0..self.target.table.triggers.len() {
-            if self.fires(at, (TriggerTime::After, event), rows, run, transaction).await? {
-                fired.push(at);
+        for ordinal in 0..self.target.table.triggers.len() {
+            if self.fires(ordinal, (TriggerTime::After, event), rows, run, transaction).await? {
+                fired.push(ordinal);
             }
         }
         Ok(fired)
@@ -174,9 +173,9 @@ impl Triggers {
             if !self.queue.begin(&table, event) {
                 continue;
             }
-            for at in 0..table.triggers.len() {
-                if self.fires(at, (TriggerTime::Before, event), [None, None], run, transaction).await? {
-                    call(firing(&table, &table.triggers[at], event, None, None), run, transaction).await?;
+            for ordinal in 0..table.triggers.len() {
+                if self.fires(ordinal, (TriggerTime::Before, event), [None, None], run, transaction).await? {
+                    call(firing(&table, &table.triggers[ordinal], event, None, None), run, transaction).await?;
                 }
             }
         }
@@ -193,9 +192,9 @@ impl Triggers {
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
         let (table, event) = (&self.target.table, event_of(old.is_some(), new.is_some()));
-        let time = if self.are_of_view() { TriggerTime::InsteadOf } else { TriggerTime::Before };
-        for at in 0..table.triggers.len() {
-            let trigger = &table.triggers[at];
+        let time = if self.are_instead_of() { TriggerTime::InsteadOf } else { TriggerTime::Before };
+        for ordinal in 0..table.triggers.len() {
+            let trigger = &table.triggers[ordinal];
             if trigger.time != time {
                 continue;
             }
@@ -205,7 +204,7 @@ impl Triggers {
                 self.target.generated.iter().for_each(|(position, _)| new[*position] = Value::Null);
             }
             let given = new.as_deref().map(Vec::as_slice);
-            if !self.fires(at, (time, event), [old, given], run, transaction).await? {
+            if !self.fires(ordinal, (time, event), [old, given], run, transaction).await? {
                 continue;
             }
 
@@ -248,7 +247,6 @@ impl Triggers {
     }
 }
 
-/// Whether `session_replication_role` is `replica`.
 pub(super) fn is_replica(context: &StatementContext) -> bool {
     context.settings.get("session_replication_role").is_some_and(|role| role == "replica")
 }
@@ -265,7 +263,7 @@ pub(crate) async fn begin_statement(
     Box::pin(triggers.begin_in(queue, run, transaction)).await
 }
 
-/// 27000 for a row that a BEFORE trigger has changed since the statement read it. `verb` is `updated` or `deleted`.
+/// The error for a row that a BEFORE trigger has changed since the statement read it. `verb` is `updated` or `deleted`.
 pub(super) fn already_modified(verb: &str) -> Error {
     let message = format!("tuple to be {verb} was already modified by an operation triggered by the current command");
     Error::new(SqlState::new("27000"), message)
@@ -280,7 +278,7 @@ fn event_of(has_old: bool, has_new: bool) -> TriggerEvent {
     }
 }
 
-/// A call without transition tables.
+/// A trigger call without transition tables.
 fn firing<'a>(
     table: &'a Arc<Table>,
     trigger: &'a Trigger,
@@ -313,7 +311,6 @@ async fn call_assigning<'a>(
     }
 }
 
-/// `suppress_redundant_updates_trigger()`
 fn suppress_redundant_update(call: &TriggerCall<'_>) -> Result<Option<Row>, Error> {
     let (Some(old), Some(new), TriggerTime::Before) = (call.old, call.new, call.trigger.time) else {
         let occasion = match call.trigger.time {
@@ -325,8 +322,8 @@ fn suppress_redundant_update(call: &TriggerCall<'_>) -> Result<Option<Row>, Erro
         return Err(Error::new(SqlState::new("39P01"), message));
     };
     // 1.0 and 1.00 are equal in SQL, but are stored differently.
-    let is_same = |at: usize| old[at] == new[at] && format!("{:?}", old[at]) == format!("{:?}", new[at]);
+    let is_same = |i: usize| old[i] == new[i] && format!("{:?}", old[i]) == format!("{:?}", new[i]);
     let mut columns = call.table.columns.iter().enumerate();
-    let is_redundant = columns.all(|(at, column)| column.generation().is_some() || is_same(at));
+    let is_redundant = columns.all(|(position, column)| column.generation().is_some() || is_same(position));
     Ok((!is_redundant).then(|| new.to_vec()))
 }

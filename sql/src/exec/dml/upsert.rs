@@ -111,19 +111,19 @@ impl<'a> Upserter<'a> {
         let mut rows = rows.into_iter().zip(arbiters);
         while let Some((row, arbiters)) = rows.next() {
             let stored: Vec<_> = stored.by_ref().take(arbiters.len()).collect();
-            let again = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
+            let is_written = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
             let conflicting = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
                 Some((index, StoredRow { value: value.filter(|_| !outdated.contains(&key))?, key }))
             });
-            let (old, new) = match (&self.plan.new_row, again, conflicting) {
+            let (old, new) = match (&self.plan.new_row, is_written, conflicting) {
                 (None, false, None) if self.is_excluded(&row, changes, transaction).await? => continue,
                 (_, false, None) => (None, row),
                 (None, ..) => continue,
                 (Some(_), true, _) => return Err(affected_twice_error()),
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
-                    let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
-                    let Some(new) = self.updated(new_row, &both, changes, transaction).await? else {
+                    let old_and_excluded = changes.in_ancestor_order(old.row.iter().cloned().chain(row).collect(), 2);
+                    let Some(new) = self.updated(new_row, &old_and_excluded, changes, transaction).await? else {
                         // An optimistic statement may not have locked the row. Another transaction may hold the lock
                         // and be about to make the WHERE condition true.
                         if is_weak && transaction.statement().is_optimistic() {
@@ -131,7 +131,7 @@ impl<'a> Upserter<'a> {
                         }
                         continue;
                     };
-                    let mut new = changes.in_stored_order(new);
+                    let mut new = changes.in_leaf_order(new);
                     if changes.has_triggers()
                         && !Box::pin(changes.before_row(Some(&old), Some(&mut new), transaction)).await?
                     {
@@ -177,27 +177,27 @@ impl<'a> Upserter<'a> {
     async fn updated(
         &self,
         new_row: &[Expr],
-        both: &Row,
+        old_and_excluded: &Row,
         changes: &Changes<'_>,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Row>, Error> {
         if self.plan.computed.is_empty() {
-            let filter = changes.evaluate(self.plan.filter.as_slice(), both, transaction).await?;
+            let filter = changes.evaluate(self.plan.filter.as_slice(), old_and_excluded, transaction).await?;
             if filter.iter().any(|holds| *holds != Value::Bool(true)) {
                 return Ok(None);
             }
-            return changes.evaluate(new_row, both, transaction).await.map(Some);
+            return changes.evaluate(new_row, old_and_excluded, transaction).await.map(Some);
         }
         let ((filter, new_row), frame, storage) =
             (self.plan.computed.split_at(1), &Frame::new(changes.run), &mut Reader::Direct(transaction));
-        if evaluate_for_row(filter, both, frame, storage).await? != [Value::Bool(true)] {
+        if evaluate_for_row(filter, old_and_excluded, frame, storage).await? != [Value::Bool(true)] {
             return Ok(None);
         }
-        evaluate_for_row(new_row, both, frame, storage).await.map(Some)
+        evaluate_for_row(new_row, old_and_excluded, frame, storage).await.map(Some)
     }
 
-    /// Drops the rows that DO NOTHING skips. For DO UPDATE with an arbiter other than the primary key, returns the keys
-    /// of the conflicting rows.
+    /// Reads the arbiter keys without locking them, and drops the rows that DO NOTHING skips. For DO UPDATE with an
+    /// arbiter other than the primary key, returns the keys of the conflicting rows.
     async fn precheck(
         &self,
         rows: &mut Vec<Row>,
@@ -225,10 +225,10 @@ impl<'a> Upserter<'a> {
             return self.conflicting_rows(arbiters, &seen).map(Some);
         }
         let mut seen = seen.into_iter();
-        for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
-            if seen.by_ref().take(its.len()).flatten().count() == 0 {
+        for (row, row_arbiters) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
+            if seen.by_ref().take(row_arbiters.len()).flatten().count() == 0 {
                 rows.push(row);
-                arbiters.push(its);
+                arbiters.push(row_arbiters);
             }
         }
         Ok(None)

@@ -45,9 +45,9 @@ use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource};
 use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
-/// A scanning statement locks at least this many rows before it may go on optimistically. In a large change, the locks
+/// A scanning statement locks at least this many rows before it may continue without locks. In a large change, locking
 /// would cost more than all other work.
-const LOCKED_ROWS: u64 = 4096;
+const LOCKED_ROWS_MIN: u64 = 4096;
 
 /// The result of an INSERT, UPDATE, DELETE or MERGE.
 #[derive(Debug, Default)]
@@ -65,9 +65,7 @@ pub(crate) struct Changes<'a> {
     pub(crate) checks: &'a [crate::physical::statement::RowCheck],
     pub(crate) run: &'a Run,
     written: Written,
-    /// Bytes of RETURNING's rows.
     returning_bytes: usize,
-    /// Whether the statement calls routines.
     has_calls: bool,
     /// Whether the statement may run a VOLATILE routine or a trigger between two rows.
     has_effects: bool,
@@ -111,7 +109,7 @@ impl<'a> Changes<'a> {
         self
     }
 
-    /// Begins the changes of a table that has triggers or partitions, and fires the triggers before the statement.
+    /// Prepares the table's triggers and partitions, and fires the BEFORE STATEMENT triggers.
     pub(super) async fn begin_triggers(
         &mut self,
         target: &Arc<Target>,
@@ -136,9 +134,9 @@ impl<'a> Changes<'a> {
             return partitions.begin(self.run, transaction).await;
         }
         let Some(triggers) = &mut self.triggers else { return Ok(()) };
-        self.has_effects |= triggers.run_between_rows();
-        self.may_be_self_modified |= self.has_effects || triggers.fire_early();
-        if !self.has_effects && triggers.queue_rows() {
+        self.has_effects |= triggers.may_run_between_rows();
+        self.may_be_self_modified |= self.has_effects || triggers.may_fire_early();
+        if !self.has_effects && triggers.need_changed_rows() {
             self.writer.check_all_keys();
         }
         triggers.begin(self.run, transaction).await
@@ -160,7 +158,6 @@ impl<'a> Changes<'a> {
         self.evaluate(new, old, transaction).await.map(Some)
     }
 
-    /// Evaluates expressions of the statement over `row`.
     pub(crate) async fn evaluate(
         &self,
         exprs: &[Expr],
@@ -190,7 +187,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// 27000 if a routine or a trigger has changed the row since the statement began.
+    /// Fails with 27000 if a routine or a trigger has changed the row since the statement began.
     pub(super) fn refuse_modified(
         &self,
         key: &Bytes,
@@ -222,21 +219,20 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Whether there is a RETURNING clause.
     pub(super) fn returns(&self) -> bool {
         self.returning.is_some()
     }
 
-    /// Changes one row, unless a trigger skips it. `beside` has the columns of other relations that RETURNING uses.
+    /// Changes one row, unless a trigger skips it. `joined` has the columns of other relations that RETURNING uses.
     pub(crate) async fn change_row(
         &mut self,
         old: Option<FoundRow>,
         mut new: Option<Row>,
-        beside: Row,
+        joined: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         if self.partitions.is_some() {
-            return Box::pin(self.change_in_partition(old, new, beside, transaction)).await;
+            return Box::pin(self.change_in_partition(old, new, joined, transaction)).await;
         }
         if self.triggers.is_some() && !Box::pin(self.before_row(old.as_ref(), new.as_mut(), transaction)).await? {
             return Ok(());
@@ -244,7 +240,7 @@ impl<'a> Changes<'a> {
         if let Some(new) = new.as_mut().filter(|_| !self.checks.is_empty()) {
             Box::pin(self.check_policies(old.is_some(), new, transaction)).await?;
         }
-        self.write(old, new, beside, transaction).await
+        self.write(old, new, joined, transaction).await
     }
 
     /// Fires the BEFORE ROW or INSTEAD OF triggers. Returns `false` if the row is to be skipped.
@@ -255,7 +251,7 @@ impl<'a> Changes<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
         let Some(triggers) = self.row_triggers() else { return Ok(true) };
-        if let Some(old) = old.filter(|_| !triggers.are_of_view()) {
+        if let Some(old) = old.filter(|_| !triggers.are_instead_of()) {
             self.refuse_modified(&old.key, true, transaction)?;
         }
         triggers.before_row(old.map(|old| &old.row[..]), new, self.run, transaction).await
@@ -271,17 +267,17 @@ impl<'a> Changes<'a> {
         &mut self,
         mut old: Option<FoundRow>,
         mut new: Option<Row>,
-        beside: Row,
+        joined: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let run = self.run;
-        if !self.triggers.as_ref().is_some_and(|triggers| triggers.are_of_view()) {
+        if !self.triggers.as_ref().is_some_and(|triggers| triggers.are_instead_of()) {
             if let Some(old) = &old {
                 self.note_change(&old.key, new.is_some(), transaction)?;
             }
             self.writer().change(old.as_ref(), new.as_deref_mut(), &run.context, transaction).await?;
         } else if let Some(new) = &mut new {
-            // The columns of a view may be of domains.
+            // A view's columns may have domain types, whose constraints must be checked.
             let old = old.as_ref().map(|old| &old.row[..]);
             Box::pin(self.writer.complete(old, new, &self.run.context, transaction)).await?;
         }
@@ -291,7 +287,7 @@ impl<'a> Changes<'a> {
         let versions_at = self.returning.and_then(|returning| returning.versions_at);
         let moved_row = versions_at.and_then(|_| self.moved_row.clone());
         if self.partitions.is_some() {
-            Box::pin(self.leave_partition(old.as_mut().map(|old| &mut old.row), new.as_mut(), transaction)).await?;
+            Box::pin(self.after_row_in_leaf(old.as_mut().map(|old| &mut old.row), new.as_mut(), transaction)).await?;
         }
         if let Some(triggers) = &mut self.triggers {
             let old = old.as_ref().map(|old| &old.row[..]);
@@ -302,11 +298,11 @@ impl<'a> Changes<'a> {
         }
         self.written.count += 1;
         let old = old.map(|old| old.row).or(moved_row);
-        let versions = versions_at.map(|at| (at, row_versions([old.as_ref(), new.as_ref()])));
+        let versions = versions_at.map(|start| (start, row_versions([old.as_ref(), new.as_ref()])));
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old)) {
-            row.extend(beside);
-            if let Some((at, versions)) = versions {
-                row.resize(at, Value::Null);
+            row.extend(joined);
+            if let Some((start, versions)) = versions {
+                row.resize(start, Value::Null);
                 row.extend(versions);
             }
             let output = self.evaluate(&returning.output, &row, transaction).await?;
@@ -318,7 +314,6 @@ impl<'a> Changes<'a> {
         run.check_memory(self.returning_bytes + self.writer().buffered_bytes())
     }
 
-    /// Inserts whole rows.
     async fn insert(
         &mut self,
         rows: Vec<Row>,
@@ -335,7 +330,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Evaluates `whole`, one expression per table column, over each row of a query, and inserts the results.
-    async fn insert_filled(
+    async fn insert_projected(
         &mut self,
         whole: &[Expr],
         rows: &[Row],
@@ -415,18 +410,18 @@ pub async fn insert(
     }
     let mut upserter = Upserters::of(plan);
     // An upsert looks up many keys at once. A plain insert holds only one whole row at a time.
-    let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
+    let batch_rows = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
     match &plan.source {
         InsertSource::Rows(rows) if changes.has_calls => {
             for row in 0..rows.count() {
                 let whole = Vec::from_iter(rows.row(row).cloned());
-                Box::pin(changes.insert_filled(&whole, &[Row::new()], &mut upserter, transaction)).await?;
+                Box::pin(changes.insert_projected(&whole, &[Row::new()], &mut upserter, transaction)).await?;
             }
         }
         InsertSource::Rows(rows) => {
-            for first in (0..rows.count()).step_by(at_once) {
+            for first in (0..rows.count()).step_by(batch_rows) {
                 let mut batch = Vec::new();
-                for row in first..rows.count().min(first + at_once) {
+                for row in first..rows.count().min(first + batch_rows) {
                     batch.push(if rows.row(row).any(Expr::must_await) {
                         let whole = Vec::from_iter(rows.row(row));
                         Box::pin(crate::exec::query::evaluate::values(&whole, &[], run, transaction)).await?
@@ -441,22 +436,22 @@ pub async fn insert(
             let from_itself = plan.reads_target
                 && reads_after_first_row(query, plan.target.table.id)
                 && !changes.is_row_by_row(transaction);
-            let mut kept = InputSpool::default();
+            let mut spool = InputSpool::default();
             let mut stream = SelectStream::new(query, run)?;
             while let Some(rows) = stream.next(query, run, transaction).await? {
                 if from_itself {
-                    rows.into_iter().try_for_each(|row| kept.push(row, run))?;
+                    rows.into_iter().try_for_each(|row| spool.push(row, run))?;
                 } else {
-                    for rows in rows.chunks(at_once) {
-                        changes.insert_filled(whole, rows, &mut upserter, transaction).await?;
+                    for rows in rows.chunks(batch_rows) {
+                        changes.insert_projected(whole, rows, &mut upserter, transaction).await?;
                     }
                 }
                 yield_now().await;
             }
-            for part in kept.into_parts()? {
-                for rows in part.rows()?.chunks(at_once) {
+            for part in spool.into_parts()? {
+                for rows in part.rows()?.chunks(batch_rows) {
                     check_interrupt()?;
-                    changes.insert_filled(whole, rows, &mut upserter, transaction).await?;
+                    changes.insert_projected(whole, rows, &mut upserter, transaction).await?;
                 }
             }
         }
@@ -494,7 +489,7 @@ pub async fn change(
         Some(query) if !plan.target.table.has_storage() => {
             Box::pin(change_view_rows(plan, query, &mut changes, transaction)).await?;
         }
-        Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
+        Some(query) => Box::pin(change_from_query(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,
     }
     changes.finish(transaction, end).await
@@ -564,7 +559,7 @@ async fn change_locked(
             filtered(found, &plan.filter)?
         };
         count += found.len() as u64;
-        search.take_if(|_| count >= LOCKED_ROWS && transaction.statement().may_skip_locks());
+        search.take_if(|_| count >= LOCKED_ROWS_MIN && transaction.statement().may_skip_locks());
         if let Some(meter) = &meter {
             meter.returned(Stage::Source, found.len());
         }
@@ -660,10 +655,10 @@ async fn change_view_rows(
     while let Some(rows) = batches.next_batch()? {
         for mut row in rows {
             check_interrupt()?;
-            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
+            let joined = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
             let old = FoundRow::of_row(Placement::AllSlots, Bytes::new(), row);
-            changes.change_row(Some(old), new, beside, transaction).await?;
+            changes.change_row(Some(old), new, joined, transaction).await?;
         }
         yield_now().await;
     }
@@ -672,7 +667,7 @@ async fn change_view_rows(
 
 /// Changes the rows that a query finds. All are found before the first is changed, so that the query does not see the
 /// changes. As in PostgreSQL, a row that is found several times is changed once.
-async fn change_found(
+async fn change_from_query(
     plan: &ChangePlan,
     query: &SelectPlan,
     changes: &mut Changes<'_>,
@@ -712,8 +707,8 @@ async fn lock_and_change(
     let (table, run) = (&plan.access.table, changes.run);
     let width = table.columns.len();
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
-    // All rows are also locked before the first is changed, because a referential action may reach a later one.
-    let (parts, mut are_there) = (found.into_parts()?, Vec::new());
+    // Lock all rows before changing any, because a referential action may reach a later one.
+    let (parts, mut exist_by_part) = (found.into_parts()?, Vec::new());
     for part in &parts {
         let rows = part.rows()?;
         let xmin = |row: &Row| row.len() - 1 - usize::from(table.needs_row_key());
@@ -723,16 +718,16 @@ async fn lock_and_change(
         let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
         let storage = &mut Reader::Direct(transaction);
         let lock = RowLock::for_change(!plan.is_update());
-        are_there.push(lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?);
+        exist_by_part.push(lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?);
     }
-    for (part, is_there) in parts.into_iter().zip(are_there) {
-        for (mut row, _) in part.rows()?.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {
+    for (part, exists) in parts.into_iter().zip(exist_by_part) {
+        for (mut row, _) in part.rows()?.into_iter().zip(exists).filter(|(_, exists)| *exists) {
             check_interrupt()?;
             let key = key_of(&row)?;
-            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
+            let joined = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
             let old = changes.found(&plan.access, key, row)?;
-            changes.change_row(Some(old), new, beside, transaction).await?;
+            changes.change_row(Some(old), new, joined, transaction).await?;
         }
     }
     Ok(())

@@ -21,7 +21,7 @@ impl Invocation<'_> {
         self.routines().add_cursor(name, scroll != Some(false), columns, rows, rest.map(|query| query as _))
     }
 
-    /// Computes the rows that a movement reaches, if the cursor does not have them yet.
+    /// Runs a suspended cursor's query until it has produced the rows that `movement` needs.
     pub(super) async fn compute_cursor_rows(&mut self, name: &str, movement: CursorMove) -> Result<(), Error> {
         while let Some((mut query, missing)) = self.routines().take_cursor_query::<Suspended>(name, movement)? {
             // An earlier statement may have opened the cursor.
@@ -38,7 +38,6 @@ impl Invocation<'_> {
         self.routines().move_cursor(name, movement)
     }
 
-    /// CLOSE.
     pub(crate) fn close_cursor(&mut self, name: &str) -> Result<(), Error> {
         self.routines().close_cursor(name)
     }

@@ -14,13 +14,13 @@ use futures::task::AtomicWaker;
 const TIME_SLICE: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
-struct Signal {
+struct WakeSignal {
     is_woken: AtomicBool,
-    /// Registered only while the future is suspended.
+    /// The caller's waker, registered only while the future is suspended.
     outer: AtomicWaker,
 }
 
-impl Wake for Signal {
+impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
         self.outer.wake();
@@ -28,7 +28,7 @@ impl Wake for Signal {
 }
 
 pub(super) fn with_fewer_yields<'a, T: 'a>(mut future: BoxFuture<'a, T>) -> impl Future<Output = T> + Send + 'a {
-    let signal = Arc::new(Signal::default());
+    let signal = Arc::new(WakeSignal::default());
     let waker = Waker::from(signal.clone());
     std::future::poll_fn(move |context| {
         // An inner call's time slice begins later than those of the outer calls, so when it ends, theirs have ended

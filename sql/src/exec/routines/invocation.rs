@@ -29,15 +29,14 @@ pub(crate) struct Invocation<'a> {
     pub(super) context: StatementContext,
     /// The transaction's read mark when the routine was called. Reads do not see the transaction's writes after it.
     outer_mark: Option<WriteMark>,
-    /// Whether the caller was read-only.
     pub(super) was_read_only: bool,
     /// Whether a loop over a query reads all rows up front, because the routine may end the transaction inside the
     /// loop.
-    pub(crate) holds_loops: bool,
+    pub(crate) materializes_loops: bool,
     clauses: Option<(Arc<Routine>, AppliedClauses)>,
 }
 
-/// The state to which an exception handler returns. It may be dropped while an error propagates.
+/// The state that is restored before an exception handler runs. It may be dropped while an error propagates.
 pub(crate) struct Subtransaction {
     number: u64,
     settings: settings::Mark,
@@ -62,7 +61,7 @@ impl<'a> Invocation<'a> {
             outer_mark,
             was_read_only: caller.read_only,
             clauses: None,
-            holds_loops: false,
+            materializes_loops: false,
         };
         invocation.check_limits()?;
         invocation.refresh();
@@ -113,7 +112,7 @@ impl<'a> Invocation<'a> {
         Ok(invocation)
     }
 
-    /// The present catalog, settings and user.
+    /// The current catalog, settings and user.
     pub(crate) fn context(&self) -> &StatementContext {
         &self.context
     }
@@ -134,8 +133,8 @@ impl<'a> Invocation<'a> {
         Ok(quorate_budget::check()?)
     }
 
-    /// The compiled form of a routine, which the session keeps until the catalog changes. `variant` and `types` tell
-    /// apart several forms of one routine.
+    /// The compiled form of a routine, which the session caches until the catalog changes. `variant` and `types`
+    /// distinguish several forms of one routine.
     pub(crate) fn compiled<T: Any + Send + Sync>(
         &self,
         routine: &Arc<Routine>,

@@ -45,15 +45,15 @@ pub(crate) struct NestedStatement {
     is_of_cursor: AtomicBool,
 }
 
-/// The result of a complete statement.
+/// The result of a completed statement.
 pub(crate) struct Executed {
     /// The result rows. If the caller gave a result type, each row is a single value, converted to that type.
     pub rows: Vec<Row>,
     /// The columns before that conversion; `None` if the statement returns no rows.
     pub columns: Option<Arc<[Column]>>,
-    /// The number of rows changed, or else returned.
+    /// The number of rows changed by DML, or returned by a query.
     pub count: u64,
-    /// As in the command tag.
+    /// The command name, as in the command tag.
     pub command: &'static str,
     pub plan: Arc<Plan>,
 }
@@ -73,16 +73,16 @@ pub(crate) struct Suspended {
     pub read_view: Option<DetachedReadView>,
 }
 
-/// The part of a query's result that is read at once.
+/// How much of a query's result is read when the query starts.
 #[derive(Clone, Copy)]
-enum Wanted {
+enum FetchMode {
     All,
     First(usize),
     /// All rows are counted, and none is kept.
     Count,
-    /// The rest is left for a loop to fetch.
+    /// The first rows are read, and a loop fetches the rest.
     Prefetch,
-    /// All rows are left for a cursor to fetch.
+    /// No row is read. A cursor fetches them later.
     Nothing,
 }
 
@@ -130,12 +130,12 @@ impl NestedRows {
     }
 }
 
-fn nested_part(plan: &Plan) -> Result<&NestedPlan, Error> {
+fn nested_plan(plan: &Plan) -> Result<&NestedPlan, Error> {
     plan.nested.as_deref().ok_or_else(|| Error::internal("a routine ran a top-level plan"))
 }
 
 impl Invocation<'_> {
-    /// The authorized plan of a statement, under a catalog that is confirmed to be current enough.
+    /// Plans and authorizes a statement. Plans again until the transaction confirms the catalog that the plan used.
     pub(crate) async fn plan(
         &mut self,
         statement: &NestedStatement,
@@ -182,7 +182,8 @@ impl Invocation<'_> {
         scope: RoutineScope<'_>,
         limit: Option<usize>,
     ) -> Result<Executed, Error> {
-        let wanted = limit.map_or(Wanted::All, |limit| if limit == 0 { Wanted::Count } else { Wanted::First(limit) });
+        let wanted =
+            limit.map_or(FetchMode::All, |limit| if limit == 0 { FetchMode::Count } else { FetchMode::First(limit) });
         Ok(Box::pin(self.run(statement, scope, wanted)).await?.0)
     }
 
@@ -232,14 +233,14 @@ impl Invocation<'_> {
         })
     }
 
-    /// Starts a statement whose rows [`Invocation::next_row`] returns. Later statements do not change them.
+    /// Starts a statement whose rows [`Invocation::next_row`] returns. Later statements do not affect those rows.
     pub(crate) async fn open(
         &mut self,
         statement: &NestedStatement,
         scope: RoutineScope<'_>,
     ) -> Result<NestedRows, Error> {
         let columns = self.columns_to_open(statement, scope).await?;
-        let wanted = if self.holds_loops { Wanted::All } else { Wanted::Prefetch };
+        let wanted = if self.materializes_loops { FetchMode::All } else { FetchMode::Prefetch };
         let (executed, rest) = Box::pin(self.run(statement, scope, wanted)).await?;
         Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready: executed.rows.into_iter(), rest })
     }
@@ -253,7 +254,7 @@ impl Invocation<'_> {
     ) -> Result<(Vec<Row>, Option<Box<Suspended>>), Error> {
         let (plan, nesting) = (self.plan(statement, scope).await?, &self.context.nesting);
         let may_suspend = !(nesting.shares_snapshot || nesting.has_no_tables);
-        let wanted = if may_suspend && plan.effects.calls_volatile { Wanted::Nothing } else { Wanted::All };
+        let wanted = if may_suspend && plan.effects.calls_volatile { FetchMode::Nothing } else { FetchMode::All };
         let (executed, rest) = Box::pin(self.run(statement, scope, wanted)).await?;
         Ok((executed.rows, rest))
     }
@@ -295,7 +296,7 @@ impl Invocation<'_> {
         &mut self,
         statement: &NestedStatement,
         scope: RoutineScope<'_>,
-        wanted: Wanted,
+        wanted: FetchMode,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
         self.check_limits()?;
         let plan = self.plan(statement, scope).await?;
@@ -325,7 +326,7 @@ impl Invocation<'_> {
     }
 
     fn execution_of(&self, plan: &Arc<Plan>, variables: &dyn Variables) -> Result<Run, Error> {
-        let (nested, mut context) = (nested_part(plan)?, self.context.clone());
+        let (nested, mut context) = (nested_plan(plan)?, self.context.clone());
         context.nesting.relations = nested.relations(variables);
         if !context.nesting.shares_snapshot {
             context.nesting.read_point = None;
@@ -346,7 +347,7 @@ impl Invocation<'_> {
     async fn run_in_read_view(
         &mut self,
         mut run: Run,
-        wanted: Wanted,
+        wanted: FetchMode,
         has_own_view: bool,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
         let plan = run.plan.clone();
@@ -358,9 +359,9 @@ impl Invocation<'_> {
             Outcome::Written(mut rows, tag) => {
                 let count = tag.rows.unwrap_or(rows.len() as u64);
                 match wanted {
-                    Wanted::First(limit) => rows.truncate(limit),
-                    Wanted::Count => rows.clear(),
-                    Wanted::All | Wanted::Prefetch | Wanted::Nothing => {}
+                    FetchMode::First(limit) => rows.truncate(limit),
+                    FetchMode::Count => rows.clear(),
+                    FetchMode::All | FetchMode::Prefetch | FetchMode::Nothing => {}
                 }
                 (rows, CommandTag::counted(tag.command, count), None)
             }
@@ -381,7 +382,7 @@ impl Invocation<'_> {
     }
 
     /// Runs a statement to completion, unless it is a query. A query is only started, and its stream is returned.
-    async fn start(&mut self, run: &mut Run, wanted: Wanted) -> Result<Outcome, Error> {
+    async fn start(&mut self, run: &mut Run, wanted: FetchMode) -> Result<Outcome, Error> {
         let plan = run.plan.clone();
         let utility = if let Body::Utility(statement) = &plan.body { Some(&**statement) } else { None };
         if let Some(outcome) = utility.map(|statement| self.run_for_session(statement)).transpose()?.flatten() {
@@ -391,9 +392,9 @@ impl Invocation<'_> {
             return Box::pin(self.change_roles(statement)).await;
         }
         let rows = match wanted {
-            Wanted::First(limit) => Some(limit as u64),
-            Wanted::Prefetch if is_fetched_lazily(&plan) => Some(FIRST_FETCH_ROWS as u64),
-            Wanted::Nothing => Some(1),
+            FetchMode::First(limit) => Some(limit as u64),
+            FetchMode::Prefetch if is_fetched_lazily(&plan) => Some(FIRST_FETCH_ROWS as u64),
+            FetchMode::Nothing => Some(1),
             _ => None,
         };
         let (mode, mut notices) =
@@ -424,30 +425,30 @@ impl Invocation<'_> {
         &mut self,
         run: &Run,
         stream: &mut SelectStream,
-        wanted: Wanted,
+        wanted: FetchMode,
     ) -> Result<(Vec<Row>, u64, bool), Error> {
         let limit = match wanted {
-            Wanted::Nothing => return Ok((Vec::new(), 0, false)),
-            Wanted::First(limit) => limit,
-            Wanted::Prefetch if is_fetched_lazily(&run.plan) => FIRST_FETCH_ROWS,
+            FetchMode::Nothing => return Ok((Vec::new(), 0, false)),
+            FetchMode::First(limit) => limit,
+            FetchMode::Prefetch if is_fetched_lazily(&run.plan) => FIRST_FETCH_ROWS,
             _ => usize::MAX,
         };
-        let (mut rows, mut count, mut held) = (Vec::new(), 0, 0);
+        let (mut rows, mut count, mut bytes) = (Vec::new(), 0, 0);
         while let Some(batch) = self.pull(run, stream, limit - rows.len()).await? {
             count += batch.len() as u64;
-            if !matches!(wanted, Wanted::Count) {
-                held += memory(&batch);
+            if !matches!(wanted, FetchMode::Count) {
+                bytes += memory(&batch);
                 rows.extend(batch);
             }
             match wanted {
-                Wanted::First(_) if rows.len() >= limit => {
+                FetchMode::First(_) if rows.len() >= limit => {
                     rows.truncate(limit);
                     return Ok((rows, limit as u64, true));
                 }
-                Wanted::Prefetch if rows.len() >= limit || held > PREFETCH_BYTES => {
+                FetchMode::Prefetch if rows.len() >= limit || bytes > PREFETCH_BYTES => {
                     return Ok((rows, count, stream.is_done()));
                 }
-                Wanted::All => run.check_memory(held)?,
+                FetchMode::All => run.check_memory(bytes)?,
                 _ => {}
             }
         }
@@ -462,7 +463,7 @@ impl Invocation<'_> {
 
     /// Converts each row to the result type, if there is one.
     async fn converted(&mut self, mut rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, Error> {
-        let Some(conversion) = &nested_part(&run.plan)?.result else { return Ok(rows) };
+        let Some(conversion) = &nested_plan(&run.plan)?.result else { return Ok(rows) };
         let must_await = conversion.must_await();
         for row in &mut rows {
             *row = if must_await {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use self::call_stack::Location;
 use self::compile::{Compiled, TRIGGER_VARIABLES, body_of};
 use self::control::Flow;
-use self::raise::{Caught, extra_check};
+use self::raise::{CaughtError, extra_check};
 use self::variables::State;
 use super::Invocation;
 use crate::bind::variables::NamedRelation;
@@ -49,7 +49,7 @@ struct Interpreter<'a, 'i> {
     rows_memory: usize,
     row_count: u64,
     /// The errors whose handlers are running, the innermost last.
-    caught: Vec<Caught>,
+    caught: Vec<CaughtError>,
     /// The number of enclosing blocks that may catch an error.
     subtransactions: usize,
     iterations: u32,
@@ -124,14 +124,13 @@ pub(super) async fn run(
     let compiled = invocation.compiled(&call.routine, 0, &call.argument_types, compile)?;
     let mut state = State::new(&compiled);
     for ((slot, value), ty) in compiled.inputs.iter().zip(arguments).zip(&call.argument_types) {
-        state.set_provided(&compiled, *slot, value, ty);
+        state.set_argument(&compiled, *slot, value, ty);
     }
     let location = Location::new(compiled);
     let mut interpreter = Interpreter::new(&location, state, &call.result_type, invocation);
     location.traced(Box::pin(interpreter.function(call.routine.returns_set))).await
 }
 
-/// Runs the code of DO.
 pub(super) async fn run_block(code: &str, invocation: &mut Invocation<'_>) -> Result<(), Error> {
     let compiled = Arc::new(Compiled::of_block(code, invocation.context())?);
     let (state, location, void) = (State::new(&compiled), Location::new(compiled), Type::Void);
@@ -178,7 +177,7 @@ fn trigger_state(call: &TriggerCall<'_>, compiled: &Compiled) -> Result<State, E
                 Array::with_dimensions(Type::Text, values, vec![from_zero])?.into()
             }
         };
-        state.set_provided(compiled, *slot, value, row_type);
+        state.set_argument(compiled, *slot, value, row_type);
     }
     for (name, rows) in [(&trigger.old_table, &call.old_table), (&trigger.new_table, &call.new_table)] {
         if let Some(name) = name {

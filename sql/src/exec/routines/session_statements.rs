@@ -116,7 +116,7 @@ impl Invocation<'_> {
         Ok(())
     }
 
-    /// Adds a statement's changes of roles to those that wait for the commit.
+    /// Stages a statement's role changes until the commit.
     pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> Result<Outcome, Error> {
         if self.context.nesting.shares_snapshot {
             let message = format!("{} is not allowed in a non-volatile function", statement.tag);

@@ -16,7 +16,7 @@ use crate::value::{Row, Value};
 struct Compiled {
     /// The statements, each with the source text that its error positions refer to.
     statements: Vec<(NestedStatement, Arc<str>)>,
-    /// `None` if it returns nothing.
+    /// `None` if the routine returns nothing.
     result: Option<ResultType>,
 }
 

@@ -73,7 +73,7 @@ impl Invocation<'_> {
         let ended = self.transaction.replace(next)?;
         chain.state.lock().ended += 1;
         let outcome = if commits {
-            // Set first, because a statement that is interrupted here may have committed.
+            // Set the flag before committing, because a statement that is interrupted here may have committed.
             let had_committed = chain.has_committed.swap(true, Ordering::Relaxed);
             let outcome = session_state.coordination.commit(ended).await;
             if outcome.as_ref().is_err_and(Error::is_retryable) {

@@ -18,31 +18,31 @@ pub(super) enum Step {
 
 /// The unique keys that a statement's row changes take and free. Numbering starts at the first buffered change.
 #[derive(Default)]
-pub(crate) struct KeyMoves {
+pub(crate) struct KeyChanges {
     /// Whether inserted keys are tracked too, because the statement may insert a key before another row frees it.
-    pub watches_inserts: bool,
+    pub tracks_inserts: bool,
     count: usize,
-    /// The number of the change and the hash of the key for each key taken, in the order of the changes.
+    /// For each key taken: the number of the change and the key's hash. Sorted by change.
     taken: Vec<(usize, u64)>,
     freed_by: HashMap<u64, usize>,
     /// The changes that alter a row's entry in an exclusion constraint. Comparing keys cannot reveal their conflicts.
-    excluded: Vec<usize>,
-    /// The keys that the running change frees.
+    exclusion_changes: Vec<usize>,
+    /// The keys that the current change frees.
     freeing: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Visit {
     Pending,
-    /// The change waits for those that free its keys.
+    /// The change waits for the changes that free its keys.
     Open,
     Done,
 }
 
-impl KeyMoves {
+impl KeyChanges {
     /// Notes that the row which is being changed gets a unique key.
     pub(crate) fn note_taken(&mut self, key: &[u8], is_insert: bool) {
-        if !is_insert || self.watches_inserts {
+        if !is_insert || self.tracks_inserts {
             self.taken.push((self.count, xxh3_64(key)));
         }
     }
@@ -53,54 +53,55 @@ impl KeyMoves {
     }
 
     /// Notes that the row's entry in an exclusion constraint changes.
-    pub(crate) fn note_excluded(&mut self, is_insert: bool, is_delete: bool) {
-        let matters = if is_insert { self.watches_inserts } else { !is_delete || self.must_hold() };
-        if matters && self.excluded.last() != Some(&self.count) {
-            self.excluded.push(self.count);
+    pub(crate) fn note_exclusion(&mut self, is_insert: bool, is_delete: bool) {
+        let matters = if is_insert { self.tracks_inserts } else { !is_delete || self.must_buffer() };
+        if matters && self.exclusion_changes.last() != Some(&self.count) {
+            self.exclusion_changes.push(self.count);
         }
     }
 
     /// Whether further changes must be buffered, because they may have to be reordered.
-    pub(super) fn must_hold(&self) -> bool {
-        !self.taken.is_empty() || !self.excluded.is_empty()
+    pub(super) fn must_buffer(&self) -> bool {
+        !self.taken.is_empty() || !self.exclusion_changes.is_empty()
     }
 
-    /// Ends the running change, and returns whether it may have to be split.
+    /// Ends the current change, and returns whether it may have to be split.
     pub(super) fn end_change(&mut self) -> bool {
-        if !self.must_hold() {
+        if !self.must_buffer() {
             self.freeing.clear();
             return false;
         }
         let (number, frees) = (self.count, !self.freeing.is_empty());
         self.freed_by.extend(self.freeing.drain(..).map(|key| (key, number)));
         self.count += 1;
-        frees || self.excluded.last() == Some(&number)
+        frees || self.exclusion_changes.last() == Some(&number)
     }
 
     /// The steps in which to log the buffered changes, each with the number of its change. Resets the state.
     pub(super) fn take_order(&mut self) -> Vec<(usize, Step)> {
-        let moves = std::mem::replace(self, KeyMoves { watches_inserts: self.watches_inserts, ..KeyMoves::default() });
-        let (mut visits, mut is_split) = (vec![Visit::Pending; moves.count], vec![false; moves.count]);
-        let mut steps = Vec::with_capacity(moves.count);
-        for &change in moves.excluded.iter().filter(|_| moves.excluded.len() > 1) {
+        let changes =
+            std::mem::replace(self, KeyChanges { tracks_inserts: self.tracks_inserts, ..KeyChanges::default() });
+        let (mut visits, mut is_split) = (vec![Visit::Pending; changes.count], vec![false; changes.count]);
+        let mut steps = Vec::with_capacity(changes.count);
+        for &change in changes.exclusion_changes.iter().filter(|_| changes.exclusion_changes.len() > 1) {
             is_split[change] = true;
             steps.push((change, Step::Delete));
         }
-        // Each open change with the index of its next key in `taken`.
-        let opened = |change| (change, moves.taken.partition_point(|(taker, _)| *taker < change));
+        // Pairs a change with the index of its first key in `taken`.
+        let with_first_key = |change| (change, changes.taken.partition_point(|(taker, _)| *taker < change));
         let mut stack = Vec::new();
-        for first in 0..moves.count {
-            stack.extend((visits[first] == Visit::Pending).then(|| opened(first)));
+        for first in 0..changes.count {
+            stack.extend((visits[first] == Visit::Pending).then(|| with_first_key(first)));
             while let Some((change, next)) = stack.pop() {
                 visits[change] = Visit::Open;
-                let Some((_, key)) = moves.taken.get(next).filter(|(taker, _)| *taker == change) else {
+                let Some((_, key)) = changes.taken.get(next).filter(|(taker, _)| *taker == change) else {
                     visits[change] = Visit::Done;
                     steps.push((change, if is_split[change] { Step::Insert } else { Step::Whole }));
                     continue;
                 };
                 stack.push((change, next + 1));
-                match moves.freed_by.get(key).copied().filter(|other| *other != change && !is_split[*other]) {
-                    Some(other) if visits[other] == Visit::Pending => stack.push(opened(other)),
+                match changes.freed_by.get(key).copied().filter(|other| *other != change && !is_split[*other]) {
+                    Some(other) if visits[other] == Visit::Pending => stack.push(with_first_key(other)),
                     Some(other) if visits[other] == Visit::Open => {
                         is_split[other] = true;
                         steps.push((other, Step::Delete));
@@ -125,15 +126,15 @@ mod tests {
 
     /// The steps for rows that each have one key in each of two indexes.
     fn order(old: &[[u8; 2]], new: &[[u8; 2]]) -> Vec<(usize, Step)> {
-        let mut moves = KeyMoves::default();
+        let mut changes = KeyChanges::default();
         for (old, new) in old.iter().zip(new) {
             for index in 0..2 {
-                moves.note_freed(&[index as u8, old[index]]);
-                moves.note_taken(&[index as u8, new[index]], false);
+                changes.note_freed(&[index as u8, old[index]]);
+                changes.note_taken(&[index as u8, new[index]], false);
             }
-            moves.end_change();
+            changes.end_change();
         }
-        moves.take_order()
+        changes.take_order()
     }
 
     #[test]

@@ -18,7 +18,6 @@ enum Reader {
     Binary(BinaryReader),
 }
 
-/// The stream of one COPY FROM.
 pub(super) struct CopyInput {
     reader: Reader,
     charset: Charset,
@@ -30,12 +29,11 @@ pub(super) struct CopyInput {
     forced: Vec<(bool, bool)>,
     /// The positions of the columns for which the last row has the DEFAULT marker.
     pub defaulted: Vec<usize>,
-    /// The number of rows that ON_ERROR has skipped.
     skipped: u64,
 }
 
 /// An error, and the part of its context that follows the line number.
-type Failure = (Error, String);
+type RowError = (Error, String);
 
 impl CopyInput {
     pub(super) fn new(plan: &CopyInPlan, settings: &FormatSettings) -> CopyInput {
@@ -63,7 +61,6 @@ impl CopyInput {
         }
     }
 
-    /// Appends a piece of the stream.
     pub(super) fn push(&mut self, data: &[u8]) {
         match &mut self.reader {
             Reader::Binary(reader) => reader.push(data),
@@ -119,7 +116,7 @@ impl CopyInput {
         row.map_err(|(error, field)| error.with_context(self.context(plan) + &field))
     }
 
-    /// Tells the client how many rows were skipped, if any.
+    /// Sends a notice with the number of skipped rows, if any.
     pub(super) fn report_skipped(&self, plan: &CopyInPlan, session: &StatementContext) {
         if self.skipped > 0 && plan.options.verbosity != CopyVerbosity::Silent {
             let rows = if self.skipped == 1 { "row was" } else { "rows were" };
@@ -157,7 +154,7 @@ fn is_invalid_value(error: &Error) -> bool {
     (error.code.class() == "22" && error.code != SqlState::BAD_COPY_FILE_FORMAT) || of_names.contains(&error.code)
 }
 
-/// Reports the last of the `skipped` rows. `field` is as in a [`Failure`]. Errors: 22P02 beyond REJECT_LIMIT.
+/// Reports a skipped row. `skipped` counts it too, and `field` is its error context. Errors: 22P02 beyond REJECT_LIMIT.
 fn skip_row(plan: &CopyInPlan, skipped: u64, line: u64, field: &str, session: &StatementContext) -> Result<(), Error> {
     check_interrupt()?;
     quorate_budget::check()?;
@@ -179,7 +176,7 @@ fn binary_row(
     defaults: &[Value],
     charset: Charset,
     last: bool,
-) -> Result<Option<Row>, Failure> {
+) -> Result<Option<Row>, RowError> {
     let column = |field: usize| &plan.target.table.columns[plan.columns[field]];
     let in_field = |field: usize| format!(", column {}", column(field).name);
     let found = if last { reader.finish().map(|()| false) } else { reader.next_row() };
@@ -201,7 +198,7 @@ fn text_row(
     defaults: &[Value],
     forced: &[(bool, bool)],
     session: &StatementContext,
-) -> Result<Row, Failure> {
+) -> Result<Row, RowError> {
     let (columns, null) = (&plan.target.table.columns, plan.options.null.as_str());
     // A table without columns has empty lines.
     let given = if plan.columns.is_empty() && record.is_blank() { 0 } else { record.len() };
@@ -243,7 +240,7 @@ fn field_value(text: &str, ty: &Type, session: &StatementContext) -> Result<Valu
     cast(session, decode_text(text, &names, &session.format)?, &names, ty, CastContext::Explicit)
 }
 
-/// HEADER MATCH. A stream without any line counts as having an empty header.
+/// Checks the header line for HEADER MATCH. A stream without any line counts as having an empty header.
 fn match_header(header: Option<&Record<'_>>, plan: &CopyInPlan) -> Result<(), Error> {
     let (given, expected) = (header.map_or(1, Record::len), plan.columns.len());
     if given != expected {

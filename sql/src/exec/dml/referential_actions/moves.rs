@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Firing;
+use super::TriggerContext;
 use crate::catalog::{Catalog, Link, Table};
 use crate::error::Error;
 use crate::exec::context::StatementContext;
@@ -18,7 +18,7 @@ use crate::parse::ddl::TriggerEvent;
 use crate::storage::Transaction;
 use crate::value::Row;
 
-/// The partitioned table that a partition's foreign key was declared on; `None` if it is the table's own.
+/// The partitioned table that a partition's foreign key was declared on; `None` if the key is not inherited.
 pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Option<&'c Arc<Table>> {
     let (mut source, mut found) = (link.child.inherited_from(link.key.id), None);
     for ancestor in catalog.ancestors_of(link.child) {
@@ -28,7 +28,6 @@ pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Op
     found
 }
 
-/// A row that has left its partition.
 pub(super) struct MovedRow {
     /// The row before the move, if a trigger may need it.
     pub(super) old: Option<Row>,
@@ -53,7 +52,7 @@ impl MovedRows {
     /// Inserts the rows into their new partitions. Returns the checks that this requires, by partition id.
     pub(crate) async fn insert(
         self,
-        mut firing: Option<Firing<'_>>,
+        mut firing: Option<TriggerContext<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<Vec<(u32, PendingConstraintChecks)>, Error> {
@@ -66,7 +65,7 @@ impl MovedRows {
             target.check_partition(&Scope::of(context), &row.new)?;
             by_leaf.entry(routing.tree.route(&Scope::of(context), &row.new)?).or_default().push(row);
         }
-        let mut follows = Vec::new();
+        let mut pending_checks = Vec::new();
         for (leaf, rows) in by_leaf {
             let leaf = context.binder().leaf_target(routing, leaf)?;
             let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
@@ -89,13 +88,13 @@ impl MovedRows {
                     triggers.capture(queue, [Some(&old), Some(&leaf.to_ancestor(&row))])?;
                 }
             }
-            follows.push((leaf.target.table.id, writer.flush(transaction).await?));
+            pending_checks.push((leaf.target.table.id, writer.flush(transaction).await?));
             crate::cancel::yield_now().await;
         }
-        // This puts the AFTER STATEMENT triggers behind the row triggers of the inserts.
+        // Requeue the AFTER STATEMENT triggers behind the row triggers of the inserts.
         if let Some((mut triggers, (run, queue))) = statement_triggers.zip(firing) {
             triggers.end_in(queue, run, transaction).await?;
         }
-        Ok(follows)
+        Ok(pending_checks)
     }
 }

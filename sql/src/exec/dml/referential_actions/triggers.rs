@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Firing, Step};
+use super::{Step, TriggerContext};
 use crate::error::Error;
 use crate::exec::dml::triggers::{TriggerQueue, Triggers};
 use crate::exec::query::Run;
@@ -33,7 +33,7 @@ pub(super) struct ActionTriggers<'a> {
     assigned: Vec<Vec<usize>>,
 }
 
-/// The kinds of change that steps make, each once.
+/// The distinct kinds of change that `steps` make.
 fn events(steps: &[&Step<'_>]) -> Vec<TriggerEvent> {
     let all = [TriggerEvent::Update, TriggerEvent::Delete];
     all.into_iter().filter(|event| steps.iter().any(|step| step.event() == Some(*event))).collect()
@@ -42,7 +42,7 @@ fn events(steps: &[&Step<'_>]) -> Vec<TriggerEvent> {
 impl<'a> ActionTriggers<'a> {
     /// Fires the BEFORE STATEMENT triggers. `None` if no trigger can fire.
     pub(super) async fn begin(
-        (run, queue): Firing<'a>,
+        (run, queue): TriggerContext<'a>,
         target: &Arc<Target>,
         steps: &[Step<'_>],
         transaction: &mut dyn Transaction,
@@ -52,17 +52,17 @@ impl<'a> ActionTriggers<'a> {
         let mut statements = Vec::new();
         let tables = [table].into_iter().chain(context.catalog.ancestors_of(table));
         for declaring in Vec::from_iter(tables.filter(|table| !table.triggers.is_empty())) {
-            let is_declared = |at: &usize| steps[*at].declaring_table(&context.catalog).id == declaring.id;
+            let is_declared = |step: &usize| steps[*step].declaring_table(&context.catalog).id == declaring.id;
             let own = Vec::from_iter((0..steps.len()).filter(is_declared));
             if own.is_empty() {
                 continue;
             }
             let target =
                 if declaring.id == table.id { target.clone() } else { context.binder().target(declaring.clone())? };
-            let events = events(&Vec::from_iter(own.iter().map(|at| &steps[*at])));
+            let events = events(&Vec::from_iter(own.iter().map(|step| &steps[*step])));
             let Some(mut triggers) = Triggers::of(&target, &events, context) else { continue };
             let positions = table.positions_of(declaring)?;
-            let is_assigned = |column: &usize| own.iter().any(|at| assigned[*at].contains(&positions[*column]));
+            let is_assigned = |column: &usize| own.iter().any(|step| assigned[*step].contains(&positions[*column]));
             triggers.assign(&Vec::from_iter((0..positions.len()).filter(is_assigned)));
             triggers.begin_in(queue, run, transaction).await?;
             statements.push(StatementTriggers { triggers, steps: own, positions });
@@ -70,7 +70,7 @@ impl<'a> ActionTriggers<'a> {
         let mut events = events(&Vec::from_iter(steps));
         // A row that moves to another partition is deleted from this one.
         events.extend((table.parent.is_some() && events == [TriggerEvent::Update]).then_some(TriggerEvent::Delete));
-        let rows = Triggers::of(target, &events, context).inspect(|triggers| triggers.announce_in(queue));
+        let rows = Triggers::of(target, &events, context).inspect(|triggers| triggers.register_in(queue));
         Ok((rows.is_some() || !statements.is_empty()).then_some(ActionTriggers {
             run,
             queue,
@@ -80,9 +80,8 @@ impl<'a> ActionTriggers<'a> {
         }))
     }
 
-    /// Whether a routine may run between the changes of two rows.
-    pub(super) fn run_between_rows(&self) -> bool {
-        self.rows.as_ref().is_some_and(|triggers| triggers.run_between_rows())
+    pub(super) fn may_run_between_rows(&self) -> bool {
+        self.rows.as_ref().is_some_and(|triggers| triggers.may_run_between_rows())
     }
 
     /// Fires the BEFORE ROW triggers for a change by one step. Returns `false` if one of them skips it.
@@ -113,7 +112,7 @@ impl<'a> ActionTriggers<'a> {
     /// Adds a change by one step to the transition tables.
     pub(super) fn capture(&mut self, step: usize, rows: [Option<&[Value]>; 2]) -> Result<(), Error> {
         let Some(statement) = self.statements.iter().find(|it| it.steps.contains(&step)) else { return Ok(()) };
-        let reorder = |row: &[Value]| Vec::from_iter(statement.positions.iter().map(|at| row[*at].clone()));
+        let reorder = |row: &[Value]| Vec::from_iter(statement.positions.iter().map(|position| row[*position].clone()));
         let [old, new] = rows.map(|row| row.map(reorder));
         statement.triggers.capture(self.queue, [old.as_deref(), new.as_deref()])
     }

@@ -20,9 +20,9 @@ use crate::value::{Row, Value};
 struct ChangeSet {
     table: Arc<Table>,
     event: TriggerEvent,
-    /// Whether its BEFORE STATEMENT triggers have fired. They do not if the table changes only through an ancestor.
+    /// Whether its BEFORE STATEMENT triggers have fired. They never fire if the statement names only an ancestor.
     has_begun: bool,
-    /// The old and the new transition table, where a trigger names one.
+    /// The old and the new transition table; `None` if no trigger uses it.
     transitions: [Option<Arc<Vec<Row>>>; 2],
 }
 
@@ -34,7 +34,7 @@ struct StatementEvent {
     triggers: Vec<usize>,
 }
 
-/// The queued events of a statement. Triggers are named by their ordinals in their table.
+/// The queued events of a statement. Triggers are identified by their ordinals in their table.
 #[derive(Default)]
 pub(crate) struct TriggerQueue {
     sets: Vec<ChangeSet>,
@@ -59,8 +59,8 @@ impl TriggerQueue {
         self.sets.is_empty()
     }
 
-    /// The index of the set for changes of this kind to this table, which is added if they are the first.
-    pub(super) fn set_of(&mut self, table: &Arc<Table>, event: TriggerEvent) -> usize {
+    /// Finds or adds the change set of this table and event, and returns its index.
+    pub(super) fn change_set(&mut self, table: &Arc<Table>, event: TriggerEvent) -> usize {
         if let Some(set) = self.sets.iter().position(|set| set.table.id == table.id && set.event == event) {
             return set;
         }
@@ -73,7 +73,7 @@ impl TriggerQueue {
 
     /// Records that a part of the statement names this table. Returns whether it is the first for this kind of change.
     pub(super) fn begin(&mut self, table: &Arc<Table>, event: TriggerEvent) -> bool {
-        let set = self.set_of(table, event);
+        let set = self.change_set(table, event);
         !std::mem::replace(&mut self.sets[set].has_begun, true)
     }
 
@@ -84,7 +84,7 @@ impl TriggerQueue {
         event: TriggerEvent,
         rows: [Option<&[Value]>; 2],
     ) -> Result<(), Error> {
-        let set = self.set_of(table, event);
+        let set = self.change_set(table, event);
         for (transition, row) in self.sets[set].transitions.iter_mut().zip(rows) {
             if let (Some(transition), Some(row)) = (transition, row) {
                 Arc::make_mut(transition).push(row.to_vec());
@@ -106,7 +106,7 @@ impl TriggerQueue {
         if triggers.is_empty() {
             return Ok(());
         }
-        let set = self.set_of(table, event);
+        let set = self.change_set(table, event);
         let values = rows.into_iter().flatten().flatten().cloned();
         self.row_count += 1;
         self.rows.push(values.chain(triggers.iter().copied().chain([set]).map(number)).collect(), run)
@@ -114,7 +114,7 @@ impl TriggerQueue {
 
     /// Queues statement triggers. They fire once, after the last part that makes this kind of change to the table.
     pub(super) fn push_statement(&mut self, table: &Arc<Table>, event: TriggerEvent, mut triggers: Vec<usize>) {
-        let set = self.set_of(table, event);
+        let set = self.change_set(table, event);
         if let Some(earlier) = self.statements.iter().position(|statement| statement.set == set) {
             triggers.extend(self.statements.remove(earlier).triggers);
             triggers.sort_unstable();
@@ -123,8 +123,8 @@ impl TriggerQueue {
         self.statements.push(StatementEvent { after_rows: self.row_count, set, triggers });
     }
 
-    /// Fires the events in the order in which they were queued. Deferred ones move to the transaction first, so that
-    /// they precede the events that the others cause.
+    /// Fires the events in queue order. Deferred events move to the transaction's queue first, so that they precede any
+    /// events that the immediate triggers cause.
     pub(crate) async fn fire(self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let TriggerQueue { sets, rows, statements, .. } = self;
         let is_deferred: Vec<Vec<bool>> = {
@@ -143,7 +143,7 @@ impl TriggerQueue {
                     sets[statement.set].fire(&statement.triggers, [None, None], run, transaction).await?;
                 }
                 let RowEvent { set, rows, mut triggers } = RowEvent::decode(&row, &sets)?;
-                triggers.retain(|at| !is_deferred[set][*at]);
+                triggers.retain(|ordinal| !is_deferred[set][*ordinal]);
                 sets[set].fire(&triggers, rows, run, transaction).await?;
                 fired += 1;
                 if fired.is_multiple_of(BATCH_ROWS) {
@@ -173,7 +173,7 @@ impl<'r> RowEvent<'r> {
             rest = after;
             (*event != without).then_some(taken)
         });
-        Ok(RowEvent { set, rows, triggers: rest.iter().map(|at| index(Some(at))).collect::<Result<_, _>>()? })
+        Ok(RowEvent { set, rows, triggers: rest.iter().map(|ordinal| index(Some(ordinal))).collect::<Result<_, _>>()? })
     }
 }
 
@@ -182,9 +182,9 @@ fn defer(rows: &[Row], sets: &[ChangeSet], is_deferred: &[Vec<bool>], run: &Run)
     for row in rows {
         let RowEvent { set, rows, triggers } = RowEvent::decode(row, sets)?;
         let ChangeSet { table, event, .. } = &sets[set];
-        for at in triggers.into_iter().filter(|at| is_deferred[set][*at]) {
+        for ordinal in triggers.into_iter().filter(|ordinal| is_deferred[set][*ordinal]) {
             run.context.refuse_if_restricted("fire deferred trigger")?;
-            run.context.deferred().queue_event(DeferredEvent::new(table, &table.triggers[at], *event, rows))?;
+            run.context.deferred().queue_event(DeferredEvent::new(table, &table.triggers[ordinal], *event, rows))?;
         }
         quorate_budget::check()?;
     }
@@ -199,9 +199,9 @@ impl ChangeSet {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        for at in triggers {
+        for ordinal in triggers {
             check_interrupt()?;
-            let trigger = &self.table.triggers[*at];
+            let trigger = &self.table.triggers[*ordinal];
             let mut firing = firing(&self.table, trigger, self.event, old, new);
             firing.old_table = trigger.old_table.as_ref().and(self.transitions[0].clone());
             firing.new_table = trigger.new_table.as_ref().and(self.transitions[1].clone());

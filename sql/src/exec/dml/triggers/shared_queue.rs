@@ -24,11 +24,10 @@ impl Triggers {
         Ok(())
     }
 
-    /// Records in `queue` that row triggers may fire. Referential actions then allow for a trigger having changed a
-    /// child row after they found it.
-    pub(crate) fn announce_in(&self, queue: &mut TriggerQueue) {
+    /// Records in `queue` that row triggers may fire, so that referential actions recheck the child rows they found.
+    pub(crate) fn register_in(&self, queue: &mut TriggerQueue) {
         for event in &self.events {
-            queue.set_of(&self.target.table, *event);
+            queue.change_set(&self.target.table, *event);
         }
     }
 
@@ -45,12 +44,10 @@ impl Triggers {
         queue.push_row(&self.target.table, event, rows, &fired, run)
     }
 
-    /// Adds a changed row to the transition tables.
     pub(crate) fn capture(&self, queue: &mut TriggerQueue, rows: [Option<&[Value]>; 2]) -> Result<(), Error> {
         queue.capture(&self.target.table, event_of(rows[0].is_some(), rows[1].is_some()), rows)
     }
 
-    /// Whether a row trigger has a transition table.
     pub(crate) fn has_row_transitions(&self) -> bool {
         self.enabled().any(|(_, it)| it.for_each_row && (it.old_table.is_some() || it.new_table.is_some()))
     }

@@ -22,9 +22,9 @@ pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize], stemmers
         return Err(misuse("arguments must be tsvector_field, ts_config, text_field1, ..."));
     };
     let column = |name: &str, kind: &str, fits: &dyn Fn(&crate::types::Type) -> bool| {
-        let at = call.table.find_column(name)?;
+        let i = call.table.find_column(name)?;
         let message = format!("column \"{name}\" is not of {kind} type");
-        fits(&call.table.columns[at].ty).then_some(at).ok_or_else(|| Error::new(SqlState::DATATYPE_MISMATCH, message))
+        fits(&call.table.columns[i].ty).then_some(i).ok_or_else(|| Error::new(SqlState::DATATYPE_MISMATCH, message))
     };
     let vector = column(vector, "tsvector", &|ty| *ty == Extended::TsVector.ty())?;
     let config = if call.trigger.built_in() == Some(BuiltInTrigger::UpdateVectorByColumn) {
@@ -42,8 +42,8 @@ pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize], stemmers
     };
     let texts = texts.iter().map(|name| column(name, "a character", &|ty| ty.is_string()));
     let (texts, mut row) = (texts.collect::<Result<Vec<_>, _>>()?, new.to_vec());
-    if call.old.is_none() || texts.iter().any(|at| assigned.contains(&call.table.columns[*at].id)) {
-        row[vector] = Value::of(vector_of_texts(config, stemmers, texts.iter().filter_map(|at| new[*at].as_str()))?);
+    if call.old.is_none() || texts.iter().any(|i| assigned.contains(&call.table.columns[*i].id)) {
+        row[vector] = Value::of(vector_of_texts(config, stemmers, texts.iter().filter_map(|i| new[*i].as_str()))?);
     }
     Ok(row)
 }

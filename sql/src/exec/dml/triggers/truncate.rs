@@ -18,7 +18,7 @@ fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option
     let (rights, mut tables) = (run.context.rights().ok()?, Vec::<Arc<Table>>::new());
     for name in names {
         let table = find_table(catalog, &run.context, name).ok()?;
-        if tables.iter().all(|known| known.id != table.id) {
+        if tables.iter().all(|listed| listed.id != table.id) {
             tables.push(table.clone());
         }
     }
@@ -28,18 +28,18 @@ fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option
             return None;
         }
         for reference in table.references.iter().filter(|it| *cascade || !it.is_unenforced) {
-            if tables.iter().all(|known| known.id != reference.child) {
+            if tables.iter().all(|listed| listed.id != reference.child) {
                 tables.push(catalog.table_by_id(reference.child).filter(|_| *cascade)?.clone());
             }
         }
         done += 1;
     }
-    let whole = names.iter().enumerate().filter(|(at, _)| !only.contains(at));
+    let whole = names.iter().enumerate().filter(|(index, _)| !only.contains(index));
     let child_tables = whole
         .filter_map(|(_, name)| find_table(catalog, &run.context, name).ok())
         .flat_map(|table| catalog.child_tables_of(table));
     for partition in tables.clone().iter().flat_map(|table| catalog.descendants_of(table)).chain(child_tables) {
-        if tables.iter().all(|known| known.id != partition.id) {
+        if tables.iter().all(|listed| listed.id != partition.id) {
             tables.push(partition.clone());
         }
     }
@@ -76,8 +76,8 @@ impl Truncation {
         Ok(Truncation { tables, queue })
     }
 
-    /// Fires the AFTER triggers. 40001 if the DDL, which uses the newest catalog, found different triggers than
-    /// [`Truncation::begin`] did.
+    /// Fires the AFTER triggers. Fails with 40001 if the DDL, which uses the newest catalog, found different triggers
+    /// than [`Truncation::begin`] did.
     pub(crate) async fn end(self, change: &Change, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let catalog = transaction.catalog().read().await?;
         let emptied = tables_with_triggers(change, &catalog, run).unwrap_or_default();

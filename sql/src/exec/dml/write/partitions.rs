@@ -20,7 +20,7 @@ use crate::physical::statement::{InsertPlan, Upsert};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction};
 use crate::value::Row;
 
-/// ON CONFLICT of one statement.
+/// The ON CONFLICT state of one statement.
 #[allow(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 pub(super) enum Upserters<'a> {
     Table(Upserter<'a>),
@@ -52,8 +52,8 @@ impl<'a> Upserters<'a> {
         let partitions = changes.partition_writer()?;
         let mut routed =
             rows.into_iter().map(|row| Ok((partitions.route(&row, run)?, row))).collect::<Result<Vec<_>, Error>>()?;
-        // Each run of rows for one leaf costs a round trip, so sort by leaf, unless RETURNING or a trigger could
-        // observe the order.
+        // Each switch to another leaf costs a round trip, so sort by leaf, unless RETURNING or a trigger could observe
+        // the order.
         if !changes.returns() && !run.plan.effects.calls_volatile {
             routed.sort_by_key(|(leaf, _)| *leaf);
         }
@@ -90,20 +90,20 @@ impl Changes<'_> {
 
     /// Reorders `count` concatenated whole rows of the current leaf into the column order of the table that the
     /// statement names.
-    pub(crate) fn in_named_order(&self, rows: Row, count: usize) -> Row {
+    pub(crate) fn in_ancestor_order(&self, rows: Row, count: usize) -> Row {
         let Some(partitions) = &self.partitions else { return rows };
         rows.chunks((rows.len() / count).max(1)).flat_map(|row| partitions.leaf().to_ancestor(row)).collect()
     }
 
     /// A whole row of the named table in the column order of the current leaf.
-    pub(crate) fn in_stored_order(&self, row: Row) -> Row {
+    pub(crate) fn in_leaf_order(&self, row: Row) -> Row {
         match &self.partitions {
             Some(partitions) => partitions.leaf().to_leaf(row),
             None => row,
         }
     }
 
-    /// A row that the statement's query has found, for [`Changes::change_row`].
+    /// Wraps a row that the statement's query has found, for [`Changes::change_row`].
     pub(crate) fn found(&self, access: &Access, key: Bytes, row: Row) -> Result<FoundRow, Error> {
         // The placement in a leaf is computed once the leaf is known.
         let placement =
@@ -116,7 +116,7 @@ impl Changes<'_> {
         &mut self,
         old: Option<FoundRow>,
         new: Option<Row>,
-        beside: Row,
+        joined: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let run = self.run;
@@ -152,9 +152,9 @@ impl Changes<'_> {
         }
         match (old, new) {
             (Some(old), Some(new)) if !target.partition_constraint.contains(&run.scope(), &new)? => {
-                Box::pin(self.move_row(old, new, beside, transaction)).await
+                Box::pin(self.move_row(old, new, joined, transaction)).await
             }
-            (old, new) => self.write(old, new, beside, transaction).await,
+            (old, new) => self.write(old, new, joined, transaction).await,
         }
     }
 
@@ -163,13 +163,13 @@ impl Changes<'_> {
         &mut self,
         old: FoundRow,
         mut new: Row,
-        beside: Row,
+        joined: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let (run, has_effects) = (self.run, self.has_effects);
         self.writer().generate(&mut new, &run.context)?;
 
-        let new = self.in_named_order(new, 1);
+        let new = self.in_ancestor_order(new, 1);
         let destination = self.partition_writer()?.route(&new, run)?;
         if !self.before_row(Some(&old), None, transaction).await? {
             return Ok(());
@@ -200,11 +200,11 @@ impl Changes<'_> {
         let old = partitions.leaf().to_ancestor(&old);
         partitions.enter(destination, run, transaction).await?;
         self.moved_row = Some(old);
-        self.write(None, Some(new), beside, transaction).await
+        self.write(None, Some(new), joined, transaction).await
     }
 
     /// Queues the triggers for a row that has changed in the current leaf, and reorders it for the named table.
-    pub(super) async fn leave_partition(
+    pub(super) async fn after_row_in_leaf(
         &mut self,
         old: Option<&mut Row>,
         new: Option<&mut Row>,

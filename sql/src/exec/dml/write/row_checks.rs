@@ -10,7 +10,7 @@ use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
 impl super::Changes<'_> {
-    /// 42501 unless the policies allow a new row. Call it after BEFORE triggers, and before the constraints.
+    /// Fails with 42501 unless the policies allow a new row. Call it after BEFORE triggers, and before the constraints.
     pub(crate) async fn check_policies(
         &mut self,
         is_update: bool,
@@ -23,7 +23,7 @@ impl super::Changes<'_> {
         }
         let run = self.run;
         self.writer().generate(row, &run.context)?;
-        let reordered = self.partitions.is_some().then(|| self.in_named_order(row.clone(), 1));
+        let reordered = self.partitions.is_some().then(|| self.in_ancestor_order(row.clone(), 1));
         check_row(self.checks, stage, reordered.as_ref().unwrap_or(row), run, transaction).await
     }
 }

@@ -16,7 +16,7 @@ use crate::exec::rows::BATCH_ROWS;
 use crate::physical::statement::{CandidateScan, ChangePlan};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction};
 
-/// The locked rows to change from the next page, perhaps none; `None` at the end.
+/// Locks and returns the matching rows of the next page, which may be none. `None` at the end of the scan.
 pub(super) async fn next_locked(
     range: &mut RangeReader,
     plan: &ChangePlan,

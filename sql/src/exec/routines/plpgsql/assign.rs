@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::Interpreter;
-use super::compile::Declared;
+use super::compile::DeclaredType;
 use super::convert::non_composite;
 use super::variables::field_of;
 use crate::cast::{CastContext, can_cast};
@@ -18,8 +18,8 @@ use crate::response::Column;
 use crate::types::{Field, Type};
 use crate::value::{Array, Row, SliceBounds, Value};
 
-/// One step from a value to a part of it.
-enum Step {
+/// One step of an assignment's path: it selects a part of a value.
+enum PathStep {
     Field(usize),
     Element(Vec<i32>),
     Slice(Vec<SliceBounds>),
@@ -27,38 +27,37 @@ enum Step {
     Jsonb(Vec<Value>, bool),
 }
 
-impl Step {
+impl PathStep {
     /// The current value of the part of `whole` that this step selects. NULL for slice and jsonb steps, whose old value
     /// is not needed.
     fn part_of(&self, whole: &Value) -> Value {
         match (self, whole) {
-            (Step::Field(ordinal), _) => field_of(whole, *ordinal),
-            (Step::Element(subscripts), Value::Array(array)) => array.element(subscripts).cloned().into(),
+            (PathStep::Field(ordinal), _) => field_of(whole, *ordinal),
+            (PathStep::Element(subscripts), Value::Array(array)) => array.element(subscripts).cloned().into(),
             _ => Value::Null,
         }
     }
 
     /// Whether the step sets or appends one element of a one-dimensional array, which can fail only for lack of memory.
     fn cannot_fail(&self, whole: &Value) -> bool {
-        let (Step::Element(subscripts), Value::Array(array)) = (self, whole) else { return false };
-        let is_near =
-            |subscript| usize::try_from(subscript).is_ok_and(|at| (1..=array.values().len() + 1).contains(&at));
+        let (PathStep::Element(subscripts), Value::Array(array)) = (self, whole) else { return false };
+        let is_near = |subscript| usize::try_from(subscript).is_ok_and(|i| (1..=array.values().len() + 1).contains(&i));
         array.is_plain() && matches!(subscripts[..], [subscript] if is_near(subscript))
     }
 
     /// `whole` with its part replaced.
     fn store(self, whole: Value, ty: &Type, part: Value, context: &StatementContext) -> Result<Value, Error> {
         Ok(match self {
-            Step::Field(ordinal) => {
+            PathStep::Field(ordinal) => {
                 let mut values = if let Value::Record(record) = &whole { record.values().to_vec() } else { Vec::new() };
                 values.resize(ty.fields().unwrap_or_default().len(), Value::Null);
                 values[ordinal] = part;
                 Value::bounded_record(ty.clone(), values)?
             }
-            Step::Element(subscripts) => owned_array(whole, ty)?.with_element(&subscripts, part)?.into(),
-            Step::Slice(_) if part.is_null() => owned_array(whole, ty)?.into(),
-            Step::Slice(bounds) => owned_array(whole, ty)?.with_slice(&bounds, part.as_array()?.values())?.into(),
-            Step::Jsonb(path, starts_with_index) => {
+            PathStep::Element(subscripts) => owned_array(whole, ty)?.with_element(&subscripts, part)?.into(),
+            PathStep::Slice(_) if part.is_null() => owned_array(whole, ty)?.into(),
+            PathStep::Slice(bounds) => owned_array(whole, ty)?.with_slice(&bounds, part.as_array()?.values())?.into(),
+            PathStep::Jsonb(path, starts_with_index) => {
                 let or = |value: Value, text| match value {
                     Value::Null => decode_text(text, ty, &context.format),
                     value => Ok(value),
@@ -104,8 +103,7 @@ impl Interpreter<'_, '_> {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
         if declared.ty == Type::RECORD {
-            // The expression's type may have other field names than the record value that it returns. The type's names
-            // win.
+            // If the expression's type and the record value differ in their field names, use the type's names.
             if let Value::Record(record) = &value
                 && ty.fields().is_some_and(|fields| fields.len() == record.values().len() && ty != record.ty())
             {
@@ -124,7 +122,6 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    /// The type of the value that a target takes.
     pub(super) fn target_type(&self, target: &Target) -> Type {
         let ty = self.state.ty(self.compiled, target.slot);
         target.field.as_ref().and_then(|name| self.find_field(ty, name)).map_or_else(|| ty.clone(), |(_, it)| it.ty)
@@ -170,8 +167,8 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    /// Assigns one value to one target, or else its fields to the targets.
-    pub(super) async fn assign_spread(&mut self, targets: &[Target], value: Value, ty: &Type) -> Result<(), Error> {
+    /// Assigns a value to a single target, or its fields to several targets.
+    pub(super) async fn destructure(&mut self, targets: &[Target], value: Value, ty: &Type) -> Result<(), Error> {
         match (targets, &value) {
             ([target], _) => self.assign_target(target, value, ty).await,
             (_, Value::Null) => self.assign_each(targets, Vec::new(), &[]).await,
@@ -202,21 +199,22 @@ impl Interpreter<'_, '_> {
     ) -> Result<(), Error> {
         let compiled = self.compiled;
         let mut name = compiled.program.variables[slot].name.as_str();
-        let mut part = Declared { ty: self.state.ty(compiled, slot).clone(), domain: compiled.declared[slot].domain };
-        let (mut steps, mut present) = (Vec::new(), self.state.values[slot].clone());
+        let mut part =
+            DeclaredType { ty: self.state.ty(compiled, slot).clone(), domain: compiled.declared[slot].domain };
+        let (mut steps, mut current) = (Vec::new(), self.state.values[slot].clone());
         let is_subscript = |accessor: &Accessor| !matches!(accessor, Accessor::Field(_));
-        for run in path.chunk_by(|a, b| is_subscript(a) && is_subscript(b)) {
-            let (step, inner) = match &run[0] {
+        for accessors in path.chunk_by(|a, b| is_subscript(a) && is_subscript(b)) {
+            let (step, inner) = match &accessors[0] {
                 Accessor::Field(field) => self.field_step(std::mem::replace(&mut name, field), &part.ty, field)?,
-                _ if part.ty == Type::JSONB => Box::pin(self.jsonb_step(run)).await?,
-                _ => Box::pin(self.array_step(&part.ty, run)).await?,
+                _ if part.ty == Type::JSONB => Box::pin(self.jsonb_step(accessors)).await?,
+                _ => Box::pin(self.array_step(&part.ty, accessors)).await?,
             };
-            let inner_value = step.part_of(&present);
-            steps.push((step, std::mem::replace(&mut part, inner), std::mem::replace(&mut present, inner_value)));
+            let inner_value = step.part_of(&current);
+            steps.push((step, std::mem::replace(&mut part, inner), std::mem::replace(&mut current, inner_value)));
         }
         let mut value = self.convert(value, ty, &part).await?;
         // Clearing the variable drops its reference to the array, so that the array can be changed without a copy.
-        if let [(step, Declared { domain: None, .. }, whole)] = &steps[..]
+        if let [(step, DeclaredType { domain: None, .. }, whole)] = &steps[..]
             && (self.subtransactions == 0 || step.cannot_fail(whole))
         {
             self.state.values[slot] = Value::Null;
@@ -231,9 +229,9 @@ impl Interpreter<'_, '_> {
         Ok(())
     }
 
-    fn field_step(&self, record: &str, ty: &Type, field: &str) -> Result<(Step, Declared), Error> {
+    fn field_step(&self, record: &str, ty: &Type, field: &str) -> Result<(PathStep, DeclaredType), Error> {
         match self.find_field(ty, field) {
-            Some((ordinal, declared)) => Ok((Step::Field(ordinal), declared)),
+            Some((ordinal, declared)) => Ok((PathStep::Field(ordinal), declared)),
             None if ty.fields().is_some() => {
                 Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{record}\" has no field \"{field}\"")))
             }
@@ -249,14 +247,14 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    async fn array_step(&mut self, ty: &Type, run: &[Accessor]) -> Result<(Step, Declared), Error> {
+    async fn array_step(&mut self, ty: &Type, accessors: &[Accessor]) -> Result<(PathStep, DeclaredType), Error> {
         let Some(element) = ty.element() else {
             let name = ty.plain_name();
             return Err(mismatch(format!("cannot subscript type {name} because it does not support subscripting")));
         };
-        Array::check_dimension_count(run.len())?;
-        let mut bounds = Vec::with_capacity(run.len());
-        for accessor in run {
+        Array::check_dimension_count(accessors.len())?;
+        let mut bounds = Vec::with_capacity(accessors.len());
+        for accessor in accessors {
             bounds.push(match accessor {
                 Accessor::Index(index) => SliceBounds { lower: Some(1), upper: self.subscript(Some(*index)).await? },
                 Accessor::Slice(lower, upper) => {
@@ -265,10 +263,10 @@ impl Interpreter<'_, '_> {
                 Accessor::Field(_) => break,
             });
         }
-        Ok(if run.iter().any(|accessor| matches!(accessor, Accessor::Slice(..))) {
-            (Step::Slice(bounds), Declared::plain(ty.clone()))
+        Ok(if accessors.iter().any(|accessor| matches!(accessor, Accessor::Slice(..))) {
+            (PathStep::Slice(bounds), DeclaredType::plain(ty.clone()))
         } else {
-            (Step::Element(bounds.iter().filter_map(|it| it.upper).collect()), Declared::plain(element.clone()))
+            (PathStep::Element(bounds.iter().filter_map(|it| it.upper).collect()), DeclaredType::plain(element.clone()))
         })
     }
 
@@ -277,9 +275,9 @@ impl Interpreter<'_, '_> {
         self.integer(id).await?.ok_or_else(|| null_subscript("array")).map(Some)
     }
 
-    async fn jsonb_step(&mut self, run: &[Accessor]) -> Result<(Step, Declared), Error> {
+    async fn jsonb_step(&mut self, accessors: &[Accessor]) -> Result<(PathStep, DeclaredType), Error> {
         let (mut path, mut starts_with_index) = (Vec::new(), false);
-        for accessor in run {
+        for accessor in accessors {
             let Accessor::Index(index) = accessor else {
                 return Err(mismatch("jsonb subscript does not support slices"));
             };
@@ -293,8 +291,8 @@ impl Interpreter<'_, '_> {
                 return Err(null_subscript("jsonb"));
             }
             starts_with_index |= is_index && path.is_empty();
-            path.push(self.convert(key, &ty, &Declared::plain(Type::Text)).await?);
+            path.push(self.convert(key, &ty, &DeclaredType::plain(Type::Text)).await?);
         }
-        Ok((Step::Jsonb(path, starts_with_index), Declared::plain(Type::JSONB)))
+        Ok((PathStep::Jsonb(path, starts_with_index), DeclaredType::plain(Type::JSONB)))
     }
 }

@@ -20,7 +20,7 @@ thread_local! {
 
 /// A position in a routine's body.
 #[derive(Clone, Default)]
-pub(super) struct Place {
+pub(super) struct Position {
     /// The line number; zero if no statement is running.
     line: u32,
     /// The name of the statement, if any.
@@ -34,13 +34,13 @@ pub(super) struct Place {
 /// A running routine and its position. After an error, that is the position at which the error arose.
 pub(super) struct Location {
     compiled: Arc<Compiled>,
-    place: Mutex<Place>,
+    position: Mutex<Position>,
 }
 
 /// Removes a routine from the stack when its poll ends.
-struct Polling;
+struct PollGuard;
 
-impl Drop for Polling {
+impl Drop for PollGuard {
     fn drop(&mut self) {
         CALLS.with_borrow_mut(Vec::pop);
     }
@@ -48,40 +48,44 @@ impl Drop for Polling {
 
 impl Location {
     pub(super) fn new(compiled: Arc<Compiled>) -> Arc<Location> {
-        let place = Mutex::new(Place { phase: "during function entry", ..Place::default() });
-        Arc::new(Location { compiled, place })
+        let position = Mutex::new(Position { phase: "during function entry", ..Position::default() });
+        Arc::new(Location { compiled, position })
     }
 
     pub(super) fn compiled(&self) -> &Compiled {
         &self.compiled
     }
 
-    pub(super) fn place(&self) -> Place {
-        self.place.lock().clone()
+    pub(super) fn position(&self) -> Position {
+        self.position.lock().clone()
     }
 
-    pub(super) fn set(&self, place: Place) {
-        *self.place.lock() = place;
+    pub(super) fn set(&self, position: Position) {
+        *self.position.lock() = position;
     }
 
     pub(super) fn set_statement(&self, line: u32, statement: &'static str) {
-        self.set(Place { line, statement, ..Place::default() });
+        self.set(Position { line, statement, ..Position::default() });
     }
 
     pub(super) fn set_initialization(&self, line: u32) {
-        self.set(Place { line, phase: "during statement block local variable initialization", ..Place::default() });
+        self.set(Position {
+            line,
+            phase: "during statement block local variable initialization",
+            ..Position::default()
+        });
     }
 
     pub(super) fn set_phase(&self, phase: &'static str) {
-        self.set(Place { phase, ..Place::default() });
+        self.set(Position { phase, ..Position::default() });
     }
 
     pub(super) fn set_sql(&self, sql: Option<&Arc<str>>) {
-        self.place.lock().sql = sql.cloned();
+        self.position.lock().sql = sql.cloned();
     }
 
     fn context_line(&self) -> String {
-        let Place { line, statement, phase, .. } = self.place();
+        let Position { line, statement, phase, .. } = self.position();
         let mut words = vec![format!("PL/pgSQL function {}", self.compiled.name)];
         words.extend((line > 0).then(|| format!("line {line}")));
         words.extend((!statement.is_empty()).then(|| format!("at {statement}")));
@@ -97,7 +101,7 @@ impl Location {
         let mut routine = pin!(on_growing_stack(routine));
         let result = std::future::poll_fn(|context| {
             CALLS.with_borrow_mut(|calls| calls.push(self.clone()));
-            let _polling = Polling;
+            let _polling = PollGuard;
             routine.as_mut().poll(context)
         });
         result.await.map_err(|error| error.with_context(self.context_line()))
@@ -113,7 +117,7 @@ pub(super) fn call_stack() -> String {
     let mut lines = Vec::new();
     CALLS.with_borrow(|calls| {
         for (depth, call) in calls.iter().rev().enumerate() {
-            lines.extend(call.place().sql.filter(|_| depth > 0).map(|sql| statement_line(&sql)));
+            lines.extend(call.position().sql.filter(|_| depth > 0).map(|sql| statement_line(&sql)));
             lines.push(call.context_line());
         }
     });

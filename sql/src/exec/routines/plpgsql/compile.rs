@@ -37,14 +37,14 @@ pub(super) const TRIGGER_VARIABLES: [&str; 12] = [
 
 /// The type of a variable or of a part of it, and the id of its domain.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Declared {
+pub(super) struct DeclaredType {
     pub ty: Type,
     pub domain: Option<u32>,
 }
 
-impl Declared {
-    pub(super) const fn plain(ty: Type) -> Declared {
-        Declared { ty, domain: None }
+impl DeclaredType {
+    pub(super) const fn plain(ty: Type) -> DeclaredType {
+        DeclaredType { ty, domain: None }
     }
 
     fn parameter(&self, name: &str) -> Parameter {
@@ -57,14 +57,13 @@ impl Declared {
     }
 }
 
-/// An embedded statement or expression with its plan.
 pub(super) struct Embedded {
     pub statement: NestedStatement,
     pub text: Arc<str>,
 }
 
 /// A planned conversion from one type to another.
-pub(super) type Conversion = (Type, Declared, Arc<NestedStatement>);
+pub(super) type Conversion = (Type, DeclaredType, Arc<NestedStatement>);
 
 /// A body that is ready to run, for one combination of argument types or for one table.
 pub(super) struct Compiled {
@@ -72,7 +71,7 @@ pub(super) struct Compiled {
     pub name: String,
     pub program: Program,
     /// The declared type of each variable, by slot.
-    pub declared: Vec<Declared>,
+    pub declared: Vec<DeclaredType>,
     /// The embedded statements and expressions, indexed by `SqlId`.
     pub embedded: Vec<Embedded>,
     /// The slots that the caller fills. For a trigger: only those whose names occur in the body.
@@ -94,8 +93,8 @@ pub(super) fn body_of(routine: &Routine) -> Result<&str, Error> {
     }
 }
 
-/// The type that stands in for a polymorphic one while a body is checked.
-fn example_of(ty: &SignatureType) -> Type {
+/// The concrete type that replaces a polymorphic one while a body is validated.
+fn placeholder_type(ty: &SignatureType) -> Type {
     match ty.polymorphic() {
         Some(PseudoType::AnyArray | PseudoType::AnyCompatibleArray) => Type::Int32.array(),
         Some(PseudoType::AnyRange | PseudoType::AnyCompatibleRange) => Extended::Int4Range.ty(),
@@ -126,7 +125,7 @@ impl Compiled {
         let actual = routine.parameters.iter().map(|parameter| {
             let input = if parameter.mode.is_input() { inputs.next() } else { None };
             let output = if parameter.mode.is_output() { outputs.next() } else { None };
-            input.or(output).map_or_else(|| example_of(&parameter.ty), Type::base)
+            input.or(output).map_or_else(|| placeholder_type(&parameter.ty), Type::base)
         });
         Compiled::of_routine(routine, actual.collect(), call.result_type.base(), context)
     }
@@ -136,8 +135,8 @@ impl Compiled {
         if routine.returns_trigger() {
             return Compiled::of_trigger(routine, Type::RECORD, context);
         }
-        let examples = routine.parameters.iter().map(|parameter| example_of(&parameter.ty)).collect();
-        Compiled::of_routine(routine, examples, example_of(&routine.result), context)
+        let examples = routine.parameters.iter().map(|parameter| placeholder_type(&parameter.ty)).collect();
+        Compiled::of_routine(routine, examples, placeholder_type(&routine.result), context)
     }
 
     /// `actual` and `result` are the concrete types for polymorphic parameters and a polymorphic result.
@@ -150,13 +149,13 @@ impl Compiled {
         let (mut provided, mut parameters, mut implicit) = (Vec::new(), Vec::new(), Vec::new());
         for (parameter, actual) in routine.parameters.iter().zip(actual) {
             let (ty, domain) = parameter.ty.resolved(&context.catalog).unwrap_or((actual, None));
-            let declared = Declared { ty, domain };
+            let declared = DeclaredType { ty, domain };
             parameters.push(declared.parameter(parameter.name.as_deref().unwrap_or_default()));
             provided.push(declared);
         }
         let has_out_parameters = routine.outputs().next().is_some();
         if routine.result.polymorphic().is_some() && !has_out_parameters {
-            let declared = Declared::plain(result);
+            let declared = DeclaredType::plain(result);
             implicit.push(declared.parameter("$0"));
             provided.push(declared);
         }
@@ -184,7 +183,7 @@ impl Compiled {
 
     pub(super) fn of_trigger(routine: &Routine, row_type: Type, context: &StatementContext) -> Result<Compiled, Error> {
         let provided = TRIGGER_VARIABLES.map(|name| {
-            Declared::plain(match name {
+            DeclaredType::plain(match name {
                 "new" | "old" => Type::RECORD,
                 "tg_when" | "tg_level" | "tg_op" => Type::Text,
                 "tg_relid" => Type::Oid,
@@ -216,14 +215,14 @@ impl Compiled {
     fn new(
         body: &str,
         signature: &Signature<'_>,
-        mut declared: Vec<Declared>,
+        mut declared: Vec<DeclaredType>,
         context: &StatementContext,
     ) -> Result<Compiled, Error> {
         let program = plpgsql::parse(body, signature).map_err(|error| error.within_query(body, 0))?;
         for sql in &program.sql {
             refuse_statement(&sql.parsed.statement).map_err(|error| error.at(sql.position).within_query(body, 0))?;
         }
-        declared.push(Declared::plain(Type::Bool));
+        declared.push(DeclaredType::plain(Type::Bool));
         for variable in &program.variables[declared.len()..] {
             let near = |error: Error| {
                 let (name, line) = (signature.name, variable.line);
@@ -281,34 +280,40 @@ pub(super) fn refuse_statement(statement: &Statement) -> Result<(), Error> {
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
 
-fn variable_type(variable: &Variable, earlier: &[Declared], context: &StatementContext) -> Result<Declared, Error> {
+fn variable_type(
+    variable: &Variable,
+    earlier: &[DeclaredType],
+    context: &StatementContext,
+) -> Result<DeclaredType, Error> {
     let VariableType::ArrayOf(element) = &variable.ty else {
         return single_type(variable, &variable.ty, earlier, context);
     };
     match single_type(variable, element, earlier, context)? {
-        Declared { domain: Some(_), .. } => Err(Error::unsupported("an array of a domain", "Use its base type.")),
-        Declared { ty, .. } => Ok(Declared::plain(if ty.element().is_some() { ty } else { ty.array() })),
+        DeclaredType { domain: Some(_), .. } => Err(Error::unsupported("an array of a domain", "Use its base type.")),
+        DeclaredType { ty, .. } => Ok(DeclaredType::plain(if ty.element().is_some() { ty } else { ty.array() })),
     }
 }
 
 fn single_type(
     variable: &Variable,
     written: &VariableType,
-    earlier: &[Declared],
+    earlier: &[DeclaredType],
     context: &StatementContext,
-) -> Result<Declared, Error> {
+) -> Result<DeclaredType, Error> {
     Ok(match written {
         VariableType::ArrayOf(_) => return Err(Error::internal("the element of an array type is an array")),
-        VariableType::Provided | VariableType::OfValue => Declared::plain(Type::Unknown),
-        VariableType::Record => Declared::plain(Type::RECORD),
-        VariableType::Refcursor => Declared::plain(Extended::Refcursor.ty()),
+        VariableType::Provided | VariableType::OfValue => DeclaredType::plain(Type::Unknown),
+        VariableType::Record => DeclaredType::plain(Type::RECORD),
+        VariableType::Refcursor => DeclaredType::plain(Extended::Refcursor.ty()),
         VariableType::Named(ty @ (Type::Void | Type::Unknown)) => {
             let message = format!("variable \"{}\" has pseudo-type {}", variable.name, ty.plain_name());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         VariableType::Named(ty) => match context.binder().catalog_type(ty)? {
-            Some(found) => Declared { ty: found.value_type(), domain: found.domain().map(|domain| domain.shape.id) },
-            None => Declared::plain(ty.clone()),
+            Some(found) => {
+                DeclaredType { ty: found.value_type(), domain: found.domain().map(|domain| domain.shape.id) }
+            }
+            None => DeclaredType::plain(ty.clone()),
         },
         VariableType::OfVariable(slot, fields) => {
             fields.iter().try_fold(earlier[*slot].clone(), |row, field| field_type(&row.ty, field, context))?
@@ -317,14 +322,14 @@ fn single_type(
             let (relation, column) = parts.split_at(parts.len() - 1);
             field_type(&relation_type(relation, context)?, &column[0], context)?
         }
-        VariableType::RowOf(parts) => Declared::plain(relation_type(parts, context)?),
+        VariableType::RowOf(parts) => DeclaredType::plain(relation_type(parts, context)?),
     })
 }
 
-fn field_type(row: &Type, name: &str, context: &StatementContext) -> Result<Declared, Error> {
+fn field_type(row: &Type, name: &str, context: &StatementContext) -> Result<DeclaredType, Error> {
     let mut fields = row.fields().unwrap_or_default().iter().zip(context.catalog.field_domains(row));
     match fields.find(|(field, _)| field.name == name) {
-        Some((field, (_, domain))) => Ok(Declared { ty: field.ty.clone(), domain }),
+        Some((field, (_, domain))) => Ok(DeclaredType { ty: field.ty.clone(), domain }),
         None => Err(Error::syntax(format!("invalid type name \"{}.{name}%TYPE\"", row.plain_name()))
             .with_detail(format!("There is no column \"{name}\"."))),
     }
@@ -356,7 +361,7 @@ fn relation_type(parts: &[String], context: &StatementContext) -> Result<Type, E
 }
 
 /// Variables compare in the default collation, so no other can be declared.
-fn check_collation(variable: &Variable, declared: &Declared, has_icu_default: bool) -> Result<(), Error> {
+fn check_collation(variable: &Variable, declared: &DeclaredType, has_icu_default: bool) -> Result<(), Error> {
     let Some(name) = variable.collation.last() else { return Ok(()) };
     if !declared.ty.element().unwrap_or(&declared.ty).is_string() {
         let message = format!("collations are not supported by type {}", declared.ty.plain_name());

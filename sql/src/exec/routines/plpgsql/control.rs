@@ -10,14 +10,13 @@ use crate::parse::plpgsql::{Block, Branch, LoopKind, Query, Slot, SqlId, Stateme
 use crate::types::Type;
 use crate::value::{Array, Dimension, Value};
 
-/// The number of loop iterations after which other tasks get their turn.
 const ITERATIONS_PER_YIELD: u32 = 1024;
 
 /// Where execution continues after a statement.
 #[derive(Clone, Copy)]
 pub(super) enum Flow {
     Next,
-    /// EXIT or CONTINUE, with the number of blocks and loops that are still to be left before its target.
+    /// EXIT or CONTINUE. `levels` counts the enclosing blocks and loops between here and its target.
     Exit {
         is_continue: bool,
         levels: usize,
@@ -26,7 +25,7 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// The flow after it has left one enclosing block or loop.
+    /// The flow after leaving one enclosing block or loop.
     fn outside(self) -> Flow {
         match self {
             Flow::Exit { levels: 0, .. } => Flow::Next,
@@ -227,11 +226,11 @@ impl Interpreter<'_, '_> {
         body: LoopBody<'_>,
     ) -> Result<(Flow, bool), Error> {
         let mut values = [1; 3];
-        for (at, name) in ["lower bound", "upper bound", "BY value"].into_iter().enumerate() {
-            if let Some(id) = bounds[at] {
+        for (index, name) in ["lower bound", "upper bound", "BY value"].into_iter().enumerate() {
+            if let Some(id) = bounds[index] {
                 let null =
                     || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{name} of FOR loop cannot be null"));
-                values[at] = self.integer(id).await?.ok_or_else(null)?;
+                values[index] = self.integer(id).await?.ok_or_else(null)?;
             }
         }
         let [from, to, step] = values;
@@ -299,10 +298,10 @@ impl Interpreter<'_, '_> {
         let shape = &dimensions[outer..];
         for values in array.values().chunks(if slice == 0 { 1 } else { Dimension::element_count(shape) }) {
             if slice == 0 {
-                self.assign_spread(targets, values[0].clone(), element).await?;
+                self.destructure(targets, values[0].clone(), element).await?;
             } else {
                 let part = Array::with_dimensions(array.element_type().clone(), values.to_vec(), shape.to_vec())?;
-                self.assign_spread(targets, part.into(), &ty).await?;
+                self.destructure(targets, part.into(), &ty).await?;
             }
             if let Some(flow) = self.iterate(body).await? {
                 return Ok((flow, true));

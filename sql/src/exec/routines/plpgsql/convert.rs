@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use super::Interpreter;
-use super::compile::Declared;
-use super::variables::Numbered;
+use super::compile::DeclaredType;
+use super::variables::NumberedVariables;
 use crate::bind::routine_result::ResultType;
 use crate::bind::variables::RoutineScope;
 use crate::cast::{CastContext, can_cast, cast};
@@ -21,7 +21,7 @@ use crate::value::{Row, Value};
 /// The most conversion plans that one routine caches. Dynamic SQL can produce any number of types.
 const CONVERSIONS_MAX: usize = 64;
 
-/// The output form of a value that is not NULL.
+/// The text representation of a non-NULL value.
 pub(super) fn text_of(value: &Value, ty: &Type, context: &StatementContext) -> Result<String, Error> {
     value.admit_text()?;
     let element = ty.element().unwrap_or(ty);
@@ -46,7 +46,7 @@ pub(super) fn non_composite(target: &str) -> Error {
 }
 
 impl Interpreter<'_, '_> {
-    pub(super) async fn convert(&mut self, value: Value, from: &Type, to: &Declared) -> Result<Value, Error> {
+    pub(super) async fn convert(&mut self, value: Value, from: &Type, to: &DeclaredType) -> Result<Value, Error> {
         if to.domain.is_none() {
             if *from == to.ty && !to.ty.is_record() || value.is_null() {
                 return Ok(value);
@@ -55,15 +55,14 @@ impl Interpreter<'_, '_> {
                 return convert_scalar(value, from, &to.ty, self.invocation.context());
             }
         }
-        self.convert_checked(value, from, to).await
+        self.convert_record_or_domain(value, from, to).await
     }
 
-    /// Conversions to records and domains.
-    fn convert_checked<'s>(
+    fn convert_record_or_domain<'s>(
         &'s mut self,
         value: Value,
         from: &'s Type,
-        to: &'s Declared,
+        to: &'s DeclaredType,
     ) -> BoxFuture<'s, Result<Value, Error>> {
         Box::pin(async move {
             let value = match &value {
@@ -95,35 +94,35 @@ impl Interpreter<'_, '_> {
         Ok(Value::record(to.clone(), converted))
     }
 
-    fn field_types(&self, row: &Type) -> Vec<Declared> {
+    fn field_types(&self, row: &Type) -> Vec<DeclaredType> {
         let fields = self.invocation.context().catalog.field_domains(row);
-        fields.map(|(ty, domain)| Declared { ty: ty.clone(), domain }).collect()
+        fields.map(|(ty, domain)| DeclaredType { ty: ty.clone(), domain }).collect()
     }
 
     /// The ordinal and type of a field of a row type.
-    pub(super) fn find_field(&self, row: &Type, name: &str) -> Option<(usize, Declared)> {
+    pub(super) fn find_field(&self, row: &Type, name: &str) -> Option<(usize, DeclaredType)> {
         let ordinal = row.fields()?.iter().position(|field| field.name == name)?;
         let (ty, domain) = self.invocation.context().catalog.field_domains(row).nth(ordinal)?;
-        Some((ordinal, Declared { ty: ty.clone(), domain }))
+        Some((ordinal, DeclaredType { ty: ty.clone(), domain }))
     }
 
     /// Converts by a planned expression, which also checks the constraints of domains.
-    async fn convert_by_plan(&mut self, value: Value, from: &Type, to: &Declared) -> Result<Value, Error> {
+    async fn convert_by_plan(&mut self, value: Value, from: &Type, to: &DeclaredType) -> Result<Value, Error> {
         let statement = self.conversion(from, to)?;
         let (values, result) = ([(value, from.clone())], ResultType::assigned(to.ty.clone(), to.domain));
-        let variables = Numbered { values: &values, relations: &[] };
+        let variables = NumberedVariables { values: &values, relations: &[] };
         let scope = RoutineScope { variables: &variables, result: Some(&result) };
         Ok(self.invocation.evaluate(&statement, scope).await?.0)
     }
 
-    fn conversion(&self, from: &Type, to: &Declared) -> Result<Arc<NestedStatement>, Error> {
-        let mut known = self.compiled.conversions.lock();
-        if let Some((.., statement)) = known.iter().find(|(source, target, _)| source == from && target == to) {
+    fn conversion(&self, from: &Type, to: &DeclaredType) -> Result<Arc<NestedStatement>, Error> {
+        let mut cached = self.compiled.conversions.lock();
+        if let Some((.., statement)) = cached.iter().find(|(source, target, _)| source == from && target == to) {
             return Ok(statement.clone());
         }
         let statement = Arc::new(NestedStatement::new(parse_in("SELECT $1", None)?.swap_remove(0)));
-        known.truncate(CONVERSIONS_MAX - 1);
-        known.push((from.clone(), to.clone(), statement.clone()));
+        cached.truncate(CONVERSIONS_MAX - 1);
+        cached.push((from.clone(), to.clone(), statement.clone()));
         Ok(statement)
     }
 }

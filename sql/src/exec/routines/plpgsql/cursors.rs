@@ -3,7 +3,7 @@
 use super::Interpreter;
 use super::control::{Flow, LoopBody};
 use super::queries::in_statement;
-use super::variables::{Numbered, scope_of};
+use super::variables::{NumberedVariables, scope_of};
 use crate::error::{Error, SqlState};
 use crate::exec::context::cursors::CursorMove;
 use crate::format::to_text;
@@ -42,7 +42,7 @@ impl Interpreter<'_, '_> {
             }
             Query::Dynamic { text, using } => {
                 let dynamic = self.dynamic(*text, using).await?;
-                let variables = Numbered { values: &dynamic.using, relations: &self.state.relations };
+                let variables = NumberedVariables { values: &dynamic.using, relations: &self.state.relations };
                 let (statement, scope) = (dynamic.only_statement()?, scope_of(&variables));
                 let opened = self.invocation.open_cursor(given.as_deref(), scroll, statement, scope);
                 opened.await.map_err(|error| in_query(error, &dynamic.text))?

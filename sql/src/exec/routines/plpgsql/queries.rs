@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 
 use super::Interpreter;
 use super::call_stack::statement_line;
-use super::compile::{Declared, is_transaction_command, refuse_statement};
+use super::compile::{DeclaredType, is_transaction_command, refuse_statement};
 use super::convert::text_of;
 use super::raise::extra_check;
-use super::variables::{Numbered, field_of, scope_of};
+use super::variables::{NumberedVariables, field_of, scope_of};
 use crate::bind::variables::Variables;
 use crate::catalog::Routine;
 use crate::context::SessionInfo as _;
@@ -26,7 +26,7 @@ const NO_DATA_FOUND: SqlState = SqlState::new("P0002");
 const TOO_MANY_ROWS: SqlState = SqlState::new("P0003");
 const ONE_ROW_HINT: &str = "Make sure the query returns a single row, or use LIMIT 1.";
 
-/// Adds the statement to an error: by its position if it has one, or else as a line of context.
+/// Attaches the statement's text to an error: as its query if the error has a position, or else as a CONTEXT line.
 pub(super) fn in_statement(error: Error, text: &str) -> Error {
     if error.position.is_some() { error.within_query(text, 0) } else { error.with_context(statement_line(text)) }
 }
@@ -46,13 +46,13 @@ fn in_expression(error: Error, sql: &Sql) -> Error {
 }
 
 /// The text of EXECUTE with its statements, and the values of USING.
-pub(super) struct Dynamic {
+pub(super) struct DynamicSql {
     pub text: Arc<str>,
     pub statements: Vec<NestedStatement>,
     pub using: Vec<(Value, Type)>,
 }
 
-impl Dynamic {
+impl DynamicSql {
     pub(super) fn only_statement(&self) -> Result<&NestedStatement, Error> {
         match &self.statements[..] {
             [only] => Ok(only),
@@ -61,7 +61,7 @@ impl Dynamic {
     }
 }
 
-/// Notes which variables and fields a plan reads.
+/// Records which variables and fields a plan reads.
 #[derive(Default)]
 struct ReadVariables(Mutex<BTreeSet<(Slot, Option<usize>)>>);
 
@@ -120,10 +120,9 @@ impl Interpreter<'_, '_> {
 
     async fn evaluate_as(&mut self, id: SqlId, to: Type) -> Result<Value, Error> {
         let (value, ty) = self.evaluate(id).await?;
-        self.convert(value, &ty, &Declared::plain(to)).await
+        self.convert(value, &ty, &DeclaredType::plain(to)).await
     }
 
-    /// Whether a condition is true.
     pub(super) async fn holds(&mut self, id: SqlId) -> Result<bool, Error> {
         self.evaluate_as(id, Type::Bool).await?.is_true()
     }
@@ -132,7 +131,7 @@ impl Interpreter<'_, '_> {
         Ok(if let Value::Int32(number) = self.evaluate_as(id, Type::Int32).await? { Some(number) } else { None })
     }
 
-    /// The output form of an expression's value.
+    /// Evaluates an expression to its text representation.
     pub(super) async fn text(&mut self, id: SqlId) -> Result<Option<String>, Error> {
         let (value, ty) = self.evaluate(id).await?;
         (!value.is_null()).then(|| text_of(&value, &ty, self.invocation.context())).transpose()
@@ -214,7 +213,7 @@ impl Interpreter<'_, '_> {
         Ok(Some(format!("parameters: {}", items.join(", "))))
     }
 
-    pub(super) async fn dynamic(&mut self, text: SqlId, using: &[SqlId]) -> Result<Dynamic, Error> {
+    pub(super) async fn dynamic(&mut self, text: SqlId, using: &[SqlId]) -> Result<DynamicSql, Error> {
         let Some(text) = self.text(text).await? else {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null"));
         };
@@ -232,21 +231,21 @@ impl Interpreter<'_, '_> {
             }
             refuse_statement(statement)?;
         }
-        Ok(Dynamic {
+        Ok(DynamicSql {
             text: text.into(),
             statements: parsed.into_iter().map(NestedStatement::new).collect(),
             using: values,
         })
     }
 
-    /// Runs `statements`, which are among those of `dynamic`. Returns the result of the last, cut to `limit` rows.
+    /// Runs `statements`, which belong to `dynamic`. Returns the result of the last one, with at most `limit` rows.
     pub(super) async fn run_dynamic(
         &mut self,
-        dynamic: &Dynamic,
+        dynamic: &DynamicSql,
         statements: &[NestedStatement],
         limit: Option<usize>,
     ) -> Result<Option<Executed>, Error> {
-        let variables = Numbered { values: &dynamic.using, relations: &self.state.relations };
+        let variables = NumberedVariables { values: &dynamic.using, relations: &self.state.relations };
         let mut last = None;
         self.location.set_sql(Some(&dynamic.text));
         for (number, statement) in (1..).zip(statements) {
@@ -288,14 +287,14 @@ impl Interpreter<'_, '_> {
         match query {
             Query::Static(id) => {
                 let (embedded, visible) = (&self.compiled.embedded[*id], self.state.visible(self.compiled, *id));
-                self.invocation.holds_loops = self.compiled.program.transaction_control.is_some();
+                self.invocation.materializes_loops = self.compiled.program.transaction_control.is_some();
                 let result = self.invocation.open(&embedded.statement, scope_of(&visible)).await;
                 result.map_err(|error| error.within_query(&embedded.text, 0))
             }
             Query::Dynamic { text, using } => {
                 let dynamic = self.dynamic(*text, using).await?;
-                let variables = Numbered { values: &dynamic.using, relations: &self.state.relations };
-                self.invocation.holds_loops = self.compiled.program.transaction_control.is_some();
+                let variables = NumberedVariables { values: &dynamic.using, relations: &self.state.relations };
+                self.invocation.materializes_loops = self.compiled.program.transaction_control.is_some();
                 let result = self.invocation.open(dynamic.only_statement()?, scope_of(&variables)).await;
                 result.map_err(|error| error.within_query(&dynamic.text, 0))
             }

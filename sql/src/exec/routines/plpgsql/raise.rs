@@ -1,7 +1,7 @@
 //! Raising and catching errors: RAISE, ASSERT, EXCEPTION and GET DIAGNOSTICS.
 
 use super::Interpreter;
-use super::call_stack::{Place, call_stack};
+use super::call_stack::{Position, call_stack};
 use super::control::Flow;
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
@@ -15,10 +15,10 @@ use crate::value::Value;
 const NO_ACTIVE_HANDLER: SqlState = SqlState::new("0Z002");
 
 /// An error whose handler is running.
-pub(super) struct Caught {
+pub(super) struct CaughtError {
     error: Error,
-    /// Where it arose in this routine.
-    place: Place,
+    /// The position in this routine at which the error arose.
+    position: Position,
     /// The CONTEXT lines of this routine and its callers at that time.
     call_stack: String,
 }
@@ -62,13 +62,13 @@ impl Interpreter<'_, '_> {
         self.invocation.roll_back(subtransaction, &mut error).await?;
         self.state.values[exceptions.sqlstate] = Value::text(error.code.as_str());
         self.state.values[exceptions.sqlerrm] = Value::text(&*error.message);
-        self.caught.push(Caught { error, place: self.location.place(), call_stack: call_stack() });
+        self.caught.push(CaughtError { error, position: self.location.position(), call_stack: call_stack() });
         let result = self.statements(&handler.body).await;
         self.caught.pop();
         result
     }
 
-    /// The error of `RAISE;`, which keeps the place where it first arose.
+    /// The error of `RAISE;`, which is reported at its original position.
     pub(super) fn reraise(&self) -> Error {
         let Some(caught) = self.caught.last() else {
             return Error::new(
@@ -76,7 +76,7 @@ impl Interpreter<'_, '_> {
                 "RAISE without parameters cannot be used outside an exception handler",
             );
         };
-        self.location.set(caught.place.clone());
+        self.location.set(caught.position.clone());
         caught.error.clone()
     }
 
@@ -181,7 +181,7 @@ impl Interpreter<'_, '_> {
     }
 }
 
-impl Caught {
+impl CaughtError {
     fn field(&self, item: Diagnostic) -> Option<String> {
         let error = &self.error;
         match item {

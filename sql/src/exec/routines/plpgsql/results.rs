@@ -4,7 +4,7 @@
 //! checks the result's domains.
 
 use super::Interpreter;
-use super::compile::Declared;
+use super::compile::DeclaredType;
 use crate::cast::{CastContext, cast};
 use crate::error::{Error, SqlState};
 use crate::exec::routines::Executed;
@@ -25,8 +25,8 @@ fn is_address_as_text(found: &Type, expected: &Type) -> bool {
 fn check_shape(found: &[&Type], expected: &[&Type], message: &str) -> Result<(), Error> {
     let fits = |found: &Type, expected: &Type| found.same_base(expected) || is_address_as_text(found, expected);
     let detail = match found.iter().zip(expected).position(|(found, expected)| !fits(found, expected)) {
-        Some(at) => {
-            format!("Returned type {} does not match expected type {} in column {}.", found[at], expected[at], at + 1)
+        Some(i) => {
+            format!("Returned type {} does not match expected type {} in column {}.", found[i], expected[i], i + 1)
         }
         None if found.len() != expected.len() => format!(
             "Number of returned columns ({}) does not match expected column count ({}).",
@@ -43,7 +43,7 @@ fn field_types(row: &Type) -> Option<Vec<&Type>> {
 }
 
 impl Interpreter<'_, '_> {
-    /// Applies the expected modifiers to a row that passed [`check_shape`].
+    /// Applies the expected type modifiers to a row that passed [`check_shape`].
     fn fit_row(&self, mut row: Row, found: &[&Type], expected: &[&Type]) -> Result<Row, Error> {
         for ((value, from), to) in row.iter_mut().zip(found).zip(expected) {
             if (to.modifier() >= 0 && from != to) || is_address_as_text(from, to) {
@@ -77,10 +77,9 @@ impl Interpreter<'_, '_> {
         if self.result_type.is_record() {
             return self.result_record(value, mismatch);
         }
-        self.convert(value, ty, &Declared::plain(self.result_type.clone())).await
+        self.convert(value, ty, &DeclaredType::plain(self.result_type.clone())).await
     }
 
-    /// The result that the output parameters make up.
     pub(super) fn output_value(&self) -> Result<Value, Error> {
         let mut values = Vec::from_iter(self.compiled.outputs.iter().map(|slot| self.state.values[*slot].clone()));
         if self.compiled.returns_outputs_as_record {

@@ -9,7 +9,7 @@ use crate::value::Value;
 /// The variables of one call, by slot.
 pub(super) struct State {
     pub values: Vec<Value>,
-    /// The present type of a variable that takes the type of its value, such as a `record`.
+    /// The current type of a variable that takes the type of its value, such as a `record`.
     pub shapes: Vec<Option<Type>>,
     /// A trigger's transition tables.
     pub relations: Vec<(String, NamedRelation)>,
@@ -23,7 +23,7 @@ impl State {
     }
 
     /// Stores an argument. If the variable is a `record` and the value is NULL, `ty` supplies its fields.
-    pub(super) fn set_provided(&mut self, compiled: &Compiled, slot: Slot, value: Value, ty: &Type) {
+    pub(super) fn set_argument(&mut self, compiled: &Compiled, slot: Slot, value: Value, ty: &Type) {
         if compiled.declared[slot].ty == Type::RECORD {
             self.shapes[slot] = Some(if let Value::Record(record) = &value { record.ty() } else { ty }.clone());
         }
@@ -34,9 +34,8 @@ impl State {
         self.shapes[slot].as_ref().unwrap_or(&compiled.declared[slot].ty)
     }
 
-    /// The variables that an embedded statement sees.
-    pub(super) fn visible<'a>(&'a self, compiled: &'a Compiled, id: SqlId) -> Visible<'a> {
-        Visible { compiled, state: self, scope: compiled.program.sql[id].scope }
+    pub(super) fn visible<'a>(&'a self, compiled: &'a Compiled, id: SqlId) -> VisibleVariables<'a> {
+        VisibleVariables { compiled, state: self, scope: compiled.program.sql[id].scope }
     }
 }
 
@@ -49,13 +48,13 @@ fn find_relation(relations: &[(String, NamedRelation)], name: &str) -> Option<Na
 }
 
 /// The variables that are in scope at one position in the routine's body.
-pub(super) struct Visible<'a> {
+pub(super) struct VisibleVariables<'a> {
     compiled: &'a Compiled,
     state: &'a State,
     scope: Scope,
 }
 
-impl Variables for Visible<'_> {
+impl Variables for VisibleVariables<'_> {
     fn resolve(&self, parts: &[String]) -> Option<(usize, usize)> {
         let parts = Vec::from_iter(parts.iter().map(String::as_str));
         self.compiled.program.namespace.resolve(self.scope, &parts, |slot| self.compiled.declared[slot].ty.is_record())
@@ -94,13 +93,13 @@ pub(super) fn field_of(record: &Value, ordinal: usize) -> Value {
     }
 }
 
-/// Values that a statement knows only as `$1`, `$2` and so on, such as those of USING.
-pub(super) struct Numbered<'a> {
+/// Values that a statement references only as `$1`, `$2` and so on, such as those of USING.
+pub(super) struct NumberedVariables<'a> {
     pub values: &'a [(Value, Type)],
     pub relations: &'a [(String, NamedRelation)],
 }
 
-impl Variables for Numbered<'_> {
+impl Variables for NumberedVariables<'_> {
     fn resolve(&self, parts: &[String]) -> Option<(usize, usize)> {
         let number: usize = parts.first()?.strip_prefix('$')?.parse().ok()?;
         (1..=self.values.len()).contains(&number).then(|| (number - 1, 1))
