@@ -1,7 +1,7 @@
 //! Spellings: command and option names in any case, options with one dash or two, `-wait 10` beside `--wait=10`.
 //!
-//! It works from the grammar, so a new command or option needs no change here. Unknown names are left unchanged, so
-//! that the parser's error quotes the operator's spelling.
+//! Normalization works from the grammar, so a new command or option needs no change here. Unknown names are left
+//! unchanged, so that the parser's error quotes the operator's spelling.
 
 use std::ffi::OsString;
 

@@ -53,7 +53,7 @@ pub struct Cli {
     /// When to color the output.
     #[arg(long, global = true, value_name = "WHEN", default_value = "auto")]
     pub color: Colour,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -77,7 +77,7 @@ fn default_at() -> Vec<String> {
     }
 }
 
-/// What to do.
+/// The commands of `quorate-admin`.
 #[derive(Debug, Subcommand)]
 #[command(rename_all = "camelCase")]
 pub enum Command {

@@ -1,7 +1,7 @@
 //! `quorate-admin`: the operators' tool.
 //!
-//! It speaks the gRPC contract of `quorate-proto`, and SQL for exports and imports, so it builds and runs without the
-//! server.
+//! The tool speaks the gRPC contract of `quorate-proto`, and SQL for exports and imports, so it builds and runs without
+//! the server.
 //!
 //! - [`argv`] normalizes the spellings that operators use into those that the parser accepts
 //! - [`cli`] is the grammar, and with it the help

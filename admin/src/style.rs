@@ -1,8 +1,8 @@
 //! Terminal styling for all output: tables that fit the width, and color for health summaries, statuses and suggested
 //! commands.
 //!
-//! It works on finished text, so that every command has the same style, and changes no word. Scripts get the text as it
-//! is.
+//! Styling works on finished text, so that every command has the same style, and changes no word. Scripts get the text
+//! as it is.
 
 use std::io::IsTerminal;
 

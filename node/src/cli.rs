@@ -22,12 +22,12 @@ Use quorate-admin to create and manage grids and databases.";
 #[derive(Parser)]
 #[command(name = "quorate", version = VERSION, arg_required_else_help = true, after_help = EXAMPLES)]
 pub struct Arguments {
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The commands of `quorate`.
 #[derive(Subcommand)]
 #[allow(missing_docs, reason = "the text of a flattened field would be the help of its command")]
 pub enum Command {

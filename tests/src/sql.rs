@@ -21,9 +21,9 @@ const SINGLE_GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The reason why an attempt has no result.
 #[derive(Debug)]
 pub enum Failure {
-    /// It had no effect. The SQLSTATE, when the server gave one; 40001 among them.
+    /// The attempt had no effect. The SQLSTATE, when the server gave one; 40001 among them.
     Refused(Option<SqlState>, String),
-    /// It may have had its effect: 40003, or a connection that broke before the answer.
+    /// The attempt may have had its effect: 40003, or a connection that broke before the answer.
     Unknown(String),
 }
 

@@ -27,9 +27,9 @@ pub(crate) struct Table {
     /// Qualified and quoted, so that the search path does not matter.
     pub(crate) sql_name: String,
     pub(crate) columns: Vec<Column>,
-    /// Those that its foreign keys refer to.
+    /// The tables that its foreign keys reference.
     parents: Vec<u32>,
-    /// It stores no rows itself.
+    /// A partitioned table stores no rows itself.
     is_partitioned: bool,
     /// The OIDs and names of the partitioned tables above it.
     ancestors: Vec<(u32, String)>,

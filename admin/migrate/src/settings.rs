@@ -14,11 +14,11 @@ const TIME_ZONE: &str = "TimeZone";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
-    /// It changes the values of expressions.
+    /// The setting changes the values of expressions.
     Values,
-    /// It changes which statements succeed, or what they do.
+    /// The setting changes which statements succeed, or what they do.
     Statements,
-    /// It changes results in PostgreSQL, and Quorate lacks or ignores it.
+    /// The setting changes results in PostgreSQL, and Quorate lacks or ignores it.
     Unsupported,
 }
 

@@ -1,6 +1,6 @@
 //! `quorate sql`: the SQL prompt and script runner.
 //!
-//! It is an ordinary PostgreSQL client. Several hosts in the URL name several gateways of one database, and the shell
+//! The shell is an ordinary PostgreSQL client. Several hosts in the URL name several gateways of one database, and it
 //! moves to the next one when a connection is lost.
 //!
 //! - [`wire`] speaks the protocol and keeps the transaction's state as the server reports it

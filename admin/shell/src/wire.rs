@@ -44,7 +44,7 @@ pub enum Failure {
     /// No server could be reached at all; one line per server.
     #[error("{0}")]
     Unreachable(String),
-    /// It was lost.
+    /// The connection was lost.
     #[error("{0}")]
     Lost(String),
 }

@@ -47,7 +47,7 @@ pub struct BackupArgs {
     /// Save the password verifiers of roles even without --key-file. Encrypted backups always contain them.
     #[arg(long = "with-passwords", requires = "to", conflicts_with_all = ["verify", "pause", "resume", "cancel"])]
     pub with_passwords: bool,
-    /// What it has in common with dbRestore.
+    /// The options shared with dbRestore.
     #[command(flatten)]
     pub transfer: Transfer,
 }
@@ -77,7 +77,7 @@ pub struct RestoreArgs {
     /// List the backups at the location instead of restoring.
     #[arg(long, conflicts_with_all = ["new_name", "epoch", "time", "replica_sets"])]
     pub list: bool,
-    /// What it has in common with dbBackup.
+    /// The options shared with dbBackup.
     #[command(flatten)]
     pub transfer: Transfer,
 }

@@ -4,7 +4,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, Error, FromArgMatches};
 use quorate_proto::admin::{Departure, SlotMove};
 
-/// What `dbDistribute` is told.
+/// The arguments of `dbDistribute`.
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("action")), group(ArgGroup::new("marks").multiple(true).args(["add", "remove", "evict", "replica_sets", "balance", "slots"])))]
 pub struct DistributeArgs {

@@ -7,7 +7,7 @@ use clap::Args;
 /// The files are written by this program, on this machine; one for each table, all as of one epoch.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// What it has in common with dbImport.
+    /// The options shared with dbImport.
     #[command(flatten)]
     pub tables: Tables,
     /// Output directory, created if necessary. Existing files are never overwritten.
@@ -27,7 +27,7 @@ pub struct ExportArgs {
 /// The tables have to exist. All rows are added, or none.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// What it has in common with dbExport.
+    /// The options shared with dbExport.
     #[command(flatten)]
     pub tables: Tables,
     /// A local TABLE.csv with a header line, a TABLE.parquet, or a directory of such files.

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::ApplyArgs;
 
-/// What the grid should look like.
+/// The commands that define the desired topology of the grid.
 #[derive(Debug, Subcommand)]
 #[command(rename_all = "camelCase")]
 pub enum ModelCommand {

@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-/// What supervisors are to do, and with which instances.
+/// An action for supervisors, and the instances that it applies to.
 #[derive(Clone, Debug, Args)]
 pub struct ExecArgs {
-    /// What the supervisors should do.
+    /// The action for the supervisors to perform.
     #[arg(value_parser = ["start", "stop", "restart", "status"])]
     pub action: String,
     /// Select only HOST[.INSTANCE]; may be repeated. Default: all instances, running or not.

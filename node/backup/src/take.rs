@@ -141,7 +141,7 @@ impl<'a> BackupWriter<'a> {
     /// Takes a backup and returns it. A continuous backup returns the last one again while nothing has changed.
     ///
     /// # Errors
-    /// Those of the repository and the database. They lose no data.
+    /// The errors of the repository and the database. None of them loses data.
     pub async fn take(&mut self) -> Result<&Manifest, Error> {
         let taken = match self.last.take() {
             Some(last) => self.next(last).await?,

@@ -184,7 +184,7 @@ pub struct Report {
     /// Its connections to several instances are slow, or keep stalling.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_poor_links: bool,
-    /// It keeps stalling for longer than the election timeout.
+    /// The instance keeps stalling for longer than the election timeout.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_starved: bool,
     /// The outcomes of moves in the sets that it leads.

@@ -1,7 +1,7 @@
 //! A copy of the [bank's](super::bank) tables that is kept from a slot's snapshot and stream alone.
 //!
-//! It checks that no change is missing or repeated, that the total holds after each transaction, and that a message
-//! which is sent again has the same position and content.
+//! The mirror checks that no change is missing or repeated, that the total holds after each transaction, and that a
+//! message which is sent again has the same position and content.
 
 use std::collections::{BTreeMap, HashMap};
 

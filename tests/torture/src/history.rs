@@ -41,11 +41,11 @@ pub fn seconds(time: u64) -> f64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It was acknowledged.
+    /// The operation was acknowledged.
     Ok,
-    /// It certainly had no effect.
+    /// The operation certainly had no effect.
     Refused,
-    /// It may take effect at any moment after its begin, or never.
+    /// The operation may take effect at any moment after its begin, or never.
     Unknown,
 }
 

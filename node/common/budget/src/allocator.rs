@@ -143,7 +143,7 @@ unsafe fn charge(block: *mut u8, size: usize) -> *mut u8 {
 /// The owner of a block of `size` bytes.
 ///
 /// # Safety
-/// It was given to [`charge`] with that size, and is still allocated.
+/// `block` must have been passed to [`charge`] with that size, and must still be allocated.
 unsafe fn owner(block: *mut u8, size: usize) -> Charge {
     // SAFETY: `charge` wrote it there, where the block's user may not write.
     unsafe { block.add(size).cast::<Charge>().read_unaligned() }

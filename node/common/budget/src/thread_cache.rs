@@ -49,7 +49,7 @@ struct Stack {
 }
 
 thread_local! {
-    /// It has no destructor, so it remains usable as long as the thread allocates.
+    /// The array has no destructor, so it remains usable as long as the thread allocates.
     static STACKS: [Stack; CLASSES] = const { [const { Stack { top: Cell::new(null_mut()), capacity_left: Cell::new(0) } }; CLASSES] };
 }
 

@@ -51,7 +51,7 @@ pub(crate) enum Usage {
     ExclusiveRows,
     /// Its commit relies on the definition.
     Definition,
-    /// It also changes rows, or locks them exclusively.
+    /// The transaction also changes rows, or locks them exclusively.
     Write,
 }
 
@@ -171,7 +171,7 @@ enum Request {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Blocker {
     txn: Txn,
-    /// It is only ahead in the queue, and may be passed to resolve a deadlock.
+    /// The blocker is only ahead in the queue, and may be passed to resolve a deadlock.
     is_queued: bool,
 }
 

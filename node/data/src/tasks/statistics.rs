@@ -1,7 +1,7 @@
 //! The background task that keeps a gateway's table statistics fresh, one table at a time.
 //!
-//! It takes no locks and writes nothing, and it sleeps while no table is in use. All databases of the process share
-//! one time budget.
+//! The task takes no locks and writes nothing, and it sleeps while no table is in use. All databases of the process
+//! share one time budget.
 
 mod source;
 

@@ -85,7 +85,7 @@ pub(super) struct StatementState {
 pub(super) enum FastPath {
     /// A read that needs no message if the element has a lease.
     Lease,
-    /// It changes a row without locking it first, so that its commit is its only message.
+    /// The statement changes a row without locking it first, so that its commit is its only message.
     Optimistic,
 }
 

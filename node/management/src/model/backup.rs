@@ -155,11 +155,11 @@ pub enum State {
     Cancelling,
     /// Like `Cancelling`, but the job's record is removed afterwards.
     Forgetting,
-    /// It has succeeded.
+    /// The job has succeeded.
     Done,
     /// An operator has cancelled it.
     Cancelled,
-    /// It has failed for this reason.
+    /// The job has failed for this reason.
     Failed(String),
 }
 
@@ -172,7 +172,7 @@ pub struct CompletedBackup {
     pub epoch: u64,
     /// The latest time at which the database matched the backup: that of the epoch, or later if nothing has changed.
     pub current_ms: Millis,
-    /// It depends on no other backup.
+    /// The backup depends on no other backup.
     pub is_full: bool,
     /// The number of its rows, index entries and deletions.
     pub rows: u64,

@@ -128,19 +128,19 @@ pub struct Element {
     /// Its files were created. If they are missing afterwards, they are lost, and the element must not be created
     /// again.
     pub created: bool,
-    /// It is one of the members that bootstrap the Raft group together. Other members join later.
+    /// The element is one of the members that bootstrap the Raft group together. Other members join later.
     #[serde(rename = "founder")]
     pub is_initial_member: bool,
-    /// It votes and keeps the log, but stores no rows. This never changes.
+    /// The element votes and keeps the log, but stores no rows. This never changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
     /// The element that replaced it, or a member that continues without it. Its own files are to be destroyed.
     pub replaced_by: Option<ElementNumber>,
-    /// It has replaced another element and has never been loaded, so no majority can count on it. Recorded from feature
-    /// level 2 on.
+    /// The element has replaced another element and has never been loaded, so no majority can count on it. Recorded
+    /// from feature level 2 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_joining: bool,
-    /// It bootstraps its set alone, from the data of this element of the previous generation on the same instance.
+    /// The previous-generation element on the same instance from whose data this one bootstraps its set alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<ElementNumber>,
     /// The seed's rows are rolled back to the epoch with this timestamp.

@@ -34,9 +34,9 @@ pub struct Host {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeclaredInstance {
-    /// It holds elements.
+    /// The instance holds elements.
     pub data: bool,
-    /// It has the management role.
+    /// The instance has the management role.
     pub management: bool,
     /// Its data directory.
     pub location: String,

@@ -60,9 +60,9 @@ pub struct DatabaseSettings {
     pub isolation: Option<Isolation>,
     /// The options of `CREATE DATABASE`.
     pub options: Options,
-    /// It had durability 0.
+    /// The database had durability 0.
     pub is_relaxed: bool,
-    /// It was not open.
+    /// The database was not open.
     pub is_closed: bool,
 }
 

@@ -77,7 +77,7 @@ impl Durability {
 /// The log position and epochs of a copy that waits for a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryState {
-    /// It may have lost acknowledged writes.
+    /// The copy may have lost acknowledged writes.
     #[serde(rename = "is_forgetful")]
     pub may_have_lost_writes: bool,
     /// Term and index of the last entry of its log.

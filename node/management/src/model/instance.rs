@@ -51,7 +51,7 @@ pub struct Instance {
     pub since_ms: Millis,
     /// Why it is down; empty when it is up.
     pub message: String,
-    /// It is up, and its disk is down to the reserve; recorded from feature level 2 on.
+    /// The instance is up, and its disk is down to the reserve; recorded from feature level 2 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "is_short_of_room")]
     pub is_low_on_disk: bool,

@@ -68,7 +68,7 @@ const REPORTED: &[(Status, Status)] = &[
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// It should be created; creation has not started.
+    /// The element should be created; creation has not started.
     Uncreated,
     /// Being created.
     Creating,
@@ -78,7 +78,7 @@ pub enum Status {
     Loading,
     /// Loading was tried and failed.
     LoadFailed,
-    /// It will be loaded, but only after another element of its replica set.
+    /// The element will be loaded, but only after another element of its replica set.
     WaitingForSeed,
     /// In memory; can be opened.
     Loaded,

@@ -29,11 +29,11 @@ pub struct Membership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// It is catching up, and will then vote.
+    /// The member is catching up, and will then vote.
     Joining,
-    /// It votes.
+    /// The member votes.
     Voting,
-    /// It is being removed, and may still vote.
+    /// The member is being removed, and may still vote.
     Leaving,
 }
 

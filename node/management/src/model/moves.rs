@@ -42,7 +42,7 @@ pub struct Move {
 pub struct MemberSpec {
     /// Its instance.
     pub instance: InstanceNumber,
-    /// It keeps no rows.
+    /// The member keeps no rows.
     pub witness: bool,
 }
 

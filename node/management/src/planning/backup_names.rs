@@ -40,7 +40,7 @@ pub(crate) struct Owner {
     pub(crate) name: String,
     /// `None` if no manifest can be read.
     pub(crate) identity: Option<DatabaseIdentity>,
-    /// It exists in this grid.
+    /// The database exists in this grid.
     pub(crate) exists: bool,
 }
 

@@ -198,8 +198,8 @@ pub struct DesiredElement {
     /// Its files were created once. If they are missing, they are lost, and it reports `load failed` instead of
     /// creating them.
     pub created: bool,
-    /// It bootstraps the group together with the other members when it is created. Otherwise it is created empty and
-    /// the leader adds it.
+    /// The element bootstraps the group together with the other members when it is created. Otherwise it is created
+    /// empty and the leader adds it.
     #[serde(rename = "founder")]
     pub is_initial_member: bool,
     /// The members that the group should have. The leader changes the membership towards them.
@@ -222,10 +222,10 @@ pub struct DesiredElement {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "back_to")]
     pub rollback_to: Option<u64>,
-    /// It may acknowledge commits that it has not synced.
+    /// The element may acknowledge commits that it has not synced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_relaxed: bool,
-    /// It must not run, but wait for seed and report its log position and epochs.
+    /// The element must not run, but wait for a seed and report its log position and epochs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_halted: bool,
     /// The disk of some member of its set is down to its reserve.

@@ -123,7 +123,7 @@ pub struct TransactionLocks {
     pub transaction: u64,
     /// The instance whose session it is, or was.
     pub gateway: InstanceNumber,
-    /// It has locks or rows.
+    /// The transaction has locks or rows.
     pub holds: bool,
     /// For how many milliseconds it has been prepared. Only its outcome can end a prepared transaction.
     pub prepared_ms: Option<u64>,

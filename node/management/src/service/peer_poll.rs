@@ -24,7 +24,7 @@ pub struct ManagementState {
     /// The disk space available for copies, in bytes, if known.
     #[serde(rename = "room")]
     pub disk_space: Option<u64>,
-    /// It is about to stop.
+    /// The instance is about to stop.
     pub stopping: bool,
     /// The manager that accepted its last report.
     pub reports_to: Option<InstanceNumber>,
@@ -36,7 +36,7 @@ pub struct ManagementState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberState {
-    /// It was elected and knows of no later leader.
+    /// The member was elected and knows of no later leader.
     #[serde(rename = "leads")]
     pub is_leader: bool,
     /// A majority has confirmed that just now.
@@ -60,7 +60,7 @@ pub struct MemberState {
 pub enum PollResponse {
     /// Its response.
     State(ManagementState),
-    /// It is alive but cannot report its state, because it is starting or runs an older binary.
+    /// The instance is alive but cannot report its state, because it is starting or runs an older binary.
     Alive,
     /// No response.
     Unreachable,
@@ -79,7 +79,7 @@ pub struct PolledInstance {
     pub membership: Option<Stage>,
     /// Its configuration has the management role.
     pub has_management_role: bool,
-    /// It is being deleted from the grid.
+    /// The instance is being deleted from the grid.
     pub leaving: bool,
     /// Its response.
     pub response: PollResponse,

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::owner::owner;
 
-/// What happens to bytes on a directed link.
+/// The behavior of a directed link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     /// Bytes pass, each this much later than it was sent.

@@ -13,7 +13,7 @@ pub enum Outcome<'a> {
     Pending,
     /// The database was opened.
     Created,
-    /// It was aborted for this reason.
+    /// The creation was aborted for this reason.
     Failed(&'a str),
 }
 
