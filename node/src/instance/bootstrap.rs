@@ -129,7 +129,7 @@ impl Bootstrap {
                 "grid {name} is not created: {}",
                 initial_instances.mark_errors.join("; ")
             );
-            if let Some(caller) = port.peers.early_caller() {
+            if let Some(caller) = port.peers.caller_before_join() {
                 anyhow::bail!(
                     "grid {name} is not created, because instance {} of the running grid {} expects a member at this \
                      address. {}",

@@ -64,7 +64,7 @@ impl OperatorPort {
 
     /// The refusal of an instance that is in no grid.
     fn no_grid(&self) -> Refused {
-        let was_member = self.bootstrap_service.mark().path().is_some() || self.peers.early_caller().is_some();
+        let was_member = self.bootstrap_service.mark().path().is_some() || self.peers.caller_before_join().is_some();
         if was_member { Refused::EmptyDirectory } else { Refused::NoGrid }
     }
 

@@ -56,7 +56,7 @@ impl Service for Receiver {
 /// The hash of this instance's element; `None` until it has been computed.
 fn hash(elements: &Elements, database: u32, set: SetId, nonce: u64) -> Result<Option<ElementHash>, String> {
     let element = elements.serving(database, set).ok_or_else(|| "the element is not loaded".to_owned())?;
-    Ok(element.replica().verify_hash(nonce).map(|rows| (rows.index, format!("{:016x}", rows.hash))))
+    Ok(element.replica().checkpoint_rows_hash(nonce).map(|rows| (rows.index, format!("{:016x}", rows.hash))))
 }
 
 pub(crate) async fn verify(

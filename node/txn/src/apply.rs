@@ -493,7 +493,7 @@ impl<'a> Applier<'a> {
         self.batch.put_ledger(&self.replicated.ledger);
         self.replicated.adjust_journal(&mut self.batch);
         if self.replicated.journal.is_none() {
-            self.store.forget_windows();
+            self.store.clear_journal_windows();
         }
         self.effects.push(Effect::LedgerChanged);
         ApplyResult::Done

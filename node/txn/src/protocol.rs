@@ -33,6 +33,6 @@ pub use locks::{
 pub use predicate_read::{PredicateRead, ValidatePredicate};
 pub use reads::{RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult};
 pub use request::{
-    COMMIT_BYTES_MAX, GatewayStatus, Operation, Request, STAGED_BATCH_BYTES_MAX, Sender, Voucher, WRITE_BYTES_MAX,
+    COMMIT_BYTES_MAX, GatewayStatus, Operation, Request, STAGED_BATCH_BYTES_MAX, Sender, SenderVote, WRITE_BYTES_MAX,
 };
 pub use response::{Failure, Outcome, Refusal, Reply, Response, TxnStatus};

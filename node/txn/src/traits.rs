@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::Timestamp;
 use crate::protocol::{
-    LogIndex, ReadOp, ReadResponse, ReadResult, Request, Response, SetId, SetReplacement, Term, Voucher,
+    LogIndex, ReadOp, ReadResponse, ReadResult, Request, Response, SenderVote, SetId, SetReplacement, Term,
 };
 
 /// The replicated log of one replica set, as one element sees it.
@@ -34,7 +34,7 @@ pub trait ReplicaLog: Send + Sync {
 
     /// Whether the sender's Raft vote and this element's own form a quorum for `term`. If so, this element was the
     /// leader when the sender read its vote. Sends no message.
-    fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool;
+    fn is_confirmed_by(&self, term: Term, sender_vote: SenderVote) -> bool;
 
     /// Whether a lease shows that this element leads in `term` now (rule 27, local snapshots and read leases).
     fn leads_by_lease(&self, term: Term) -> bool {
@@ -131,7 +131,7 @@ pub trait SetRouter: Send + Sync {
     }
 
     /// The current Raft vote of this instance's own element of a set, if any.
-    fn voucher(&self, set: SetId) -> Option<Voucher> {
+    fn sender_vote(&self, set: SetId) -> Option<SenderVote> {
         let _ = set;
         None
     }

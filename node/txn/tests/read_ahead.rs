@@ -60,7 +60,7 @@ impl SetRouter for Leaders {
                 Reply::Valid { index: 1 }
             }
             Operation::Freeze { .. } => Reply::Frozen { term: 1, freeze_id: 1, at: now },
-            Operation::Cut { .. } => Reply::Snapshot { snapshot: now, index: 1 },
+            Operation::Unfreeze { .. } => Reply::Snapshot { snapshot: now, index: 1 },
             Operation::Read { at, reads, .. } => self.read(set, at.unwrap_or(now), &reads),
             Operation::ReadAtGlobalSnapshot { at, reads, .. } => self.read(set, at, &reads),
             _ => Reply::Done,

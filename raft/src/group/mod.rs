@@ -297,7 +297,7 @@ impl Group {
     /// The target is fixed at that first contact: the leader's commit index or the end of the local log, whichever is
     /// higher. The local log alone is not enough, because it may end long before the leader's begins. Later entries do
     /// not count, so that an element that keeps up becomes ready under load too.
-    pub fn left_to_apply(&self) -> Option<u64> {
+    pub fn entries_to_catch_up(&self) -> Option<u64> {
         let Some(FirstLeaderContact { committed, last_index: first_last_index }) =
             self.inner.first_leader_contact.get()
         else {
@@ -381,7 +381,7 @@ impl Inner {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }
 
-    /// Records a leader's commit index for [`Group::left_to_apply`]. Only the first call has an effect.
+    /// Records a leader's commit index for [`Group::entries_to_catch_up`]. Only the first call has an effect.
     pub(crate) fn record_leader_commit(&self, committed: u64) {
         self.first_leader_contact
             .get_or_init(|| FirstLeaderContact { committed, last_index: self.log.last_index().unwrap_or(0) });

@@ -155,7 +155,7 @@ pub(crate) struct Shared {
     /// Limits the concurrent calls from non-members.
     non_member_permits: Semaphore,
     /// The last grid member that connected before this instance joined a grid, and when.
-    early_caller: Mutex<Option<(Identity, tokio::time::Instant)>>,
+    caller_before_join: Mutex<Option<(Identity, tokio::time::Instant)>>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     runtime: OnceLock<tokio::runtime::Handle>,
@@ -219,7 +219,7 @@ impl Peers {
                 mtu_probes: MtuProbeResults::default(),
                 latencies: latency::Latencies::default(),
                 non_member_permits: Semaphore::new(non_members::CONCURRENT_CALLS_MAX),
-                early_caller: Mutex::default(),
+                caller_before_join: Mutex::default(),
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
                 runtime: OnceLock::new(),
@@ -410,8 +410,8 @@ impl Peers {
 
     /// A grid member that has recently connected to this instance, although this instance has not joined a grid yet. A
     /// running member retries several times a second.
-    pub fn early_caller(&self) -> Option<Identity> {
-        self.shared.early_caller.lock().filter(|(_, at)| at.elapsed() < SILENCE_MAX).map(|(caller, _)| caller)
+    pub fn caller_before_join(&self) -> Option<Identity> {
+        self.shared.caller_before_join.lock().filter(|(_, at)| at.elapsed() < SILENCE_MAX).map(|(caller, _)| caller)
     }
 
     /// Watches the peers whose host refuses connections, which means that their process has exited. A host that is down

@@ -56,7 +56,7 @@ pub(super) async fn serve(
         },
         Ok(hello) if own.grid.is_nil() => {
             if !hello.from.grid.is_nil() {
-                *shared.early_caller.lock() = Some((hello.from, Instant::now()));
+                *shared.caller_before_join.lock() = Some((hello.from, Instant::now()));
             }
             Err(NO_GRID.to_owned())
         }

@@ -76,7 +76,7 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         let link = &grid.links[&(leader, away)];
         until("the connection was cut", || link.has_cut()).await;
         // The element has applied its whole log, but knows that it has not caught up.
-        assert_ne!(grid.group(away, SET).left_to_apply(), Some(0));
+        assert_ne!(grid.group(away, SET).entries_to_catch_up(), Some(0));
         // Apply more, so that the retained checkpoint is older than the leader's current state.
         fill(&grid, SET, 2000, 20, 10).await;
         let applied = grid.converged_commands(SET).await;

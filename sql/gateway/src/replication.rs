@@ -74,7 +74,7 @@ impl Connection {
                 reply::copy_both(&mut self.io.output);
                 let result = tokio::select! {
                     result = self.stream(streaming) => result,
-                    error = consumer.keep_storing() => Err(error.into()),
+                    error = consumer.store_periodically() => Err(error.into()),
                 };
                 consumer.release().await;
                 result?;

@@ -68,7 +68,7 @@ pub(crate) async fn run(
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Build>, Error> {
     if context.session_state.has_deferred_work() {
-        Box::pin(super::dml::deferred::narrow_checks(context, transaction)).await?;
+        Box::pin(super::dml::deferred::run_deferred_checks_early(context, transaction)).await?;
     }
     // An outdated catalog must not decide whether a table exists.
     let is_read_only = context.read_only;
@@ -118,7 +118,7 @@ pub(crate) async fn run(
         Change::Hint { feature, table } => {
             if let Some(name) = table {
                 let table = editor.table(editor.find_stored_table(name)?);
-                super::table_locks::await_maintenance_gate(&table, editor.transaction).await?;
+                super::table_locks::wait_for_maintenance_lock(&table, editor.transaction).await?;
             }
             editor.notice_ignored(feature);
         }

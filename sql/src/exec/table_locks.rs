@@ -38,7 +38,7 @@ pub(crate) async fn lock_tables(
 }
 
 /// Waits for the transactions that have locked a table in SHARE UPDATE EXCLUSIVE or a stronger mode.
-pub(crate) async fn await_maintenance_gate(table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
+pub(crate) async fn wait_for_maintenance_lock(table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let SystemRow { placement, key } = SystemRow::gate(table.id, 2);
     transaction.get(&[(placement, key)], ReadMode::EXCLUSIVE).await.map(drop)
 }

@@ -91,7 +91,7 @@ impl Consumer {
     }
 
     /// Stores the acknowledgements periodically. Returns only when the slot is lost or was taken over.
-    pub async fn keep_storing(&self) -> Error {
+    pub async fn store_periodically(&self) -> Error {
         loop {
             self.feed.timer.sleep(STORE_INTERVAL).await;
             match self.store(false).await {

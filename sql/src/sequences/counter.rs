@@ -211,7 +211,7 @@ pub async fn renew_bound(database: &dyn Database, sequence: &Sequence) -> Result
 }
 
 /// Whether the sequence's counter is stored in one of these slots.
-pub fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
+pub fn has_counter_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
     matches!(SystemRow::counter(sequence.counter).placement, Placement::Slot(slot) if slots(slot))
 }
 

@@ -6,7 +6,7 @@ use crate::bind::names::find_table;
 use crate::cancel::interruptible;
 use crate::context::SessionInfo as _;
 use crate::error::Error;
-use crate::exec::table_locks::await_maintenance_gate;
+use crate::exec::table_locks::wait_for_maintenance_lock;
 use crate::parse::Maintenance;
 use crate::response::{CommandTag, Notice};
 
@@ -44,7 +44,7 @@ impl Session {
         for table in tables {
             let mut transaction = self.begin(None, session_context.statement_timestamp)?.transaction;
             transaction.begin_statement(session_context.statement_options());
-            let mut wait = Box::pin(await_maintenance_gate(table, &mut *transaction));
+            let mut wait = Box::pin(wait_for_maintenance_lock(table, &mut *transaction));
             let ended = interruptible(&self.cancel, deadline.as_mut(), None, wait.as_mut()).await;
             drop(wait);
             transaction.rollback().await;

@@ -116,7 +116,7 @@ impl SessionContext {
             top_level: Arc::new(TopLevel::new(self.settings_mark.clone())),
             nesting: Nesting {
                 is_historical: self.is_historical,
-                below_savepoint: self.has_savepoint,
+                has_client_savepoint: self.has_savepoint,
                 chain: self.chain.clone(),
                 ..Nesting::default()
             },

@@ -20,7 +20,7 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                 RetryCause::Newer => "could not serialize access due to concurrent update",
                 RetryCause::LeaderChanged => "the leader of a replica set changed during the transaction",
                 RetryCause::LockLost => "the transaction may have lost a row or table lock that it had taken",
-                RetryCause::Doomed => {
+                RetryCause::StagingFailed => {
                     "the transaction must be rolled back, because of a failure while its \
                      writes were being streamed"
                 }

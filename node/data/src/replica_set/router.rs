@@ -23,8 +23,8 @@ use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, abort_on_panic};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{
-    Failure, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, SetReplacement, Span,
-    Term, Voucher, any_ended, is_system_key,
+    Failure, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SenderVote, SetId,
+    SetReplacement, Span, Term, any_ended, is_system_key,
 };
 use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, SetRouter};
 use tokio::time::Instant;
@@ -403,10 +403,10 @@ impl SetRouter for Router {
         }
     }
 
-    fn voucher(&self, set: SetId) -> Option<Voucher> {
+    fn sender_vote(&self, set: SetId) -> Option<SenderVote> {
         let group = self.element(set)?.group()?;
         let (leader, term) = group.vote()?;
-        Some(Voucher { voter: group.element(), leader, term })
+        Some(SenderVote { voter: group.element(), leader, term })
     }
 
     fn leader_instance(&self, set: SetId) -> Option<InstanceId> {
@@ -443,13 +443,13 @@ impl SetRouter for Router {
     }
 }
 
-/// Database and set, then the request and, if there is one, its voucher in postcard.
+/// Database and set, then the request and, if there is one, the sender's vote in postcard.
 fn encode(database: u32, set: SetId, request: &Request) -> Bytes {
     let mut head = Vec::with_capacity(256);
     head.put_u32(database);
     head.put_u32(set);
-    let bytes = match &request.voucher {
-        Some(voucher) => postcard::to_extend(&(request, voucher), head),
+    let bytes = match &request.sender_vote {
+        Some(sender_vote) => postcard::to_extend(&(request, sender_vote), head),
         None => postcard::to_extend(request, head),
     };
     bytes.expect("a request has no unserialisable parts").into()
@@ -556,8 +556,8 @@ fn runs_inline(operation: &Operation) -> bool {
 
 fn decode(message: &[u8]) -> Result<Request, String> {
     let decoded = postcard::take_from_bytes::<Request>(message).and_then(|(request, rest)| {
-        let voucher = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()?;
-        Ok(Request { voucher, ..request })
+        let sender_vote = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()?;
+        Ok(Request { sender_vote, ..request })
     });
     decoded.map_err(|e| format!("decode a request: {e}"))
 }
@@ -636,10 +636,11 @@ mod tests {
     }
 
     #[test]
-    fn a_voucher_round_trips_and_older_binaries_ignore_it() {
+    fn a_sender_vote_round_trips_and_older_binaries_ignore_it() {
         let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, quorum_check: true });
-        let vouched = Request { voucher: Some(Voucher { voter: u64::MAX, leader: 4, term: 7 }), ..plain.clone() };
-        for request in [&plain, &vouched] {
+        let with_vote =
+            Request { sender_vote: Some(SenderVote { voter: u64::MAX, leader: 4, term: 7 }), ..plain.clone() };
+        for request in [&plain, &with_vote] {
             let message = &encode(1, 2, request)[8..];
             assert_eq!(decode(message).as_ref(), Ok(request));
             assert_eq!(postcard::from_bytes(message).as_ref(), Ok(&plain));

@@ -23,7 +23,7 @@ use quorate_raft::{CommittedEntry, Group, StateMachine, StateMachineError};
 use quorate_txn::clock::{Clock, Timestamp};
 use quorate_txn::element::{FatalError, Options, ReplicaSet};
 use quorate_txn::failpoint;
-use quorate_txn::protocol::{LogIndex, ReadOp, ReadResponse, Request, Response, SetId, Term, Voucher};
+use quorate_txn::protocol::{LogIndex, ReadOp, ReadResponse, Request, Response, SenderVote, SetId, Term};
 use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
 use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, SetRouter};
 use tokio::sync::watch;
@@ -490,9 +490,10 @@ impl ReplicaLog for Log {
         }
     }
 
-    fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool {
+    fn is_confirmed_by(&self, term: Term, sender_vote: SenderVote) -> bool {
         self.group().is_some_and(|group| {
-            (voucher.leader, voucher.term) == (group.element(), term) && group.is_confirmed_by(term, voucher.voter)
+            (sender_vote.leader, sender_vote.term) == (group.element(), term)
+                && group.is_confirmed_by(term, sender_vote.voter)
         })
     }
 

@@ -13,7 +13,7 @@ use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Distribution, ObjectDescriptor, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
-use quorate_sql::sequences::{is_counted_in, is_usable_bound};
+use quorate_sql::sequences::{has_counter_in, is_usable_bound};
 use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
 use quorate_txn::distribution::{
@@ -209,7 +209,7 @@ impl Database {
                 }
             }
             let sequences =
-                Vec::from_iter(catalog_snapshot.catalog.sequences().filter(|it| is_counted_in(it, &is_lost)));
+                Vec::from_iter(catalog_snapshot.catalog.sequences().filter(|it| has_counter_in(it, &is_lost)));
             let counters = Vec::from_iter(sequences.iter().map(|sequence| sequence.counter));
             let bounds = self.inner.read_bounds(&scope.bounds_in, &counters).await?;
             let unbounded = sequences.iter().zip(bounds);

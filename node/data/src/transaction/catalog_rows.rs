@@ -162,7 +162,7 @@ impl SessionTransaction {
     ) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
         let mut others = self.fallback_sets(set);
         let rows = loop {
-            match (self.txn.get_even_if_doomed(set, keys).await, others.pop()) {
+            match (self.txn.get_after_staging_failure(set, keys).await, others.pop()) {
                 (Err(TxnError::Unavailable { set: down }), Some(other)) => (self.found_down, set) = (Some(down), other),
                 (read, _) => break read.map_err(self.fail())?,
             }

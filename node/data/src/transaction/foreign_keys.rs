@@ -51,7 +51,7 @@ impl SessionTransaction {
         }
         let checks = Vec::from_iter(by_set.iter().map(check));
         let is_worth_locking = self.weak.is_some() || self.is_retry || rows.len() > UNLOCKED_PARENTS_MAX;
-        if !self.txn.can_claim(&checks) {
+        if !self.txn.can_claim_checked_rows(&checks) {
             self.end_optimistic().await?;
         } else if !is_worth_locking || self.statement.optimistic.is_some() {
             checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));

@@ -178,7 +178,7 @@ impl SessionTransaction {
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
-        if self.weak.as_ref().is_some_and(|weak| self.txn.take_move_after(&weak.read_view.view)) && !skip {
+        if self.weak.as_ref().is_some_and(|weak| self.txn.take_row_moved_since(&weak.read_view.view)) && !skip {
             return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
         }
         // The row may have moved, and a client that is told it does not exist may never commit.

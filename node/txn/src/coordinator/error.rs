@@ -26,7 +26,7 @@ pub enum RetryCause {
     /// An explicit lock was lost, or may have been, so another transaction may have held it.
     LockLost,
     /// An earlier failure, such as a lost batch of staged writes, allows only a rollback.
-    Doomed,
+    StagingFailed,
 }
 
 /// The error of a transaction's operation.

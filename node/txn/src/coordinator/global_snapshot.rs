@@ -151,7 +151,7 @@ impl CoordinatorState {
     async fn end_freeze(&self, link: &SetLink, frozen: &FrozenSet, at: Option<Timestamp>) -> Option<LogIndex> {
         let operation = match self.config.faults.skip_freeze {
             true => Operation::Snapshot { at, quorum_check: true },
-            false => Operation::Cut { term: frozen.term, freeze_id: frozen.freeze_id, at },
+            false => Operation::Unfreeze { term: frozen.term, freeze_id: frozen.freeze_id, at },
         };
         match self.call(link, operation).await.ok()?.result {
             Ok(Reply::Snapshot { snapshot, index }) if Some(snapshot) == at => Some(index),

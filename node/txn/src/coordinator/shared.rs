@@ -207,8 +207,8 @@ impl CoordinatorState {
         quorate_budget::Charge::current().add_requests(1);
         // The leader counts the local element's Raft vote towards its quorum check. The vote must be read after every
         // session that shares this request has started, and after every read that the request validates.
-        let voucher = operation.needs_quorum_check().then(|| self.router.voucher(link.set)).flatten();
-        Request { sender, clock, voucher, operation }
+        let sender_vote = operation.needs_quorum_check().then(|| self.router.sender_vote(link.set)).flatten();
+        Request { sender, clock, sender_vote, operation }
     }
 
     pub(super) fn record_response(&self, link: &SetLink, response: &Response) {

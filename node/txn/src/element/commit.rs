@@ -268,7 +268,8 @@ impl ReplicaSet {
         let staged_span = Span::range(staged.first.clone(), crate::protocol::next_key(&staged.last));
         readers.extend(leader.locks.overlapping_span_locks(&staged_span, txn));
         for (span, reader) in readers {
-            let found = self.store.staged_in(&span, &|owner| owner == txn).map_err(|error| self.fatal(error))?;
+            let found =
+                self.store.find_staged_in_span(&span, &|owner| owner == txn).map_err(|error| self.fatal(error))?;
             if let Some((key, _)) = found {
                 return Err(Failure::Refused(conflict(key, reader)));
             }

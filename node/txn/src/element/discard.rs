@@ -41,7 +41,7 @@ impl ReplicaSet {
     /// Whether a timestamp before `since` is still readable, and stays so until newer epochs are created.
     pub fn needs_newer_epochs(&self, since: Timestamp) -> bool {
         let state = self.state.lock();
-        state.ledger.readable_from(state.gc_threshold) < since && !state.ledger.kept_epochs_are_since(since)
+        state.ledger.readable_from(state.gc_threshold) < since && !state.ledger.has_kept_epochs_since(since)
     }
 
     /// About how many bytes of rows have been replaced or deleted since the first epoch.

@@ -82,7 +82,7 @@ impl ReplicaSet {
         Ok(Reply::FrozenPartial { term, freeze_id, at, participants: Vec::from_iter(participants) })
     }
 
-    /// See [`Operation::Cut`](crate::protocol::Operation::Cut).
+    /// See [`Operation::Unfreeze`](crate::protocol::Operation::Unfreeze).
     pub(super) async fn finish_global_snapshot(
         &self,
         term: Term,

@@ -58,8 +58,8 @@ use crate::clock::{Clock, Timestamp};
 use crate::failpoint::is_rule_disabled;
 pub use crate::faults::InjectedFaults;
 use crate::protocol::{
-    Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender, SetId, Term,
-    TxnId, Voucher,
+    Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender, SenderVote,
+    SetId, Term, TxnId,
 };
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
@@ -402,7 +402,7 @@ impl ReplicaSet {
 
     /// The hash of a checkpoint, once it is computed here. `None` also when the checkpoint is old, or was applied by an
     /// earlier process.
-    pub fn verify_hash(&self, nonce: u64) -> Option<RowsHash> {
+    pub fn checkpoint_rows_hash(&self, nonce: u64) -> Option<RowsHash> {
         self.hashes.lock().get(&nonce).copied().flatten()
     }
 
@@ -434,7 +434,7 @@ impl ReplicaSet {
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.record_sender(&request.sender) {
-            Ok(()) => self.dispatch(request.operation, request.clock, request.voucher).await,
+            Ok(()) => self.dispatch(request.operation, request.clock, request.sender_vote).await,
             Err(failure) => Err(failure),
         };
         let term = self.state.lock().leader.as_ref().map(|leader| leader.term);
@@ -448,9 +448,9 @@ impl ReplicaSet {
         self: &Arc<Self>,
         operation: Operation,
         sent_at: Timestamp,
-        voucher: Option<Voucher>,
+        sender_vote: Option<SenderVote>,
     ) -> Result<Reply, Failure> {
-        let required = |quorum_check| if quorum_check { QuorumCheck::Required(voucher) } else { QuorumCheck::Skip };
+        let required = |quorum_check| if quorum_check { QuorumCheck::Required(sender_vote) } else { QuorumCheck::Skip };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
             Operation::Snapshot { at, quorum_check } => self.snapshot(at, required(quorum_check)).await,
@@ -462,7 +462,9 @@ impl ReplicaSet {
             }
             Operation::Freeze { first } => Box::pin(self.freeze(first, false)).await,
             Operation::FreezePartial { first } => Box::pin(self.freeze(first, true)).await,
-            Operation::Cut { term, freeze_id, at } => Box::pin(self.finish_global_snapshot(term, freeze_id, at)).await,
+            Operation::Unfreeze { term, freeze_id, at } => {
+                Box::pin(self.finish_global_snapshot(term, freeze_id, at)).await
+            }
             Operation::Lock { wait_policy, keys } => Box::pin(self.lock_keys(wait_policy, keys)).await,
             Operation::LockRows(request) => Box::pin(self.lock_rows(&request)).await,
             Operation::LockScanned(request) => {

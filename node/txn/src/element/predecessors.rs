@@ -70,7 +70,7 @@ impl ReplicaSet {
             return Ok(None);
         }
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
-        let staged = self.store.staged_among(&keys).map_err(|error| self.fatal(error))?;
+        let staged = self.store.find_staged_keys(&keys).map_err(|error| self.fatal(error))?;
         Ok(staged.into_iter().map(|(_, by, _)| by).find(|by| staged_writers.contains(by)))
     }
 }

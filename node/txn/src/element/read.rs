@@ -303,7 +303,7 @@ impl ReplicaSet {
         if staged_writers.is_empty() {
             return Ok(None);
         }
-        let staged = self.store.staged_in(span, &|txn| staged_writers.contains(&txn));
+        let staged = self.store.find_staged_in_span(span, &|txn| staged_writers.contains(&txn));
         let staged = staged.map_err(|error| self.fatal(error))?;
         Ok(staged.map(|(key, txn)| KeyConflict { key, txn }))
     }

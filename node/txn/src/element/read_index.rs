@@ -3,7 +3,7 @@
 //! A failed check returns [`Failure::NotLeader`], so the sender looks for another leader.
 
 use super::ReplicaSet;
-use crate::protocol::{Failure, Term, Voucher};
+use crate::protocol::{Failure, SenderVote, Term};
 
 /// Whether a request needs a quorum check.
 #[derive(Clone, Copy, Debug)]
@@ -11,7 +11,7 @@ pub(super) enum QuorumCheck {
     /// No check, because the transaction validates later.
     Skip,
     /// The element must have led at some moment after the request was sent.
-    Required(Option<Voucher>),
+    Required(Option<SenderVote>),
 }
 
 impl ReplicaSet {
@@ -24,11 +24,11 @@ impl ReplicaSet {
         }
     }
 
-    /// Contacts the other voters only if the request's voucher does not complete a quorum, and the leader has no lease.
+    /// Contacts the other voters only if the sender's vote does not complete a quorum, and the leader has no lease.
     pub(super) async fn check_quorum_if_required(&self, quorum_check: QuorumCheck, term: Term) -> Result<(), Failure> {
         match quorum_check {
             QuorumCheck::Skip => Ok(()),
-            QuorumCheck::Required(Some(voucher)) if self.log()?.is_confirmed_by(term, voucher) => Ok(()),
+            QuorumCheck::Required(Some(sender_vote)) if self.log()?.is_confirmed_by(term, sender_vote) => Ok(()),
             QuorumCheck::Required(_) if self.log()?.leads_by_lease(term) => Ok(()),
             QuorumCheck::Required(_) => self.check_quorum(term).await,
         }

@@ -106,14 +106,14 @@ impl ReplicaSet {
         let mut staged = Vec::new();
         if has_staged {
             let keys: Vec<&[u8]> = validation.writes.iter().map(|write| &write.key[..]).collect();
-            staged = self.store.staged_among(&keys).map_err(failed)?;
+            staged = self.store.find_staged_keys(&keys).map_err(failed)?;
             if let Some((index, writer, _)) = staged.iter().find(|(_, writer, _)| Some(*writer) != validation.txn) {
                 return Err(Ok(conflict(validation.writes[*index].key.clone(), *writer)));
             }
             if prefetched.staged_prepares.iter().any(|txn| Some(*txn) != validation.txn) {
                 let is_other = |txn: TxnId| Some(txn) != validation.txn && prefetched.staged_prepares.contains(&txn);
                 for span in validation.reads {
-                    if let Some((key, writer)) = self.store.staged_in(span, &is_other).map_err(failed)? {
+                    if let Some((key, writer)) = self.store.find_staged_in_span(span, &is_other).map_err(failed)? {
                         return Err(Ok(conflict(key, writer)));
                     }
                     // A transaction that is being installed leaves `staged` key by key, and reaches the recent commits

@@ -37,20 +37,20 @@ pub struct Request {
     /// The Raft vote of the sender's element of the set, if there is one and the operation [needs a quorum
     /// check](Operation::needs_quorum_check). It is sent after the encoded request, where older binaries ignore it.
     #[serde(skip)]
-    pub voucher: Option<Voucher>,
+    pub sender_vote: Option<SenderVote>,
 }
 
 impl Request {
     /// A request without the sender's Raft vote.
     pub fn new(sender: Sender, clock: Timestamp, operation: Operation) -> Request {
-        Request { sender, clock, operation, voucher: None }
+        Request { sender, clock, operation, sender_vote: None }
     }
 }
 
 /// The Raft vote of the sender's own element, read just before the request was sent. The leader can count it towards
 /// the request's quorum check, and so save a round of messages (rule 7, ReadIndex).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Voucher {
+pub struct SenderVote {
     /// The element that has voted.
     pub voter: u64,
     /// The element that it has voted for.
@@ -113,7 +113,7 @@ pub enum Operation {
     ReadAtGlobalSnapshot {
         /// The snapshot's timestamp.
         at: Timestamp,
-        /// The log index that this set has returned for [`Operation::Cut`].
+        /// The log index that this set has returned for [`Operation::Unfreeze`].
         index: LogIndex,
         /// How long to wait for intents at or below the snapshot.
         wait_policy: WaitPolicy,
@@ -121,7 +121,7 @@ pub enum Operation {
         reads: Vec<ReadOp>,
     },
     /// The first step of a global snapshot (rule 17, global read snapshots). The leader assigns no timestamps to
-    /// commits and prepares until [`Operation::Cut`] arrives or the freeze expires. Idempotent. Returns
+    /// commits and prepares until [`Operation::Unfreeze`] arrives or the freeze expires. Idempotent. Returns
     /// [`Reply::Frozen`] once all commands that already have a timestamp are applied.
     Freeze {
         /// Whether this set is frozen before the others. Concurrent global snapshots queue at that first set, which
@@ -131,7 +131,7 @@ pub enum Operation {
     /// Fixes a global snapshot at `at` and unfreezes the set, which then assigns only higher timestamps. Sent when all
     /// sets are frozen. Returns [`Reply::Snapshot`] after a quorum check in the freeze's term, or
     /// [`Refusal::NotFrozen`] if the freeze did not last.
-    Cut {
+    Unfreeze {
         /// The term of the freeze.
         term: Term,
         /// The number of the freeze.

@@ -191,7 +191,7 @@ pub enum Refusal {
         /// The holder.
         holder: Option<TxnId>,
     },
-    /// The set cannot be frozen now, or its freeze ended before [`Operation::Cut`] arrived.
+    /// The set cannot be frozen now, or its freeze ended before [`Operation::Unfreeze`] arrived.
     NotFrozen,
     /// A limit of the leader was reached (53200, 54000).
     Limit(String),

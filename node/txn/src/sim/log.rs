@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use crate::apply::AppliedEntry;
 use crate::element::ReplicaSet;
-use crate::protocol::{SetId, Term, Voucher};
+use crate::protocol::{SenderVote, SetId, Term};
 use crate::rng::Rng;
 use crate::traits::{Proposal, ProposalSender, ReplicaLog};
 
@@ -320,10 +320,10 @@ impl SimSet {
     }
 
     /// A replica's vote: for itself while it acts as the leader, and otherwise for the current leader.
-    pub(crate) fn voucher(&self, replica: usize) -> Voucher {
+    pub(crate) fn sender_vote(&self, replica: usize) -> SenderVote {
         let state = self.state.lock();
         let (leader, term) = state.replicas[replica].leads.map_or((state.leader, state.term), |term| (replica, term));
-        Voucher { voter: replica as u64, leader: leader as u64, term }
+        SenderVote { voter: replica as u64, leader: leader as u64, term }
     }
 
     fn leads(&self, log: &SimReplicaLog, term: Term) -> bool {
@@ -372,7 +372,7 @@ impl ReplicaLog for SimReplicaLog {
     }
 
     /// Also true for a deposed leader that has not stepped down.
-    fn is_confirmed_by(&self, term: Term, Voucher { voter, leader, term: voted_term }: Voucher) -> bool {
+    fn is_confirmed_by(&self, term: Term, SenderVote { voter, leader, term: voted_term }: SenderVote) -> bool {
         self.term() == Some(term) && (leader, voted_term) == (self.replica as u64, term) && voter != leader
     }
 

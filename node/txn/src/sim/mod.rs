@@ -92,6 +92,12 @@ fn a_lock_from_a_deposed_leader_is_requested_again() {
     assert_eq!(run(6744, &SimFaults::default(), None).map(drop), Ok(()));
 }
 
+/// In this run, a new leader imports a lock for removal, and restores a prepared transaction's share of the same key.
+#[test]
+fn a_restored_key_share_may_overlap_an_imported_lock() {
+    assert_eq!(run(1190, &SimFaults::default(), None).map(drop), Ok(()));
+}
+
 /// In this run no leader lasts long enough to resolve a transaction in doubt, until the faults are turned off.
 #[test]
 fn a_wait_for_a_transaction_in_doubt_ends_under_a_stable_leader() {

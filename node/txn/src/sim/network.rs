@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::log::{Process, SimSet};
 use crate::clock::Timestamp;
 use crate::protocol::{
-    Failure, LogIndex, Operation, ReadOp, ReadResponse, Request, Response, SetId, SetReplacement, Voucher, any_ended,
+    Failure, LogIndex, Operation, ReadOp, ReadResponse, Request, Response, SenderVote, SetId, SetReplacement, any_ended,
 };
 use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
@@ -242,7 +242,7 @@ pub(crate) struct SimRouter {
     pub(crate) skip_index_wait: bool,
     pub(crate) false_leases: bool,
     /// An injected fault: each request carries the vote that was read for the previous one.
-    pub(crate) stale_votes: Option<Mutex<BTreeMap<SetId, Voucher>>>,
+    pub(crate) stale_votes: Option<Mutex<BTreeMap<SetId, SenderVote>>>,
     /// The number of set replacements that this router knows from the start, and the delay before it learns of later
     /// ones.
     pub(crate) replacement_lag: (usize, Duration),
@@ -269,9 +269,9 @@ impl SimRouter {
 
 #[async_trait]
 impl SetRouter for SimRouter {
-    fn voucher(&self, id: SetId) -> Option<Voucher> {
+    fn sender_vote(&self, id: SetId) -> Option<SenderVote> {
         let set = self.network.set(id)?;
-        let now = set.voucher(self.local_replica? % set.replicas());
+        let now = set.sender_vote(self.local_replica? % set.replicas());
         self.stale_votes.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
     }
 

@@ -19,7 +19,7 @@ use crate::clock::Clock;
 use crate::coordinator::{
     Config, Coordinator, IfHeld, KeyCheck, Options, ReadView, ScanRange, SetReads, Transaction, TxnError,
 };
-use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
+use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SenderVote, SetId};
 use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
@@ -61,8 +61,8 @@ impl SetRouter for MeteredRouter {
         self.delayed(true, self.router.call_batch(instance, requests)).await
     }
 
-    fn voucher(&self, set: SetId) -> Option<Voucher> {
-        self.router.voucher(set)
+    fn sender_vote(&self, set: SetId) -> Option<SenderVote> {
+        self.router.sender_vote(set)
     }
 
     fn local_element(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {

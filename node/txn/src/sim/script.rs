@@ -18,7 +18,7 @@
 //! T: back-and-unlock N          roll a `weak` transaction back to a savepoint, and release its later locks
 //! T: counters                   print its read counters since the last such command
 //! T: view-then-lock KEY KEY     read one key in a view and lock the other a second later (REPEATABLE READ)
-//! T: cut [A]                    take a global snapshot of A and B, or a partial one
+//! T: snapshot [A]               take a global snapshot of A and B, or a partial one
 //! T: abandon                    disconnect its client in the middle of a step
 //! T: id                         assign its id, for `ask`
 //! ask A T                       print the status of T in A
@@ -494,7 +494,7 @@ fn script_output_changes_when_its_rule_is_disabled() {
         ("unavailable", coordinator(|f| f.unknown_as_failed = true)),
         ("rule07_proof", SimFaults { false_quorum_checks: true, ..SimFaults::default() }),
         ("rule07_proof", element(|f| f.skip_quorum_check = true)),
-        ("rule22_view_without_cut", coordinator(|f| f.skip_view_validation = true)),
+        ("rule22_view_without_snapshot", coordinator(|f| f.skip_view_validation = true)),
         ("rule08_duplicates", element(|f| f.execute_duplicates = true)),
         ("rule09_terms", element(|f| f.skip_term_fencing = true)),
         ("rule10_forgetting", coordinator(|f| f.early_watermark = true)),
@@ -503,8 +503,8 @@ fn script_output_changes_when_its_rule_is_disabled() {
         ("rule12_garbage", element(|f| f.ignore_gc_threshold = true)),
         ("rule13_waiting", element(|f| f.skip_intent_wait = true)),
         ("rule13_lock_order", coordinator(|f| f.ignore_lock_order = true)),
-        ("rule17_cut", element(|f| f.ignore_freeze = true)),
-        ("rule17_cut", coordinator(|f| f.skip_freeze = true)),
+        ("rule17_freeze", element(|f| f.ignore_freeze = true)),
+        ("rule17_freeze", coordinator(|f| f.skip_freeze = true)),
         ("rule17_in_flight", element(|f| f.skip_freeze_drain = true)),
         ("rule17_leader", element(|f| f.ignore_lost_freeze = true)),
         ("rule17_leader", element(|f| f.ignore_horizon = true)),

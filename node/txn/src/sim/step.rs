@@ -94,7 +94,7 @@ impl Step {
             "savepoint" => Step::Savepoint(words.first().ok_or("which number?")?.parse()?),
             "release" => Step::Release(words.first().ok_or("which number?")?.parse()?),
             "back" => Step::RollBackTo(words.first().ok_or("which number?")?.parse()?),
-            "cut" => Step::GlobalSnapshot(words.iter().map(|set| parse_set(set)).collect::<Result<_, _>>()?),
+            "snapshot" => Step::GlobalSnapshot(words.iter().map(|set| parse_set(set)).collect::<Result<_, _>>()?),
             "validate" => Step::Validate,
             "commit" => Step::Commit,
             "rollback" => Step::Rollback,
@@ -243,7 +243,7 @@ impl Step {
                 } else {
                     txn.take_partial_snapshot(&sets).await?
                 };
-                text.push(if is_taken { "cut" } else { "no cut" }.into());
+                text.push(if is_taken { "snapshot" } else { "no snapshot" }.into());
             }
             Step::Validate => txn.validate().await?,
             Step::Commit | Step::Rollback => unreachable!("these consume the transaction"),

@@ -35,7 +35,7 @@ pub(crate) enum Feature {
     Lossy,
     /// Commit messages arrive twice.
     Duplicates,
-    /// Gateways read at local replicas, and attach those replicas' Raft votes to their requests (`Voucher`).
+    /// Gateways read at local replicas, and attach those replicas' Raft votes to their requests (`SenderVote`).
     Follower,
     /// Leaders change, and deposed ones do not notice at once.
     Deposed,
@@ -610,7 +610,7 @@ impl World {
             }
             let hashes = (0..set.replicas()).map(|replica| {
                 set.catch_up(replica, usize::MAX);
-                set.element(replica).verify_hash(nonce)
+                set.element(replica).checkpoint_rows_hash(nonce)
             });
             let hashes: Vec<_> = hashes.collect();
             if hashes[0].is_none() || hashes.iter().any(|hash| *hash != hashes[0]) {

@@ -138,7 +138,7 @@ impl Store {
     }
 
     /// Frees the windows of abandoned backups. To be called when no epoch is held.
-    pub(crate) fn forget_windows(&self) {
+    pub(crate) fn clear_journal_windows(&self) {
         self.windows.0.lock().clear();
     }
 

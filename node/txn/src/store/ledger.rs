@@ -86,7 +86,7 @@ impl EpochLedger {
     }
 
     /// Whether the last [`KEPT_EPOCHS`] complete epochs are all at or above `since`.
-    pub(crate) fn kept_epochs_are_since(&self, since: Timestamp) -> bool {
+    pub(crate) fn has_kept_epochs_since(&self, since: Timestamp) -> bool {
         self.complete().filter(|epoch| epoch.at >= since).count() >= KEPT_EPOCHS
     }
 

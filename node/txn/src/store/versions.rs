@@ -333,7 +333,7 @@ impl Store {
 
     /// [`Store::staged`] for many keys. For each staged key, returns its position, its transaction, and whether it has
     /// a value.
-    pub(crate) fn staged_among(&self, keys: &[&[u8]]) -> Result<Vec<(usize, TxnId, bool)>, StoreError> {
+    pub(crate) fn find_staged_keys(&self, keys: &[&[u8]]) -> Result<Vec<(usize, TxnId, bool)>, StoreError> {
         let (backlog, mut found) = (self.backlog(), Vec::new());
         self.kv.get_many(Family::Staged, keys, &mut |index, entry| match record::decode_staged(entry) {
             Ok((txn, _)) if backlog.as_ref().is_some_and(|backlog| backlog.contains_key(&txn)) => {}
@@ -343,7 +343,7 @@ impl Store {
     }
 
     /// A key in the span that is staged by a transaction for which `test` is true.
-    pub(crate) fn staged_in(
+    pub(crate) fn find_staged_in_span(
         &self,
         span: &Span,
         test: &dyn Fn(TxnId) -> bool,

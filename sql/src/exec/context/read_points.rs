@@ -80,7 +80,7 @@ impl ReadPoint {
     }
 
     /// The storage ids that a writing statement must mark before it starts. Empty if the mark can wait.
-    pub(crate) fn storage_to_mark_at_once(&self) -> Vec<u32> {
+    pub(crate) fn storage_to_mark_first(&self) -> Vec<u32> {
         let (plan, effects) = (&self.plan, self.plan.effects);
         if !effects.calls_volatile {
             let mut ids = storage_ids(bodies(plan).filter_map(Body::target).filter(|_| effects.calls_stable));

@@ -42,7 +42,7 @@ pub(crate) struct Nesting {
     /// The statement belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
     pub shares_snapshot: bool,
     /// An enclosing routine is STABLE or IMMUTABLE, so its caller's plan does not expect writes.
-    pub below_non_volatile: bool,
+    pub in_non_volatile_routine: bool,
     /// The transaction reads a historical snapshot.
     pub is_historical: bool,
     /// An enclosing DDL statement is still in progress.
@@ -50,7 +50,7 @@ pub(crate) struct Nesting {
     /// A handler may catch the statement's errors, so it must not leave duplicate keys for the commit to find.
     pub in_subtransaction: bool,
     /// The client has a savepoint with which it can recover from the statement's errors.
-    pub below_savepoint: bool,
+    pub has_client_savepoint: bool,
     /// Set if the statement may end the transaction.
     pub chain: Option<Arc<TransactionChain>>,
     /// The statement runs synchronously, without a transaction.

@@ -58,7 +58,7 @@ impl CopyInState {
                 && !plan.columns.contains(column)
         };
         // A savepoint cannot recover from a duplicate key that only the commit finds.
-        let check = if run.context.nesting.below_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
+        let check = if run.context.nesting.has_client_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
         let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run)?;
         let triggers =
             Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context).filter(|_| partitions.is_none());

@@ -7,7 +7,7 @@ use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
 use crate::exec::context::deferred::ConstraintCheck;
-use crate::exec::query::evaluate::execution_in;
+use crate::exec::query::evaluate::placeholder_run;
 use crate::exec::rows::BATCH_ROWS;
 use crate::parse::TableName;
 use crate::parse::ddl::Timing;
@@ -45,7 +45,10 @@ pub(crate) async fn set_constraints(
 
 /// Runs the pending foreign key checks of child rows early, and leaves pending only the values that have no parent row.
 /// This function runs before DDL, which may change the referenced tables.
-pub(crate) async fn narrow_checks(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
+pub(crate) async fn run_deferred_checks_early(
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
     let open: Vec<(usize, ConstraintCheck)> =
         context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(i, it)| (i, it.clone())).collect();
     let (mut positions, mut merged) = (Vec::new(), BTreeMap::<u32, ConstraintCheck>::new());
@@ -74,7 +77,7 @@ async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dy
     if next.is_none() {
         return Ok(());
     }
-    let mut run = execution_in(context)?;
+    let mut run = placeholder_run(context)?;
     while let Some((position, event)) = next {
         check_interrupt()?;
         // An earlier trigger may have run DDL.

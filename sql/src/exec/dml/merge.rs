@@ -13,7 +13,7 @@ use super::statement_end::StatementEnd;
 use super::write::{Changes, Written};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::{Error, SqlState};
-use crate::exec::query::locking::{key_of_seen, lock_seen};
+use crate::exec::query::locking::{lock_read_rows, storage_key_of};
 use crate::exec::query::reader::is_self_modified;
 use crate::exec::query::source::FoundRow;
 use crate::exec::query::{Reader, Run, SelectStream};
@@ -41,7 +41,7 @@ pub async fn merge(
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
     let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
-    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
     let (mut spool, mut seen) = (InputSpool::default(), HashSet::new());
     let mut stream = SelectStream::new(&plan.rows, run)?;
@@ -85,7 +85,7 @@ async fn apply(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.target.table, changes.run);
     let width = table.columns.len();
-    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
     let parts = spool.into_parts()?;
     for part in parts.iter().filter(|_| table.has_storage()) {
@@ -95,7 +95,7 @@ async fn apply(
         let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
         let storage = &mut Reader::Direct(transaction);
         let lock = RowLock::for_change(rows.iter().any(|row| action_of(row) == RowAction::Delete));
-        if lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?.contains(&false) {
+        if lock_read_rows(&plan.access, lock, &keys, &seen, run, storage).await?.contains(&false) {
             return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
         }
     }

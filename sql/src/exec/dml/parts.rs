@@ -56,7 +56,7 @@ pub async fn run_parts(
     let (plan, mut end) = (run.plan.clone(), StatementEnd::default());
     let point = run.context.nesting.read_point.clone();
     let storage_ids = match &point {
-        Some(point) => point.storage_to_mark_at_once(),
+        Some(point) => point.storage_to_mark_first(),
         None => plan.shared_storage.clone().unwrap_or_default(),
     };
     if let Some(point) = point.as_ref().filter(|_| !storage_ids.is_empty()) {

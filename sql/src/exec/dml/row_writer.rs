@@ -273,7 +273,7 @@ impl RowWriter {
                 self.inserted.write(table, transaction).await?;
             }
             // A savepoint or a handler can recover only from an error that the statement itself reports.
-            let may_recover = context.nesting.in_subtransaction || context.nesting.below_savepoint;
+            let may_recover = context.nesting.in_subtransaction || context.nesting.has_client_savepoint;
             if self.lookups_left == 0 && (self.checks_all || may_recover) {
                 self.lookups_left = CHECKED_ROWS;
             }

@@ -27,7 +27,7 @@ use super::triggers::{Triggers, already_modified};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::exec::profile::Part;
-use crate::exec::query::locking::{key_of_seen, lock_seen, seen_row};
+use crate::exec::query::locking::{lock_read_rows, row_to_compare, storage_key_of};
 use crate::exec::query::pushdown::condition;
 use crate::exec::query::reader::{KEYS_AT_ONCE, RangeReader, is_self_modified};
 use crate::exec::query::select::filter_rows;
@@ -674,7 +674,7 @@ async fn change_from_query(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
-    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let (mut found, mut seen) = (InputSpool::default(), HashSet::new());
     let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
     let mut stream = SelectStream::new(query, run)?;
@@ -706,19 +706,20 @@ async fn lock_and_change(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
     let width = table.columns.len();
-    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let key_of = |row: &Row| storage_key_of(table, row, row.last());
     // Lock all rows before changing any, because a referential action may reach a later one.
     let (parts, mut exist_by_part) = (found.into_parts()?, Vec::new());
     for part in &parts {
         let rows = part.rows()?;
         let xmin = |row: &Row| row.len() - 1 - usize::from(table.needs_row_key());
-        let seen =
-            Vec::from_iter(rows.iter().map(|row| seen_row(row, 0..width, run.plan.reads_xmin.then(|| xmin(row)))));
+        let seen = Vec::from_iter(
+            rows.iter().map(|row| row_to_compare(row, 0..width, run.plan.reads_xmin.then(|| xmin(row)))),
+        );
         let seen = Vec::from_iter(seen.iter().map(|row| &**row));
         let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
         let storage = &mut Reader::Direct(transaction);
         let lock = RowLock::for_change(!plan.is_update());
-        exist_by_part.push(lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?);
+        exist_by_part.push(lock_read_rows(&plan.access, lock, &keys, &seen, run, storage).await?);
     }
     for (part, exists) in parts.into_iter().zip(exist_by_part) {
         for (mut row, _) in part.rows()?.into_iter().zip(exists).filter(|(_, exists)| *exists) {

@@ -239,7 +239,7 @@ impl StoredEvaluator {
         }
         let run = match &mut self.run {
             Some(run) => run,
-            empty => empty.insert(Box::new(execution_in(context)?)),
+            empty => empty.insert(Box::new(placeholder_run(context)?)),
         };
         Box::pin(value(expr, row, &Frame::new(run), &mut Reader::Direct(transaction))).await
     }
@@ -253,7 +253,7 @@ pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext)
 }
 
 /// Creates a placeholder execution (of `SELECT 1`) in `context`, for callers that need a [`Run`] but have no plan.
-pub(crate) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
+pub(crate) fn placeholder_run(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
     let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[], None)?;
     Ok(Run::within(Arc::new(plan), context.clone(), Vec::new()))

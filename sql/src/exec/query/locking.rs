@@ -19,7 +19,7 @@ use crate::value::{Row, Value};
 
 /// The storage key of `row`, which has all the table's columns. If the table is partitioned or has no primary key, the
 /// query must have returned the key as `row_key`.
-pub(crate) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>) -> Result<Bytes, Error> {
+pub(crate) fn storage_key_of(table: &Table, row: &[Value], row_key: Option<&Value>) -> Result<Bytes, Error> {
     match (table.primary_key.as_ref().filter(|_| !table.is_partitioned()), row_key) {
         (Some(_), _) => table.key_of(row),
         (None, Some(Value::Bytes(key))) => Ok(Bytes::copy_from_slice(key)),
@@ -27,9 +27,9 @@ pub(crate) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>)
     }
 }
 
-/// The part of a query's row that [`lock_seen`] compares: the `columns` of one table, and the row version in column
+/// The part of a query's row that [`lock_read_rows`] compares: the `columns` of one table, and the row version in column
 /// `xmin`.
-pub(crate) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
+pub(crate) fn row_to_compare(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
     match xmin {
         Some(ordinal) => row[columns].iter().chain([&row[ordinal]]).cloned().collect(),
         None => Cow::Borrowed(&row[columns]),
@@ -41,7 +41,7 @@ pub(crate) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>
 /// The query's result cannot be recomputed for a newer version of a row. So a changed row fails with 40001, and the
 /// statement is retried with the locks that it has. SKIP LOCKED skips such a row, as it would have while the row was
 /// locked.
-pub(crate) async fn lock_seen(
+pub(crate) async fn lock_read_rows(
     access: &Access,
     lock: RowLock,
     keys: &[Bytes],
@@ -107,11 +107,11 @@ impl RowLocker {
         for table in &plan.tables {
             let (access, end) = (&table.access, table.ordinal + table.access.columns.len());
             let xmin = frame.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
-            let seen = Vec::from_iter(rows.iter().map(|row| seen_row(row, table.ordinal..end, xmin)));
+            let seen = Vec::from_iter(rows.iter().map(|row| row_to_compare(row, table.ordinal..end, xmin)));
             let seen = Vec::from_iter(seen.iter().map(|row| &**row));
-            let key = |row: &Row| key_of_seen(&access.table, &row[table.ordinal..end], row.get(end));
+            let key = |row: &Row| storage_key_of(&access.table, &row[table.ordinal..end], row.get(end));
             let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-            let mut exists = lock_seen(access, table.lock, &keys, &seen, frame, storage).await?.into_iter();
+            let mut exists = lock_read_rows(access, table.lock, &keys, &seen, frame, storage).await?.into_iter();
             if plan.with_keys {
                 rows.iter_mut().zip(&keys).for_each(|(row, key)| row.push(Value::Bytes(key[..].into())));
             }
@@ -121,7 +121,7 @@ impl RowLocker {
     }
 }
 
-/// [`lock_seen`] for a partitioned table. A missing row may have moved to another partition, so it fails with 40001.
+/// [`lock_read_rows`] for a partitioned table. A missing row may have moved to another partition, so it fails with 40001.
 async fn lock_in_partitions(
     access: &Access,
     lock: RowLock,
@@ -140,7 +140,7 @@ async fn lock_in_partitions(
         let leaf_access = Access::all_rows(leaf.clone()).with_columns(leaf.positions_of(&access.table)?);
         let (leaf_keys, leaf_seen): (Vec<_>, Vec<_>) =
             rows.iter().map(|index| (keys[*index].clone(), seen[*index])).unzip();
-        let locked = Box::pin(lock_seen(&leaf_access, lock, &leaf_keys, &leaf_seen, run, storage)).await?;
+        let locked = Box::pin(lock_read_rows(&leaf_access, lock, &leaf_keys, &leaf_seen, run, storage)).await?;
         for (index, exists) in rows.into_iter().zip(locked) {
             if !exists && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[index])? {
                 return Err(Error::serialization_failure("could not serialize access due to concurrent update"));

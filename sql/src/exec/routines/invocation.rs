@@ -76,7 +76,7 @@ impl<'a> Invocation<'a> {
         let mut invocation = Invocation::of_block(caller, transaction)?;
         let context = &mut invocation.context;
         context.nesting.shares_snapshot = routine.volatility != RoutineVolatility::Volatile;
-        context.nesting.below_non_volatile |= context.nesting.shares_snapshot;
+        context.nesting.in_non_volatile_routine |= context.nesting.shares_snapshot;
         let may_commit = routine.kind == RoutineKind::Procedure && routine.language == Language::Plpgsql;
         if !may_commit || routine.is_security_definer || !routine.settings.is_empty() {
             context.nesting.chain = None;

@@ -91,7 +91,7 @@ impl Invocation<'_> {
             let message = format!("{} is not allowed in a non-volatile function", command(plan));
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        if context.nesting.below_non_volatile && changes_or_locks_data(plan) {
+        if context.nesting.in_non_volatile_routine && changes_or_locks_data(plan) {
             let message = format!("{} is not allowed in a routine that a non-volatile function calls", command(plan));
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_hint("Declare the calling function VOLATILE."));

@@ -274,7 +274,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement)
 }
 
 /// Describes an element's loading progress. `None` once it is a voter, knows a leader and has applied the entries that
-/// [`Group::left_to_apply`] counts.
+/// [`Group::entries_to_catch_up`] counts.
 fn loading_progress(group: &Group) -> Option<String> {
     if let Some((received, all)) = group.snapshot_progress().receiving {
         return Some(format!("receiving a copy: {} of {} MiB", received >> 20, all >> 20));
@@ -282,7 +282,7 @@ fn loading_progress(group: &Group) -> Option<String> {
     if !group.members().contains_key(&group.element()) {
         return Some("waiting to be added to its replica set".to_owned());
     }
-    let (Some(_), Some(left)) = (group.leader_hint(), group.left_to_apply()) else {
+    let (Some(_), Some(left)) = (group.leader_hint(), group.entries_to_catch_up()) else {
         return Some("waiting for a leader of its replica set".to_owned());
     };
     if left > 0 {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use futures::future::{BoxFuture, join_all};
 use quorate_raft::{InstanceId, abort_on_panic};
-use quorate_txn::protocol::{Operation, Request, Response, SetId, Voucher};
+use quorate_txn::protocol::{Operation, Request, Response, SenderVote, SetId};
 
 use super::{Receiver, Router, SERVE_PANICKED, SERVICE, decode_response, serve};
 use crate::store::element::Element;
@@ -19,8 +19,8 @@ pub(super) const BATCH: SetId = 0;
 /// The maximum size of a batch that is decoded on the thread that received it, in bytes.
 const INLINE_BATCH_BYTES_MAX: usize = 4096;
 
-/// One request on the wire. A request's own encoding leaves out its voucher.
-type Item = (SetId, Request, Option<Voucher>);
+/// One request on the wire. A request's own encoding leaves out the sender's vote.
+type Item = (SetId, Request, Option<SenderVote>);
 
 impl Router {
     /// See [`quorate_txn::traits::SetRouter::call_batch`].
@@ -75,13 +75,13 @@ fn encode(database: u32, requests: &[(SetId, Request)]) -> Bytes {
     let mut head = Vec::with_capacity(8 + 128 * requests.len());
     head.put_u32(database);
     head.put_u32(BATCH);
-    let items: Vec<_> = requests.iter().map(|(set, request)| (set, request, request.voucher)).collect();
+    let items: Vec<_> = requests.iter().map(|(set, request)| (set, request, request.sender_vote)).collect();
     postcard::to_extend(&items, head).expect("a request has no unserialisable parts").into()
 }
 
 fn decode(message: &[u8]) -> postcard::Result<impl Iterator<Item = (SetId, Request)> + use<>> {
     let items: Vec<Item> = postcard::from_bytes(message)?;
-    Ok(items.into_iter().map(|(set, request, voucher)| (set, Request { voucher, ..request })))
+    Ok(items.into_iter().map(|(set, request, sender_vote)| (set, Request { sender_vote, ..request })))
 }
 
 fn decode_responses(bytes: &[u8]) -> postcard::Result<Vec<Option<Response>>> {
@@ -98,10 +98,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_request_keeps_its_set_and_its_own_voucher() {
+    fn each_request_keeps_its_set_and_its_own_sender_vote() {
         let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, quorum_check: true });
-        let vouched = |term| Request { voucher: Some(Voucher { voter: 9, leader: 4, term }), ..plain.clone() };
-        let requests = [(7, vouched(1)), (3, plain.clone()), (300, vouched(2))];
+        let with_vote = |term| Request { sender_vote: Some(SenderVote { voter: 9, leader: 4, term }), ..plain.clone() };
+        let requests = [(7, with_vote(1)), (3, plain.clone()), (300, with_vote(2))];
         let message = encode(1, &requests);
         assert_eq!(Vec::from_iter(decode(&message[8..]).unwrap()), requests);
         assert!((8..message.len()).all(|end| decode(&message[8..end]).is_err()), "a truncated batch is refused");

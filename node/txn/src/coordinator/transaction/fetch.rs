@@ -168,7 +168,7 @@ impl Fetch<'_> {
         mut index: LogIndex,
         reads: &[ReadOp],
     ) -> Result<ReadResponse, TxnError> {
-        let at = self.state.snapshot.ok_or_else(|| TxnError::Fatal("a cut without a snapshot".into()))?;
+        let at = self.state.snapshot.ok_or_else(|| TxnError::Fatal("a global snapshot has no timestamp".into()))?;
         if self.part.has_staged(reads) {
             // Writes that were staged after the snapshot are beyond the snapshot's log index.
             index = self.covering_index(true).await?;

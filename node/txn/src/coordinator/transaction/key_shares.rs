@@ -39,7 +39,7 @@ impl Transaction {
     }
 
     /// Whether the commit can claim key shares on the rows of these checks too.
-    pub fn can_claim(&mut self, checks: &[KeyCheck]) -> bool {
+    pub fn can_claim_checked_rows(&mut self, checks: &[KeyCheck]) -> bool {
         checks.iter().all(|check| {
             let part_id = self.part(check.set);
             self.parts[part_id].read_set.can_claim_key_shares(&check.rows)

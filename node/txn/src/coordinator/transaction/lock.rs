@@ -191,7 +191,7 @@ impl Transaction {
 
     /// Whether a lock request since the last call found a row absent because another transaction had changed the row's
     /// key after the view's snapshot.
-    pub fn take_move_after(&mut self, view: &ReadView) -> bool {
+    pub fn take_row_moved_since(&mut self, view: &ReadView) -> bool {
         self.newest_move.take().is_some_and(|row| view.is_older_than(&row))
     }
 

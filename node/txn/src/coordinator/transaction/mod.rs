@@ -144,7 +144,7 @@ pub struct Transaction {
     markers: Markers,
     /// The sequence number of the last [`crate::protocol::LockRelease`].
     last_release: u64,
-    /// See [`Transaction::take_move_after`].
+    /// See [`Transaction::take_row_moved_since`].
     newest_move: Option<LockedRow>,
     marks: Vec<marks::Mark>,
     /// The mark as of which reads see the transaction's writes.
@@ -356,7 +356,7 @@ impl Transaction {
             part.writes.check();
         }
         if self.must_roll_back {
-            return Err(TxnError::retry(super::RetryCause::Doomed));
+            return Err(TxnError::retry(super::RetryCause::StagingFailed));
         }
         Ok(())
     }

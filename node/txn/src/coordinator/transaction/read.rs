@@ -155,7 +155,7 @@ impl Transaction {
 
     /// Like [`Transaction::get`], but allowed after staging has failed, so that the caller can check whether the
     /// staging error is still valid. Only for keys that the transaction does not write.
-    pub fn get_even_if_doomed<'a>(
+    pub fn get_after_staging_failure<'a>(
         &'a mut self,
         set: SetId,
         keys: &'a [Bytes],

@@ -105,7 +105,7 @@ impl BulkLocks {
 
     /// Adds a bulk lock on ascending keys. Returns false if its range overlaps that of another.
     pub(super) fn add(&mut self, holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> bool {
-        debug_assert!(keys.is_sorted_by(|a, b| a < b), "the keys of a run ascend");
+        debug_assert!(keys.is_sorted_by(|a, b| a < b), "the keys of a bulk lock ascend");
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return false };
         if self.preceding(last).is_some_and(|(_, bulk)| &first[..] <= bulk.last()) {
             return false;
@@ -185,8 +185,8 @@ impl BulkLocks {
         let mut counts = BTreeMap::new();
         for bulk in self.by_first_key.values() {
             let held = bulk.is_held.iter().filter(|is_held| **is_held).count();
-            assert!(held > 0 && held == bulk.held, "a run holds {held} keys and counts {}", bulk.held);
-            assert!(is_owner(bulk.holder.0), "{:?} has a run and is not an owner", bulk.holder.0);
+            assert!(held > 0 && held == bulk.held, "a bulk lock holds {held} keys and counts {}", bulk.held);
+            assert!(is_owner(bulk.holder.0), "{:?} has a bulk lock and is not an owner", bulk.holder.0);
             *counts.entry(bulk.holder.0).or_default() += 1;
         }
         assert_eq!(self.counts, counts, "runs per transaction");

@@ -1,18 +1,22 @@
 //! Checks the invariants of the lock table, for tests and simulations.
 
 use super::{LockTable, holders_in};
+use crate::protocol::TxnId;
 
 impl LockTable {
     /// Panics if two transactions hold conflicting locks, or if the indexes by key and by owner disagree.
-    pub(crate) fn check(&self) {
+    ///
+    /// The key share of a prepared transaction may conflict. A leader drops it once the gateway has ended the
+    /// transaction, but the next leader restores it from the log until the outcome is logged too.
+    pub(crate) fn check(&self, is_prepared: impl Fn(TxnId) -> bool) {
         let queued = self.keys.iter().filter(|(_, lock)| !lock.queue.is_empty()).map(|(key, _)| key);
         assert!(queued.eq(&self.queued), "`queued` lists exactly the keys with waiters");
         for (key, lock) in &self.keys {
             assert!(!lock.is_unused(), "the unused entry of {key:?} was not removed");
-            assert_eq!(self.bulk_locks.holder(key, None), None, "{key:?} has an entry and is in a run");
+            assert_eq!(self.bulk_locks.holder(key, None), None, "{key:?} has an entry and is in a bulk lock");
             if let Some((holder, _)) = lock.holder {
                 assert!(self.owners[&holder].keys.contains(key), "{holder:?} does not list its lock on {key:?}");
-                let has_other_sharers = lock.sharers.iter().any(|sharer| *sharer != holder);
+                let has_other_sharers = lock.sharers.iter().any(|sharer| *sharer != holder && !is_prepared(*sharer));
                 assert!(!(lock.excludes_key_shares && has_other_sharers), "{key:?} is shared and locked for removal");
             }
             for sharer in &lock.sharers {

@@ -86,7 +86,7 @@ fn replicas_agree_however_entries_are_batched() {
         for chunk in history.chunks(history.len().div_ceil(calls)) {
             replies.extend(element.apply(chunk, state(chunk.last().unwrap().index)).unwrap());
         }
-        seen.push((replies, element.verify_hash(7).unwrap()));
+        seen.push((replies, element.checkpoint_rows_hash(7).unwrap()));
     }
     assert_eq!(seen[0], seen[1]);
     assert_eq!(seen[0], seen[2]);
@@ -134,7 +134,7 @@ fn a_replay_from_any_flush_ends_in_the_same_state() {
         assert_eq!(second.flushed_state(), Some(state(flushed as u64)));
         assert_eq!(second.applied(), flushed as u64);
         second.apply(&history[flushed..], state(6)).unwrap();
-        assert_eq!(second.verify_hash(7), whole.verify_hash(7), "flushed after {flushed}");
+        assert_eq!(second.checkpoint_rows_hash(7), whole.checkpoint_rows_hash(7), "flushed after {flushed}");
     }
 }
 
@@ -170,7 +170,7 @@ fn a_replay_completes_an_outcome_that_was_half_installed() {
     let second = open(1, &disk, &time(), &options());
     assert_eq!(second.flushed_state(), Some(state(4)));
     second.apply(&history[4..], state(6)).unwrap();
-    assert_eq!(second.verify_hash(7), whole.verify_hash(7));
+    assert_eq!(second.checkpoint_rows_hash(7), whole.checkpoint_rows_hash(7));
 }
 
 /// Readers may be sent to any replica that has applied the covering index, so it must cover everything published.

@@ -28,7 +28,7 @@ use crate::apply::AppliedEntry;
 use crate::clock::{Clock, TimeSource, Timestamp};
 use crate::protocol::{
     Failure, GatewayId, GatewayStatus, LogIndex, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response,
-    Sender, SetId, Span, Term, TxnId, TxnStatus, Voucher, WaitPolicy, Write,
+    Sender, SenderVote, SetId, Span, Term, TxnId, TxnStatus, WaitPolicy, Write,
 };
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
@@ -90,8 +90,8 @@ impl ReplicaLog for TestLog {
         inner.confirms_leadership && inner.term == Some(term)
     }
 
-    fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool {
-        voucher.term == term && self.term() == Some(term)
+    fn is_confirmed_by(&self, term: Term, sender_vote: SenderVote) -> bool {
+        sender_vote.term == term && self.term() == Some(term)
     }
 }
 
@@ -325,7 +325,7 @@ impl TestSet {
 
     pub(super) async fn hash(&self, nonce: u64) -> super::RowsHash {
         assert_eq!(self.call(Operation::Checkpoint { nonce }).await, Ok(Reply::Checkpoint));
-        self.element.verify_hash(nonce).expect("stores in memory hash at once")
+        self.element.checkpoint_rows_hash(nonce).expect("stores in memory hash at once")
     }
 }
 

@@ -603,7 +603,7 @@ async fn rule_17_writers_wait_during_a_freeze_and_commit_above_the_snapshot() {
     assert_eq!(set.get("k").await, Some(b("old")), "readers go on");
     // Another set's clock is ahead.
     let global_snapshot = at.plus(Duration::from_secs(60));
-    let index = match set.call(Operation::Cut { term, freeze_id: freeze, at: Some(global_snapshot) }).await {
+    let index = match set.call(Operation::Unfreeze { term, freeze_id: freeze, at: Some(global_snapshot) }).await {
         Ok(Reply::Snapshot { snapshot, index }) if snapshot == global_snapshot => index,
         other => panic!("{other:?}"),
     };
@@ -641,7 +641,7 @@ async fn rule_17_a_global_snapshot_needs_an_unbroken_freeze_under_one_leader() {
     let set = TestSet::new();
     let refused = Err(Failure::Refused(Refusal::NotFrozen));
     let global_snapshot =
-        |(term, freeze, at): (Term, u64, Timestamp)| Operation::Cut { term, freeze_id: freeze, at: Some(at) };
+        |(term, freeze, at): (Term, u64, Timestamp)| Operation::Unfreeze { term, freeze_id: freeze, at: Some(at) };
     let first = freeze(&set).await;
     set.start_term(2);
     assert_eq!(set.call(global_snapshot(first)).await, refused, "the new leader knows of no freeze");

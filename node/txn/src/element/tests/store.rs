@@ -228,12 +228,12 @@ fn store_recovers_its_last_flush_and_replays_the_log() {
     apply(&element_2, &entries[20..]);
     apply(&element_2, &[entry(41, 1000, Command::Checkpoint { nonce: 1 })]);
     let deadline = std::time::Instant::now() + Duration::from_secs(10);
-    while element_1.verify_hash(1).is_none() || element_2.verify_hash(1).is_none() {
+    while element_1.checkpoint_rows_hash(1).is_none() || element_2.checkpoint_rows_hash(1).is_none() {
         assert!(std::time::Instant::now() < deadline, "hashes are computed in the background");
         std::thread::yield_now();
     }
-    assert_eq!(element_1.verify_hash(1), element_2.verify_hash(1));
-    assert_eq!(element_1.verify_hash(1).unwrap().rows, 3);
+    assert_eq!(element_1.checkpoint_rows_hash(1), element_2.checkpoint_rows_hash(1));
+    assert_eq!(element_1.checkpoint_rows_hash(1).unwrap().rows, 3);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::exec::context::StatementContext;
 use crate::exec::query::source::TableRows;
 use crate::key::SLOTS;
 use crate::physical::access::Access;
-use crate::sequences::{Bound, is_counted_in, restore};
+use crate::sequences::{Bound, has_counter_in, restore};
 use crate::storage::{Database, Declarations, TransactionOptions, current_catalog};
 use crate::value::Value;
 
@@ -31,7 +31,7 @@ pub(crate) async fn sequences(
     // counters.
     let has_intact_set = !(0..SLOTS).all(lost);
     let (mut unbounded, mut exhausted) = (Vec::new(), Vec::new());
-    for sequence in catalog.sequences().filter(|sequence| is_counted_in(sequence, lost)) {
+    for sequence in catalog.sequences().filter(|sequence| has_counter_in(sequence, lost)) {
         // Restore the counter first, so that no gateway uses more of its cached range while the columns are read.
         restore(database, sequence, None).await?;
         let steps @ SequenceParams { increment, min, max, cycle, .. } = sequence.params;
