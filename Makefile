@@ -80,6 +80,8 @@ NEXTEST = runnable=$$(scripts/runnable-tests); cargo nextest run --run-ignored a
 # choose the same features as for the whole workspace, so that no dependency is compiled again.
 RELEASE_TESTS := --workspace --test it --test grid --test sql
 RELEASE_UNIT_TESTS := --lib -p quorate-txn -p quorate-management -p quorate-simulate -p quorate-files
+# The programs have this crate unoptimized, which is too slow for its exhaustive tests.
+RELEASE_UNIT_TESTS += --config profile.release.package.quorate-management.opt-level=1
 
 .PHONY: test
 test: build-tests

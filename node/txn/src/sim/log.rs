@@ -207,8 +207,8 @@ impl SimSet {
         pairs.flat_map(|(entry, replies)| entry.commands.iter().cloned().zip(replies.iter().cloned())).collect()
     }
 
-    /// Commits the first `commands` proposals as one entry, which the leader applies. With `loses_replies`, the replies are
-    /// dropped.
+    /// Commits the first `commands` proposals as one entry, which the leader applies. With `loses_replies`, the replies
+    /// are dropped.
     pub(crate) fn commit(&self, commands: usize, loses_replies: bool) {
         let (leader, senders) = {
             let mut state = self.state.lock();

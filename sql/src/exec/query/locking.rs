@@ -27,8 +27,8 @@ pub(crate) fn storage_key_of(table: &Table, row: &[Value], row_key: Option<&Valu
     }
 }
 
-/// The part of a query's row that [`lock_read_rows`] compares: the `columns` of one table, and the row version in column
-/// `xmin`.
+/// The part of a query's row that [`lock_read_rows`] compares: the `columns` of one table, and the row version in
+/// column `xmin`.
 pub(crate) fn row_to_compare(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
     match xmin {
         Some(ordinal) => row[columns].iter().chain([&row[ordinal]]).cloned().collect(),
@@ -121,7 +121,7 @@ impl RowLocker {
     }
 }
 
-/// [`lock_read_rows`] for a partitioned table. A missing row may have moved to another partition, so it fails with 40001.
+/// [`lock_read_rows`] for a partitioned table. A missing row fails with 40001: it may be in another partition now.
 async fn lock_in_partitions(
     access: &Access,
     lock: RowLock,
