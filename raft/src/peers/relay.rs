@@ -29,8 +29,8 @@ const RELAYS_MAX: usize = 4;
 /// for a leader, relayed calls are made many times a second, and most of them fail.
 const UNCHECKED_BYTES_MAX: usize = 16 << 10;
 
-/// How long to wait for the direct connection after a relayed response. A peer that resumes after a pause responds on
-/// all connections at about the same time, in any order.
+/// After a peer has responded through a relay, how long to wait before concluding that the direct connection is at
+/// fault. The peer may only have been paused. It then responds on all connections at about the same time, in any order.
 const DIRECT_RESPONSE_LAG: Duration = Duration::from_millis(200);
 
 /// The size of the target and the service number that precede a relayed message.
@@ -87,7 +87,7 @@ pub(super) async fn call(
 /// at fault, and its calls need not wait for [`SILENCE_MAX`](super::SILENCE_MAX).
 pub(super) async fn responds_via_relay(peers: Peers, to: InstanceId) -> bool {
     let direct_error = CallError::NotSent { to, reason: "the connection has stalled".into() };
-    // An older binary refuses the probe.
+    // A refusal also counts as a response, because a peer that runs an older binary refuses the probe.
     let response = call(&peers, to, mtu_probe::SERVICE, &Bytes::new(), direct_error.clone()).await;
     let responds = matches!(response, Ok(_) | Err(CallError::Refused { .. }));
     if responds {

@@ -196,7 +196,7 @@ fn replay(group: &Group, trace: usize, assignment: &Assignment, sets: &ReplicaSe
     let any_set = |draw: usize| sets.owner(mix(trace as u64, draw as u64) as u16);
     let layout_of = |access: &TracedAccess| &assignment.tables[access.table as usize];
     let own_set = |access: &TracedAccess| set_of(access, layout_of(access), sets);
-    // Duplicate tables are read, and rows without a key are written, in a set that the transaction uses anyway.
+    // Reads of duplicate tables and writes of rows without a key go to a set that the transaction uses anyway.
     let mut writes = accesses.iter().filter(|access| is_write(access)).chain(accesses);
     let reused_set = writes.find_map(own_set).unwrap_or_else(|| any_set(0));
     let (mut participants, mut draws) = (Targets::default(), 1..);

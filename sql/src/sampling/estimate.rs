@@ -89,7 +89,8 @@ fn run_start_fraction<T: Ord>(cells: &[Cell<T>]) -> f64 {
             heaviest = heaviest.max(cell.weight);
         }
     }
-    // The heaviest run start is ignored: it may be a chance hit on the border between two very long runs.
+    // Ignore the run start with the largest weight: the sample may have hit the boundary between two very long runs by
+    // chance.
     if starts < pairs { (starts - heaviest) / pairs } else { 1.0 }
 }
 

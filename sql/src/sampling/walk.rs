@@ -1,9 +1,10 @@
 //! A weighted sample of a key range, from short range reads and without knowing its size (stochastic enumeration).
 //!
-//! Each round reads a few rows at one end of every open range, and splits the rest between its first and last key. When
-//! there are too many ranges, one of two neighbours is chosen at random and takes over the weight of the other. The
-//! weights of the rows read therefore add up to an unbiased estimate of the row count, and the ranges stay spread over
-//! the whole key space. A round reads a fixed number of rows, and a table that is twice as large takes one more round.
+//! Each round reads a few rows at one end of every range that has unread rows, and splits the rest of the range midway
+//! between its first and last key. When there are too many ranges, one of two neighbours is chosen at random and takes
+//! over the weight of the other. The weights of the rows read therefore add up to an unbiased estimate of the row
+//! count, and the ranges stay spread over the whole key space. A round reads a fixed number of rows, and a table that
+//! is twice as large takes one more round.
 //!
 //! Known limit: if one key prefix among many thousands holds most rows, the walk can miss it and count too few.
 

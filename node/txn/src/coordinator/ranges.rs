@@ -27,8 +27,9 @@ const ROW_OVERHEAD: usize = 64;
 /// The first rows of one range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MergedRange {
-    /// Keys and values in scan order. Fewer than were wanted only if the range is complete or the result has grown too
-    /// large. Even then, the first range has a row or is complete, so a caller that repeats the scan makes progress.
+    /// Keys and values in scan order. There are fewer than `rows_wanted` only if the range is complete or the scan has
+    /// reached its memory limit. Even at that limit, the scan's first range has a row or is complete, so a caller that
+    /// repeats the scan makes progress.
     pub rows: Vec<(Bytes, Bytes)>,
     /// The range has no further rows.
     pub complete: bool,
@@ -105,7 +106,8 @@ impl RangeMerge {
         (!batch.is_empty()).then_some(batch)
     }
 
-    /// For the entry at `position` of the last batch: its set, and the number of each page's range.
+    /// The set of the entry at `position` in the last batch, and the indexes of the ranges requested from that set, in
+    /// the order of their pages.
     pub fn requested(&self, position: usize) -> (SetId, &[usize]) {
         let (set, numbers) = &self.requested[position];
         (*set, numbers)

@@ -38,7 +38,8 @@ impl ReplicaSet {
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
     }
 
-    /// The `system_index` for a lock response. It only increases, so its current value also covers an earlier snapshot.
+    /// The log index that a replica must have applied to read system keys, for a lock response. The index only
+    /// increases, so its current value is also enough for an earlier snapshot.
     fn system_index(&self, state: &State) -> u64 {
         if self.options.faults.zero_system_index { 0 } else { state.system_index }
     }
@@ -124,7 +125,7 @@ impl ReplicaSet {
                 leader.locks.first_blocker(txn, key, request.mode).is_some()
                     || state.staged.iter().any(|(by, staged)| *by != txn && staged.first <= *key && *key <= staged.last)
             };
-            // While it waits for one key, a request must not hold another that has no row.
+            // A request must not hold the lock on an absent key while it waits for another key.
             let waits = !request.skip_locked && request.keys.iter().any(is_contended);
             // Never report a pending insert as absent, since it may have been acknowledged. Its intent stays until its
             // row is stored.
@@ -200,10 +201,12 @@ impl ReplicaSet {
         Ok(Reply::Done)
     }
 
-    /// Takes the locks of a request, and reads its rows. With `yields_to_older`, the transaction counts as a lock
-    /// holder from its first key on, and gives up in a possible deadlock with an older one. The response to such a
-    /// request must not have `NO_INDEX` as its log index, so the request never reads an intent whose lock was released
-    /// early (rule 28, early lock release).
+    /// Takes the locks of a request, and reads its rows.
+    ///
+    /// With `yields_to_older`, the request sets `holds_locks` once it has locked its first key, so it gives up if it
+    /// may be deadlocked with an older transaction. Such a request also needs a real log index in its response. It
+    /// therefore never reads an intent whose lock was released early, which would give `NO_INDEX` (rule 28, early lock
+    /// release).
     async fn lock_and_read(
         &self,
         request: &LockRequest,
@@ -361,8 +364,8 @@ impl ReplicaSet {
         Ok(taken)
     }
 
-    /// Queues for a key that only a backfill holds, since NOWAIT and SKIP LOCKED must notice only other clients.
-    /// Returns whether the lock was granted.
+    /// Waits for the lock on a key that only a backfill holds. NOWAIT must not fail and SKIP LOCKED must not skip a row
+    /// unless another client holds it. Returns whether the lock was granted.
     async fn wait_for_backfill_lock(
         &self,
         txn: TxnId,
@@ -432,7 +435,7 @@ impl ReplicaSet {
     async fn await_grant(&self, acquired: Acquisition, key: &Bytes, wait_policy: &WaitPolicy) -> Result<(), Failure> {
         let Acquisition::Queued(mut receiver) = acquired else { return Ok(()) };
         let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
-        // Use a timer, because the next tick would overshoot a short limit many times over.
+        // Use a timer, because the periodic tick that expires waits may come long after a short limit has passed.
         let received = match Box::pin(tokio::time::timeout(limit, &mut receiver)).await {
             Ok(received) => received,
             Err(_) => {

@@ -1,8 +1,9 @@
 //! Protects prepared transactions whose locks were lost with an earlier leader (rule 33, explicit locks).
 //!
-//! The prepare has checked the transaction's lock session, so it may commit, while its writes to other sets are still
-//! in transit. The next holder of one of its locks would not see those writes. The prepare record does not say which of
-//! its reads were locked, or in which mode. Until the outcome, its reads therefore block every lock mode.
+//! Such a transaction still had its locks when it was prepared (the prepare checks the lock session), so it may commit.
+//! Its writes to other sets may still be in transit, and a transaction that took one of the lost locks would not see
+//! them. The prepare record does not say which reads were locked, or in which mode. So until the outcome is known,
+//! every key that the prepared transaction has read blocks lock requests of every mode.
 
 use super::ReplicaSet;
 use super::read::KeyConflict;

@@ -192,8 +192,8 @@ impl Editor<'_> {
         }
         for name in schemas {
             let id = self.find_schema(name)?.id;
-            // Below feature level 3, IN SCHEMA public is stored with the database, so REVOKE must edit the database
-            // too.
+            // Below feature level 3, default privileges IN SCHEMA public are stored with the database's. They may still
+            // be there at a higher level, so REVOKE always edits the database's too.
             if id == Schema::INITIAL && kind != ObjectKind::Function && !(is_grant && self.has_descriptors()) {
                 self.edit_database(|acl| change(&mut acl.defaults))?;
             }
@@ -259,7 +259,8 @@ impl Editor<'_> {
         objects.into_iter().try_for_each(|id| self.edit_acl(id, |acl| acl.change_owner(owner.clone())))
     }
 
-    /// Whether the initial schema has the database's owner. It then belongs to the database, not to that role.
+    /// Whether the initial schema (`public`) and the database have the same owner. If so, the schema follows the
+    /// database's owner, and does not count among that role's own objects.
     fn database_owns_initial_schema(&self) -> bool {
         let catalog = &self.context.catalog;
         catalog.schema_by_id(Schema::INITIAL).is_some_and(|schema| schema.acl.owner == catalog.acl().database.owner)

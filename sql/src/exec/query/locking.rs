@@ -39,8 +39,8 @@ pub(crate) fn row_to_compare(row: &[Value], columns: Range<usize>, xmin: Option<
 /// Locks whole rows that a query has read, and returns for each whether it still exists.
 ///
 /// The query's result cannot be recomputed for a newer version of a row. So a changed row fails with 40001, and the
-/// statement is retried with the locks that it has. SKIP LOCKED skips such a row, as it would have while the row was
-/// locked.
+/// statement is retried while the transaction keeps its locks. SKIP LOCKED skips a changed row instead, as it would
+/// have done while the row's writer held the lock.
 pub(crate) async fn lock_read_rows(
     access: &Access,
     lock: RowLock,

@@ -125,7 +125,7 @@ fn is_keyed(access: &Access) -> bool {
 fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, frame: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
     let all = conditions(&plan.filter);
     let scope = frame.scope();
-    // Under LIMIT NULL, `limit` is only an estimate.
+    // If LIMIT is absent or NULL, `limit` is only a hint of how many rows the caller wants, so top-N must not use it.
     let has_limit = || plan.limit.as_ref().is_some_and(|it| it.eval(&scope, &[]).is_ok_and(|rows| !rows.is_null()));
     let output = match (&plan.grouping, limit) {
         (Some(grouping), _) if spec.groups => OutputSpec::Groups { keys: &grouping.keys, calls: &grouping.aggregates },

@@ -1,7 +1,7 @@
 //! Commits a transaction again under a new id, after a leader change has aborted its commit (rule 31, guards).
 //!
-//! The first id has certainly aborted, so at most one commits. The new id holds no locks, as if every set had failed
-//! over. The same reads are validated from the same snapshot.
+//! The attempt under the old id has certainly aborted, so at most one attempt commits. The new id holds no locks, as if
+//! every set had failed over. The new attempt validates the same reads from the same snapshot.
 //!
 //! A transaction that has locked rows, other than for foreign key checks, does not commit again. The abort lets another
 //! transaction take such a lock, and validation does not cover what the two clients have read under it.

@@ -63,7 +63,8 @@ impl Transaction {
                 return Ok(());
             }
             Box::pin(self.stage(0)).await?;
-            // Keep the marks only if some headroom is left. Otherwise every further write would be staged on its own.
+            // Keys with a saved image cannot be staged (see `marks.rs`). Keep the images only if a quarter of the limit
+            // is now free. Otherwise every further write would be staged on its own.
             if self.buffered_bytes() + self.image_bytes() <= limit / 4 * 3 {
                 return Ok(());
             }

@@ -1,4 +1,5 @@
-//! Tests that scans through gaps find the same rows as plain scans, and visit few entries.
+//! Tests that scans that skip gaps (ranges of mostly tombstones) find the same rows as plain scans, and visit few
+//! entries.
 
 use std::cell::Cell;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Sorts more rows or index entries than fit into memory: spills full runs to one temporary file, and merges them.
 //!
-//! Stores load ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their files
-//! do not overlap. Spilling is therefore only an optimization. If it fails, the sort is full, and the caller writes its
-//! records and begins another pass.
+//! Stores load ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and the
+//! resulting files do not overlap. Sorting serves only that speed, so spilling may fail without harm. The sort then
+//! reports that it is full, and the caller writes the records sorted so far and begins another pass.
 //!
-//! The sort of queries, [`Sorter`](crate::exec::spill::Sorter), does not fit here. It loses rows when a spill fails,
-//! sorts a whole run without yielding, and allocates each row separately.
+//! The sorter that queries use, [`Sorter`](crate::exec::spill::Sorter), is unsuitable here. It loses rows when a spill
+//! fails, sorts a whole run without yielding, and allocates each row separately.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
