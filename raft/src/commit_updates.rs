@@ -99,7 +99,8 @@ impl CommitUpdates {
         if let Some(last) = request.entries.last()
             && self.defers_commit(&request)
         {
-            // Defer an update of our own, because openraft sends none if these entries are already committed.
+            // This append goes out with the old commit index. Create a deferred update for the new index, because
+            // openraft sends no update if these entries are already committed.
             self.deferred =
                 Some(AppendEntriesRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request });
             return Some(AppendEntriesRequest { leader_commit: self.sent_commit, ..request });

@@ -1,7 +1,7 @@
 //! Adapts a [`StateMachine`] to openraft's traits for applying entries and handling snapshots.
 //!
-//! Entries are applied exactly once and in order, and a leader learns of its leadership before any reply of its term is
-//! sent.
+//! Entries are applied exactly once and in order, and a leader's state machine learns that it leads before any proposer
+//! of that term gets a reply.
 
 use std::io;
 use std::path::PathBuf;
@@ -110,7 +110,7 @@ impl RaftSnapshotBuilder<Types> for Adapter {
     type SnapshotData = SnapshotData;
 
     /// Reports the durable state, so that openraft may purge the log up to it. `Group::flush_and_purge` has already
-    /// flushed it.
+    /// flushed the state machine.
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
         let durable = self.durable.lock().clone();
         let durable = match durable {

@@ -64,7 +64,7 @@ pub(crate) async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::Unbounde
             }
         }
         tokio::select! {
-            // While the window is full, new proposals need not wake this thread.
+            // While `window` allows no further entry in flight, new proposals need not wake this thread.
             taken = queue.recv_many(&mut waiting, BATCH_COMMANDS), if in_flight.len() < window.size() => {
                 if taken == 0 {
                     return;
@@ -92,8 +92,9 @@ fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies:
                 drop(reply.send(bytes));
             }
         }
-        // openraft returns this error only before it appends: it does not lead, or its leader lease has expired. An
-        // entry that was appended and then truncated gets `LogEntryDiscarded` instead, and may still be committed.
+        // openraft returns this error only before it appends the entry, when this element does not lead or its leader
+        // lease has expired. An entry that was appended and then truncated gets `LogEntryDiscarded` instead, and may
+        // still be committed.
         Some(Err(ClientWriteError::ForwardToLeader(_))) => {
             replies.into_iter().for_each(|reply| drop(reply.send(NOT_PROPOSED)));
         }

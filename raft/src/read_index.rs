@@ -7,12 +7,12 @@
 //! # Safety
 //!
 //! - A check succeeds if a quorum, including the leader, still votes for the leader's term after the check began. No
-//!   later leader can have been elected before it began: that needs a quorum of votes in a later term, and any two
-//!   quorums share a voter.
+//!   later leader can have been elected before the check began: that needs a quorum of votes in a later term, and any
+//!   two quorums share a voter.
 //! - A query names the element that it asks. Another element may have replaced it on the same instance, and the new
 //!   element does not know the old one's votes.
 //! - The voters are those of the newest membership in the leader's log. Another leader can have been elected under a
-//!   membership at most one step newer, and the quorums of consecutive steps overlap.
+//!   membership at most one change newer, and the quorums of consecutive memberships overlap.
 //!
 //! # Rounds
 //!
@@ -55,7 +55,8 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 /// If the first peers have not responded within this time, the remaining peers are queried too.
 const FIRST_PEERS_WAIT: Duration = Duration::from_millis(5);
 
-/// How long a round waits for the remaining peers before the next round may start. Its groups may have no quorum.
+/// How long a round waits for the remaining peers before the next round may start. The wait is limited because a group
+/// in the round may have no quorum at all.
 const REMAINING_PEERS_WAIT: Duration = Duration::from_millis(10);
 
 /// How long a peer that responded late is queried last.
@@ -227,7 +228,8 @@ async fn run_bulk_rounds(
             if timer.is_elapsed() {
                 timer.set(aligned_tick(FIRST_PEERS_WAIT));
             }
-            // Yield, so that other ready sessions join this round. The timer limits the wait for a busy session.
+            // Yield, so that other ready sessions join this round. The timer ends the wait if one of them runs for
+            // long.
             tokio::select! {
                 biased;
                 () = &mut timer => {}

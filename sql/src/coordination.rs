@@ -92,8 +92,8 @@ impl Coordination {
         self.is_used().then(|| self.state())
     }
 
-    /// Makes lock functions wait for advisory locks, instead of failing the statement for a retry. Set it once the
-    /// running statement has committed a transaction, because the statement can then no longer be retried.
+    /// Makes lock functions wait for advisory locks, instead of failing the statement for a retry. Set this flag once
+    /// the running statement has committed a transaction, because the statement can then no longer be retried.
     pub(crate) fn set_waits_inline(&self, waits: bool) {
         self.waits_inline.store(waits, Ordering::Relaxed);
     }
@@ -203,7 +203,7 @@ impl Coordination {
         }
         transaction.commit().await?;
         if !has_written {
-            // A transaction that has only read may have a snapshot that allows no writes.
+            // Use a separate transaction, because one that has only read may have a snapshot that allows no writes.
             self.send_in_own_transaction(&outbox).await?;
             if !outbox.messages.is_empty() {
                 self.feed().log_in_own_transaction(&outbox.messages).await?;

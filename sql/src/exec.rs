@@ -11,8 +11,8 @@
 //! spill         sorts and spools that overflow to disk
 //! ```
 //!
-//! Modules are layers: each uses only the groups of `mod` declarations that precede its own in this file.
-//! `tests/tests/tidy.rs` checks that. Lower layers call routines through one trait, [`context::RoutineRunner`].
+//! The `mod` declarations below are grouped in layers, and a module uses only earlier groups. `tests/tests/tidy.rs`
+//! checks that. Lower layers call routines through one trait, [`context::RoutineRunner`].
 
 mod build_progress;
 pub(crate) mod no_tables;

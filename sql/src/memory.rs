@@ -1,5 +1,5 @@
 //! A database in memory, which serves the built-in `postgres` database and the tests. It implements the storage traits
-//! with snapshots, validation, locks and outdated catalogs, and nothing distributed.
+//! with snapshots, validation, locks and catalog caches that can be outdated, but without replication or a network.
 //!
 //! It keeps row versions in three simulated replica sets, according to each row's `Placement`. A read from the wrong
 //! set therefore finds nothing, as in a grid. Each [`MemoryDatabase`] handle is one gateway with its own catalog cache,

@@ -1,5 +1,5 @@
-//! [`Group`], the handle of one element (one replica) of a Raft group. Higher modules add methods to it for leases,
-//! leadership transfers and membership changes, and `startup` creates it.
+//! [`Group`], the handle of one element (one replica) of a Raft group. Modules in higher layers add methods for leases,
+//! leadership transfers and membership changes. `startup` creates the handle.
 //!
 //! [`Group::propose`] queues a command. A task batches the queued commands into one entry, and passes it to openraft
 //! with the term in which they were validated. Once a quorum has the entry, it is committed and applied, and the
@@ -110,7 +110,7 @@ pub(crate) struct Inner {
     pub(crate) tasks: TaskTracker,
 }
 
-/// The lease state of one element, both as a holder and as a leader.
+/// The read lease state of one element, both as the holder of a lease and as the leader that grants leases.
 #[derive(Default)]
 pub(crate) struct Leases {
     pub(crate) held: Mutex<Option<Lease>>,
@@ -250,8 +250,8 @@ impl Group {
         self.inner.commit_requests.for_instance(instance).raise(index);
     }
 
-    /// Makes the next appends to the follower on `instance` carry the current commit index, because a reader there may
-    /// soon use it.
+    /// Makes the next appends to the follower on `instance` carry the current commit index, because a reader on that
+    /// instance may soon read from the follower.
     pub fn request_eager_commit_updates(&self, instance: InstanceId) {
         self.inner.commit_requests.for_instance(instance).note_reader();
     }
@@ -295,8 +295,8 @@ impl Group {
     /// a leader's commit index.
     ///
     /// The target is fixed at that first contact: the leader's commit index or the end of the local log, whichever is
-    /// higher. The local log alone is not enough, because it may end long before the leader's begins. Later entries do
-    /// not count, so that an element that keeps up becomes ready under load too.
+    /// higher. The local log alone is not enough, because it may end long before the first entry that the leader's log
+    /// still has. Later entries do not count, so that an element that keeps up becomes ready under load too.
     pub fn entries_to_catch_up(&self) -> Option<u64> {
         let Some(FirstLeaderContact { committed, last_index: first_last_index }) =
             self.inner.first_leader_contact.get()

@@ -40,7 +40,7 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
     let (mut connected, mut exited) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
     // Failovers run concurrently, so that a group without a quorum delays no other group.
     let mut failovers = FuturesUnordered::new();
-    // For each group with a failover in progress: whether connections have changed since it began.
+    // For each group with a failover in progress: whether connections have changed since the failover began.
     let mut running = BTreeMap::<GroupId, bool>::new();
     let attempt = |group: Group, exited: Arc<BTreeSet<InstanceId>>| async move {
         drop(tokio::time::timeout(FAILOVER_TIMEOUT, group.campaign_after_leader_exit(&exited)).await);
@@ -77,8 +77,8 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
 }
 
 impl Group {
-    /// Starts an election because the leader's instance is in `exited`. It acts like a leadership transfer to this
-    /// element, so voters do not refuse on the grounds of recent contact with the leader.
+    /// Starts an election because the leader's instance is in `exited`. The election is run as a leadership transfer to
+    /// this element, so voters do not refuse because they have recently heard from the leader.
     ///
     /// To avoid a split vote, the remaining voters take turns in an order that each computes for itself. The next voter
     /// tries if the previous one lost, for example because it lacked entries.
@@ -145,9 +145,9 @@ async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: Instanc
     std::future::pending().await
 }
 
-/// Transfers this instance's leaderships while it can connect to its peers but none of them can connect to it. The
-/// cause is a firewall or a wrong address. The followers would keep receiving heartbeats and never start an election,
-/// yet no other instance could send requests to the leader.
+/// Transfers this instance's leaderships away when the instance can connect to its peers but none of them can connect
+/// to it. The cause is a firewall or a wrong address. The followers would keep receiving heartbeats and never start an
+/// election, yet no other instance could send requests to the leader.
 pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) {
     let incoming = peers.incoming();
     let own = peers.identity().instance;
@@ -181,7 +181,8 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
     }
 }
 
-/// The voters that can win an election without this element's vote. They cannot reach this element to request it.
+/// The voters that can win an election without this element's vote. They cannot reach this element to request that
+/// vote.
 async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
     let (voters, mut electable) = (group.voters(), Vec::new());
     for candidate in voters.iter().filter(|(voter, _)| *voter != group.element()) {

@@ -5,18 +5,18 @@
 //!
 //! | Policy | Situation | Effect | Interaction with other policies |
 //! |---|---|---|---|
-//! | [`leadership_drain`] | Instance stops | Transfers away; gets no transfers | Only a witness transfers to it |
+//! | [`leadership_drain`] | Instance is stopping | Hands off all leaderships | Gets new ones only from a witness |
 //! | [`host_health`] | Bad disk or network | Transfers to a healthier host | Never picks a draining target |
-//! | [`fast_failover`] | No inbound connections | Transfers to an electable voter | Obeys the target's readiness |
+//! | [`fast_failover`] | No inbound connections | Transfers to an electable voter | Skips a target that is not ready |
 //! | [`fast_failover`] | Leader's process exited | Elects at once | Skips the pre-vote, and so the back-off |
-//! | [`quiescence`] | Group is idle | Shares heartbeats; refuses pre-votes | No quorum loss; a transfer ends it |
-//! | [`slow_disk`] | Follower's disk is slow | Still acknowledges heartbeats | No quorum loss unless the disk hangs |
+//! | [`quiescence`] | Group is idle | Shares heartbeats; refuses pre-votes | Not a quorum loss; ends on transfer |
+//! | [`slow_disk`] | Follower's disk is slow | Still acknowledges heartbeats | Quorum is lost only if the disk hangs |
 //! | [`quorum_loss`] | Leader has no quorum | Pauses, so followers can elect | Its pauses do not restart the back-off |
-//! | [`backoff`] | Churn, stall, packet loss | Delays pre-votes, for a bounded time | Never delays a transfer |
+//! | [`backoff`] | Leader churn, local stall, packet loss | Delays pre-votes, up to a limit | Never delays a transfer |
 //!
-//! The first three rows move a live leader through [`transfer`]. They restrict only transfers: a draining or unhealthy
-//! instance can still win an election. Read leases override every policy: a voter that has promised to keep its vote
-//! for a lease cannot change it until that promise expires.
+//! The policies in the first three rows move the leadership away from a running leader, using [`transfer`]. They
+//! restrict only transfers: a draining or unhealthy instance can still win an election. Read leases override every
+//! policy: a voter that has promised to keep its vote for a lease cannot change it until that promise expires.
 //!
 //! The state that hosts and groups keep for these policies is in `liveness_state`.
 

@@ -1,8 +1,8 @@
 //! A marker file that lists the *relaxed* groups, whose entries may be acknowledged before they are synced.
 //!
-//! The marker is durable before the first such entry is written, and stays until all of them are synced. Its first line
-//! is the machine's boot id, and each further line is a group. Unsynced writes survive a crash of the process, so only
-//! a marker from an earlier boot means that writes may have been lost.
+//! The marker is durable before the first such entry is written, and stays until all of them are synced. The marker's
+//! first line is the machine's boot id, and each further line is a group. Unsynced writes survive a crash of the
+//! process, so only a marker from an earlier boot means that writes may have been lost.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

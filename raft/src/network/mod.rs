@@ -46,7 +46,8 @@ use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 const PIPELINE_APPENDS: usize = 64;
 const PIPELINE_BYTES: usize = 4 << 20;
 
-/// The timeout of a vote request, in leader leases. A late vote still counts, and under load all votes may be late.
+/// The timeout of a vote request, as a multiple of `Network::leader_lease`. A late vote still counts, and under load
+/// all votes may be late.
 const VOTE_TIMEOUT_LEASES: u32 = 4;
 
 /// The pause before retrying an unreachable follower.
@@ -137,7 +138,8 @@ impl Client {
         (self.network.peers.send(self.instance, class, service::APPEND, message.freeze()), bytes)
     }
 
-    /// Delays the target's acknowledgement of the entries up to `matched` until read leases allow them to commit.
+    /// Delays the target's acknowledgement of the entries up to `matched` until the holders of read leases no longer
+    /// keep those entries from committing.
     async fn await_lease_holders(&self, matched: Option<RaftLogId>) {
         if let (Some(leases), Some(matched)) = (&self.network.leases, matched) {
             leases.gate.await_lease_holders(self.target, self.term.load(Ordering::Relaxed), matched.index).await;
@@ -220,7 +222,8 @@ struct Pipeline<'c, S> {
     input: Option<S>,
     commit_updates: CommitUpdates,
     sent: VecDeque<InFlightAppend>,
-    /// A large append that waits for the responses to earlier ones. It could overtake them on the bulk connection.
+    /// A large append that waits for the responses to earlier ones. If sent at once, it could overtake them, because it
+    /// uses the bulk connection.
     deferred: Option<AppendEntriesRequest<Types>>,
     /// The heartbeat's timeout. Set once the input has ended and all appends in flight are empty.
     deadline: Option<Pin<Box<Sleep>>>,

@@ -34,8 +34,8 @@ async fn connect_bulk(grid: &Grid) {
     }
 }
 
-/// Gives host 1 a large entry to replicate. Asserts that it soon detects that it is impaired, and that another host
-/// leads.
+/// Gives host 1 a large entry to replicate. Asserts that host 1 soon detects that it is impaired (loses large packets),
+/// and that another host leads.
 async fn assert_transfers_leadership(grid: &Grid, term: u64) {
     let _stalled = grid.group(1, SET).propose(term, command(1, &LARGE));
     let impaired = until("host 1 is impaired", || grid.running(1).peers.is_impaired());
@@ -182,7 +182,8 @@ fn repeated_leadership_transfers_back_off() {
         let (grid, term) = grid().await;
         connect_bulk(&grid).await;
         set_both_ways(&grid, (1, 3), Mode::Cut);
-        // Host 2 keeps returning the leadership. Marking it unhealthy lets it transfer to any voter, as a witness does.
+        // Host 2 keeps returning the leadership. While marked unhealthy, host 2 may transfer to any voter, even an
+        // unhealthy one, as a witness may.
         let hand_back = async {
             loop {
                 until("host 2 leads", || grid.group(2, SET).term().is_some()).await;

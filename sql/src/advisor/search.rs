@@ -1,6 +1,7 @@
-//! Picks the layouts of each group of tables. Then picks a replica set for each group that is stored in a single slot.
+//! Picks a *layout* (a distribution) for each table of a *group*: tables that transactions use together. Then picks a
+//! replica set for each group that is stored in a single slot.
 //!
-//! Moving one table of a group rarely pays by itself, so the search changes one table or index at a time from each of
+//! Moving one table of a group rarely helps by itself. The search changes one table or index at a time, so it runs from
 //! three starting points: the current layouts, all tables in one home slot, and all tables hashed by the key column
 //! that they share. The last is tried with and without index placements. A change must lower the cost by a clear
 //! margin, so that sampling noise causes no proposals, and later advice does not reverse advice that was followed.
@@ -13,9 +14,9 @@ use crate::cancel::yield_now;
 use crate::catalog::{HOME_SLOT, IndexPlacement, SLOTS};
 use crate::statistics::traces::Trace;
 
-/// The minimum number of traces that a group needs before any change is proposed for it.
+/// The minimum number of traces (sampled transactions) that a group needs before any change is proposed for it.
 const TRACES_MIN: usize = 10;
-/// A proposal must lower the cost to this fraction.
+/// A proposal must lower the cost to this fraction of the current cost.
 const COST_RATIO_MAX: f64 = 0.8;
 /// A table keeps its layout unless a change lowers the cost by at least this factor.
 const IMPROVEMENT_MIN: f64 = 1.02;
@@ -122,7 +123,7 @@ fn first_choices(group: &Group, wanted: impl Fn(&Layout) -> bool) -> Vec<Layout>
         .collect()
 }
 
-/// The slot that occurs in the keys of most tables of a trace, such as that of its tenant.
+/// The slot that key values hash to in the largest number of a trace's tables, such as the slot of a tenant id.
 fn common_slot(trace: &Trace) -> Option<u16> {
     let slots = trace.accesses.iter().flat_map(|access| access.key.iter().flatten().map(|slot| (*slot, access.table)));
     let mut tables: BTreeMap<u16, usize> = BTreeMap::new();
@@ -130,7 +131,7 @@ fn common_slot(trace: &Trace) -> Option<u16> {
     tables.into_iter().max_by_key(|(_, count)| *count).map(|(slot, _)| slot)
 }
 
-/// Hashes each member by the key column whose value most often falls into the [`common_slot`] of its trace. A member
+/// Hashes each table of the group by the key column whose value most often hashes to a trace's [`common_slot`]. A table
 /// without such a column is duplicated if it can be, and else hashed by its whole key.
 fn by_common_column(group: &Group) -> Vec<Layout> {
     let common = Vec::from_iter(group.traces.iter().map(common_slot));
@@ -186,7 +187,7 @@ fn slot_in(set: usize, group: &Group, sets: &ReplicaSets) -> u16 {
     (first..SLOTS).chain(0..first).find(|slot| sets.owner(*slot) == set).unwrap_or(HOME_SLOT)
 }
 
-/// Moves homes from overloaded replica sets to the least loaded ones, if that clearly relieves the busiest.
+/// Moves homes from overloaded replica sets to the least loaded ones, if that clearly lowers the highest load.
 fn balance_homes(groups: &[Group], proposals: &mut [Assignment], sets: &ReplicaSets) {
     let (mut before, mut after, mut homes) = (vec![0.0; sets.count], vec![0.0; sets.count], Vec::new());
     for (ordinal, group) in groups.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! The wait-for graph of sessions, over row, table and advisory locks. It lacks the waits at gateways and replica sets
-//! that do not respond.
+//! The wait-for graph of sessions, over row, table and advisory locks. If a gateway or a replica set does not respond,
+//! its waits are missing from the graph.
 
 use std::collections::{BTreeMap, BTreeSet};
 

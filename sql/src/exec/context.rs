@@ -83,7 +83,7 @@ pub struct StatementContext {
     pub(crate) top_level: Arc<TopLevel>,
     pub(crate) nesting: Nesting,
     /// The requests to other instances and their results. Set only while a built-in function or system table is
-    /// evaluated again because it [has to wait for them](waits).
+    /// evaluated again because it [has to wait for other instances](waits).
     pub(crate) waits: Option<Arc<Mutex<Waits>>>,
 }
 
@@ -143,7 +143,7 @@ impl SessionState {
         }
     }
 
-    /// A spool for the unread rows of a cursor or portal. All such spools of the session share one work memory.
+    /// A spool for the unread rows of a cursor or portal. All such spools of the session share one `work_memory` limit.
     pub(crate) fn cursor_spool(&self) -> Spool {
         Spool::new(self.cursor_space.get_or_init(|| SpoolSpace::new(self.scratch.clone(), self.work_memory)))
     }
@@ -185,7 +185,7 @@ impl SessionState {
         }
         self.deferred().reset();
         let mut labels = self.new_labels();
-        // Clearing a B-tree runs its destructor even if it is empty.
+        // Check first to save time, because clearing even an empty B-tree runs its destructor.
         if !labels.is_empty() {
             labels.clear();
         }
@@ -716,8 +716,8 @@ impl StatementContext {
         // The right to write a table includes the use of its identity sequences.
         let can_write_table =
             |(table, _): (&Table, _)| rights.has(&table.acl, Privileges::INSERT | Privileges::UPDATE, |_| true);
-        // A historical transaction has an old catalog, but current privileges apply. The cached catalog has them,
-        // because the transaction has just refreshed it.
+        // A historical transaction has an old catalog, but current privileges apply. The gateway's cached catalog has
+        // the current privileges, because the transaction has just refreshed that cache.
         let newer = Some(self.database.cached_catalog())
             .filter(|newer| self.read_only && !sequence.is_temporary() && newer.version() > self.catalog.version());
         let acl = newer.as_ref().unwrap_or(&self.catalog).acl_of(oid).cloned().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Positions between change records, and the stored head from which they are counted.
+//! Positions in the change feed. A position lies between two change records. Its LSN is counted from the *head*, a
+//! stored row that holds a recent position.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog};
 
 /// The LSN distance from a record's start to its first entry, and the LSN space that a record takes besides its
-/// entries. They keep three LSNs distinct, as consumers require: the previous transaction's commit, a transaction's
-/// first change, and its commit.
+/// entries. Consumers require three distinct LSNs, and these gaps provide them: for the previous transaction's commit,
+/// for this transaction's first change, and for this transaction's commit.
 const FIRST_ENTRY_OFFSET: u64 = 8;
 const RECORD_OVERHEAD: u64 = 64;
 /// The transaction ids below this one have special meanings in PostgreSQL.
@@ -74,12 +75,13 @@ impl Position {
     }
 }
 
-/// The row [`SystemRow::feed_head`]. A transaction locks it to create a slot, move the floor or stop the capture.
+/// The row [`SystemRow::feed_head`]. A transaction locks it to create a replication slot, advance `floor` or stop
+/// capturing changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     /// The [history](crate::storage::History::history_id) that the positions belong to.
     pub history: u64,
-    /// A recent end of the feed.
+    /// A position that was recently the end of the feed.
     pub position: Position,
     /// When `position` was determined, in Unix seconds.
     pub time: i64,
@@ -177,7 +179,7 @@ impl Feed {
         Ok((head, self.end_at(&head, &*snapshot).await?, snapshot))
     }
 
-    /// A position that the feed had a few seconds ago. `None` if no slot was ever created.
+    /// A position that the feed had a few seconds ago. `None` if no replication slot was ever created.
     pub(super) async fn recent_position(&self) -> Result<Option<Lsn>, Error> {
         let stored = if self.is_available() { self.with_retries(|| self.stored_head()).await?.0 } else { None };
         Ok(stored.map(|head| Lsn(head.position.lsn)))

@@ -1,4 +1,4 @@
-//! Creates epochs, and resolves the AS OF SYSTEM TIME clause of a statement or block to an epoch.
+//! Creates epochs, and resolves the AS OF SYSTEM TIME clause of a statement or transaction block to an epoch.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -68,8 +68,8 @@ impl Session {
         Ok(Execution::Rows(RowStream::from_rows(columns, vec![vec![number]], CommandTag::plain("CALL"))))
     }
 
-    /// Makes a commit part of an epoch: creates one if `own` is set, or else waits for the next. A failure is an error
-    /// (40003) only if the commit may be lost, and otherwise a warning.
+    /// Makes a commit part of an epoch: creates an epoch if `own` is set, or else waits for the next epoch. A failure
+    /// is an error (40003) only if the commit may be lost, and otherwise a warning.
     pub(super) async fn epoch_for_commit(&mut self, own: bool) -> Result<(), Error> {
         let database = self.database.clone();
         let waiting = pin!(async {

@@ -17,7 +17,7 @@ use crate::store::record::{self, OutcomeKind, VersionHead};
 use crate::store::versions::{ReadAt, RowAt};
 
 impl Applier<'_> {
-    /// Rolls the store back to `epoch`, whose `MarkEpoch` command it must have applied.
+    /// Rolls the store back to `epoch`, whose `MarkEpoch` command the store must have applied.
     pub(crate) fn roll_back_to_epoch(mut self, epoch: Timestamp, publish: Publish<'_>) -> Result<(), FatalError> {
         if !self.replicated.ledger.pinned().contains(&epoch) {
             return Err(self.invariant_violation(format!("the epoch at {epoch} is not marked")));

@@ -13,15 +13,15 @@ use crate::protocol::{Refusal, SetId, TxnId};
 pub enum RetryCause {
     /// Data that the transaction read has changed, or is about to change.
     Conflict,
-    /// Its snapshot is below the GC threshold.
+    /// The transaction's snapshot is below the GC threshold.
     SnapshotTooOld,
     /// A lock was not granted in time.
     Lock,
-    /// It was the youngest transaction in a deadlock.
+    /// The transaction was the youngest in a deadlock.
     Deadlock,
-    /// A row that it locks has changed since the snapshot of its read view.
+    /// A row that the transaction locks has changed since the snapshot of its read view.
     Newer,
-    /// The leader changed, or a participant timed out and aborted it.
+    /// The leader changed, or a participant timed out and aborted the transaction.
     LeaderChanged,
     /// An explicit lock was lost, or may have been, so another transaction may have held it.
     LockLost,

@@ -6,10 +6,11 @@
 //! sets, and retries whole transactions.
 //!
 //! `transaction` is a session's interface. `snapshot_batcher` combines the sessions' snapshot requests,
-//! `global_snapshot` takes a snapshot of several sets, and `epochs` keeps one readable. `shared` sends and retries
-//! messages, `deadlocks` ends cyclic waits, and `background` does the work after the client's response.
+//! `global_snapshot` takes a snapshot of several sets, and `epochs` keeps such a snapshot readable. `shared` sends and
+//! retries messages, `deadlocks` ends cyclic waits, and `background` does the work that remains after the client has
+//! its response.
 //!
-//! Leaders validate, so correctness depends on the coordinator in only three ways:
+//! The leaders validate transactions, so correctness depends on the coordinator in only three ways:
 //!
 //! - A transaction that reads without a quorum check validates all its reads with a quorum check before it ends (rule
 //!   7, ReadIndex; rule 11, validation before results).
@@ -100,8 +101,8 @@ impl Coordinator {
         }
     }
 
-    /// A transaction's status in one set. With `refuse`, a set that has no record of it first refuses it permanently.
-    /// Waits as long as the set has no leader.
+    /// A transaction's status in one set. With `refuse`, a set that has no record of the transaction first logs a
+    /// refusal, so that the transaction can never prepare there. Waits as long as the set has no leader.
     pub async fn inquire(&self, set: SetId, txn: TxnId, refuse: bool) -> Result<TxnStatus, TxnError> {
         background::inquire(&self.shared, &self.shared.link(set), txn, refuse).await
     }
@@ -125,13 +126,14 @@ impl Coordinator {
         }
     }
 
-    /// Lets the sets forget the outcomes that all of them have known for `retention` (rule 19, outcome retention for
-    /// revived replicas). `sets` must be all sets of the database. Nothing is released while one does not respond.
+    /// Lets the sets forget the outcomes that every set has known for `retention` (rule 19, outcome retention for
+    /// revived replicas). `sets` must be all sets of the database. Nothing is released while any set does not respond.
     pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
         let ended = self.set_replacements().len();
         let all = futures::future::try_join_all(sets.iter().map(|set| self.oldest_prepared(*set))).await?;
         if self.set_replacements().len() != ended {
-            // A set may have responded and then ended, and its replacement may lack some of its outcomes.
+            // A set may have responded and then been removed or lost, and its replacement may lack some of its
+            // outcomes.
             return Ok(());
         }
         let known = all.into_iter().map(|(oldest, max_timestamp)| oldest.map_or(max_timestamp, Timestamp::prev)).min();
@@ -147,8 +149,8 @@ impl Coordinator {
         self.shared.wait_graph().await
     }
 
-    /// The time since a set's leader last received a message from an instance's gateway. Live ones send one every
-    /// second.
+    /// The time since a set's leader last received a message from an instance's gateway. A live gateway sends a message
+    /// every second.
     pub async fn gateway_silence(&self, set: SetId, instance: u32) -> Result<Duration, TxnError> {
         match self
             .shared

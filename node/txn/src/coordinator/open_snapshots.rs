@@ -1,6 +1,6 @@
 //! The snapshots that this gateway's transactions still use. Every request carries the oldest of them, and leaders keep
-//! their garbage collection threshold at or below it. If a leader has already raised its threshold past a snapshot when
-//! it learns of it, the leader refuses reads at that snapshot (rule 12, GC threshold).
+//! their garbage collection threshold at or below it. If a leader learns of a snapshot only after raising its threshold
+//! past that snapshot, it refuses reads at that snapshot (rule 12, GC threshold).
 
 use std::collections::BTreeMap;
 

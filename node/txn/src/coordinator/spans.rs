@@ -16,7 +16,7 @@ const LOCKED_SPANS_MAX: usize = 1 << 19;
 const KEYS_PER_MERGED_SPAN: usize = 32;
 /// The most predicate reads, since each is validated by a message of its own. Further ones become plain spans.
 const PREDICATE_READS_MAX: usize = 16;
-/// Beyond this many spans, searching for a key costs more than it can save.
+/// Beyond this many spans, a key is assumed to have been read, because searching for it costs more than it can save.
 pub(super) const SPANS_SEARCHED_MAX: usize = 256;
 pub(super) const SMALL_SPANS_MAX: usize = 64;
 /// The most bytes of the spans' keys in a commit, which needs space for writes too.
@@ -59,7 +59,7 @@ impl SpanSet {
         keys.retain(|key| !before(key).is_some_and(|span| span.contains(key)));
     }
 
-    /// Whether validating the set takes one small message and little work.
+    /// Whether validating these spans takes one small message and little work.
     pub(crate) fn is_small(&self) -> bool {
         self.spans.len() <= SMALL_SPANS_MAX && self.predicate_reads.is_empty()
     }
@@ -68,8 +68,8 @@ impl SpanSet {
         self.push(Span::key(key));
     }
 
-    /// Adds ascending single keys. If there are so many that they would be coarsened later anyway, adjacent keys of one
-    /// table are joined into ranges right away.
+    /// Adds ascending single keys. If there are so many that `coarsen` would later join them anyway, adjacent keys of
+    /// one table are joined into ranges right away.
     pub(crate) fn add_keys(&mut self, points: &[Span]) {
         let joined = if self.spans.len() + points.len() >= 2 * SPANS_MAX { KEYS_PER_MERGED_SPAN } else { 1 };
         for table in points.chunk_by(|a, b| table_prefix(&a.start) == table_prefix(&b.start)) {
@@ -188,9 +188,9 @@ impl SpanSet {
         self.normalized_len = self.spans.len();
     }
 
-    /// Joins the pairs of neighbors with the longest common prefixes into ranges. Needs at least two spans. A range
-    /// between dissimilar keys would cover other tables and system rows, such as the counter of a sequence that this
-    /// transaction uses.
+    /// Joins the pairs of neighbors with the longest common prefixes into ranges. Needs at least two spans. Dissimilar
+    /// keys are not joined, because a range between them would cover other tables and system rows, such as the counter
+    /// of a sequence that this transaction uses.
     fn coarsen(&mut self) {
         let common = |a: &Span, b: &Span| a.start.iter().zip(&b.start).take_while(|(a, b)| a == b).count();
         let mut lengths: Vec<usize> = self.spans.windows(2).map(|pair| common(&pair[0], &pair[1])).collect();

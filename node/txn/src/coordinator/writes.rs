@@ -1,12 +1,13 @@
 //! A transaction's write buffer for one replica set.
 //!
-//! Each write has a flag, `insert`, for whether its key had to be absent when the transaction first wrote it. The
-//! leader checks that flag. An insert followed by a delete therefore leaves a deletion with the flag, and a delete
-//! followed by an insert leaves a write without it.
+//! Each write has a flag, `insert`, which is set if the transaction's first write to the key was an insert. The leader
+//! then checks that the key does not exist. An insert followed by a delete therefore leaves a deletion with the flag,
+//! and a delete followed by an insert leaves a write without it.
 //!
 //! The first write to a key after a savepoint saves the key's previous state, its *undo image*, in an [`UndoLayer`]. A
 //! savepoint thus costs nothing by itself, and a rollback costs as much as the writes since. Every key with an image is
-//! *pinned* in the buffer while others are staged, because staged writes cannot be rolled back individually.
+//! *pinned*: it stays in the buffer when other writes are *staged* (sent to the leader before the commit), because
+//! staged writes cannot be rolled back individually.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -221,7 +222,7 @@ impl WriteBuffer {
         older
     }
 
-    /// Keeps the savepoints' writes.
+    /// Drops all undo images. The writes made since the savepoints stay in the buffer.
     pub(crate) fn forget_savepoints(&mut self) {
         if !self.layers.is_empty() {
             self.layers.clear();

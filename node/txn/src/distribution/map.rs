@@ -23,7 +23,7 @@ const FORMAT_VERSION: u8 = 1;
 /// The assignment of slots to replica sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Map {
-    /// The version of the last goal that changed the map.
+    /// The version of the last goal (the desired assignment of slots) that changed the map.
     pub goal_version: u64,
     /// Increases with every change that transactions must notice.
     pub routing_version: u64,
@@ -44,7 +44,7 @@ pub struct Map {
 /// The state of a set in the map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The set may lack some duplicated rows, which every set should have. They are written there, but read elsewhere.
+    /// The set may still lack some rows of duplicate tables. Such rows are written to this set, but read from others.
     pub filling: bool,
     /// The set may have rows of slots that it does not own.
     pub has_moved_rows: bool,

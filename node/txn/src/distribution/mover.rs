@@ -1,4 +1,4 @@
-//! Changes the stored map to a goal, one step at a time.
+//! Changes the stored distribution map, one step at a time, until it matches a *goal*: the desired assignment of slots.
 //!
 //! Each step is chosen from the stored state, and each of its transactions validates the map that it was chosen from. A
 //! mover may therefore stop at any moment, and several may run at once. The goal with the highest version wins.
@@ -29,7 +29,7 @@ use crate::protocol::{SetId, SetReplacement, any_ended, surviving_set};
 /// The interval between checks for the outcomes of prepared transactions.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most attempts to change the map while writers are paused. If pausing them took less than [`POLL_INTERVAL`],
-/// there is only one attempt.
+/// concurrent DDL is unlikely, and there is only one attempt.
 const ATTEMPTS_IN_PAUSE: usize = 4;
 
 /// The desired assignment of slots.
@@ -71,7 +71,8 @@ impl Mover<'_> {
     /// # Errors
     /// Any transaction error. The stored state stays consistent, and the caller should call this again.
     pub async fn run_to_goal(&self, goal: &Goal) -> Result<Option<Vec<String>>, TxnError> {
-        // Whether the targets have only the rows that writers have sent them. Knowing this only saves work.
+        // Whether no copy to the targets has begun, so they have only the rows that writers have sent them. This is
+        // only an optimization.
         let mut targets_are_new = false;
         loop {
             let ended = self.coordinator.set_replacements();
@@ -83,8 +84,8 @@ impl Mover<'_> {
                 return Ok(None);
             }
             let Some((mut next, bump)) = self.step(goal, &ended, &stored, &mut targets_are_new).await? else {
-                // Once a removed set is gone, the others must abort its unresolved transactions. So wait for their
-                // outcomes.
+                // Wait for the outcomes of prepared transactions. Once a removed set is gone, the other sets would have
+                // to abort the unresolved transactions that it took part in.
                 if !self.faults.skip_outcome_wait {
                     try_join_all(stored.map.members.keys().map(|set| self.wait_for_outcomes(*set))).await?;
                 }
@@ -198,8 +199,8 @@ impl Mover<'_> {
             .inspect_err(|_| self.observer.enter_phase(Phase::Waiting(set)))
     }
 
-    /// Finds the newest catalog by following the maps from set to set. A removed set has a map that names the remaining
-    /// sets, and a replacement set may be behind.
+    /// Finds the newest catalog by following the maps from set to set. One set is not enough: a removed set's map only
+    /// leads to the remaining sets, and a replacement set may have an outdated catalog.
     async fn load_newest_catalog(&self, goal: &Goal, ended: &[SetReplacement]) -> Result<StoredCatalog, TxnError> {
         let mut catalogs: BTreeMap<SetId, (u64, CatalogRows)> = BTreeMap::new();
         let mut unread: BTreeSet<SetId> = goal.from.iter().filter_map(|set| surviving_set(ended, *set)).collect();
@@ -210,8 +211,8 @@ impl Mover<'_> {
         loop {
             for set in std::mem::take(&mut unread) {
                 self.check_available(set).await?;
-                // Shared locks queue this read behind running DDL. To wait for that DDL later, with all writers paused,
-                // would stop the database.
+                // Shared locks queue this read behind running DDL. Waiting for that DDL later, with all writers paused,
+                // would stall the database.
                 let mut reader = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
                 let catalog = self.read_catalog(&mut reader, set).await?;
                 reader.commit().await?;
@@ -245,8 +246,8 @@ impl Mover<'_> {
         }
     }
 
-    /// Writes the catalog with a new map to all its members, and to all sets where a transaction may validate the old
-    /// map.
+    /// Writes the catalog with a new map to all members of that map, and to all sets where a transaction may validate
+    /// the old map.
     async fn change_map(
         &self,
         stored: &StoredCatalog,
@@ -301,8 +302,8 @@ impl Mover<'_> {
         );
         changed.extend_from_slice(&markers);
         let mut txn = self.coordinator.begin(background_options());
-        // Lock a single key first, because only a transaction that holds a lock gives up its waits for older ones. The
-        // mover then yields to writers, instead of blocking them while it waits.
+        // Lock a single key first, because a transaction stops waiting for an older transaction only if it already
+        // holds a lock. The mover then gives up in favor of writers, instead of blocking them while it waits.
         txn.lock_get(source, &[self.schema.map_key()]).await?;
         for set in sets {
             txn.lock_get(*set, &changed).await?;
@@ -327,7 +328,7 @@ impl Mover<'_> {
         self.schema.version(&next)
     }
 
-    /// The catalog of the source, if DDL has changed it and the map is the same. It does not wait for uncommitted DDL.
+    /// The source set's catalog, if DDL has changed it and the map is the same. Does not wait for uncommitted DDL.
     async fn newer_catalog(&self, stored: &StoredCatalog) -> Result<Option<CatalogRows>, TxnError> {
         let (mut reader, map_key) = (self.coordinator.begin(Options::default()), self.schema.map_key());
         let catalog = self.read_catalog(&mut reader, stored.source).await?;

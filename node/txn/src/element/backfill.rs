@@ -1,7 +1,8 @@
-//! Bulk backfill at the leader (rule 29): commits index entries whose keys have no version, and reports the others.
+//! Bulk backfill at the leader (rule 29): commits the entries of an index build whose keys have no MVCC version yet,
+//! and reports the other entries as skipped.
 //!
 //! A writer that changes a row during the build leaves a version, at least a deletion, under the row's old entry key.
-//! An entry whose key has no version therefore still belongs to its row. A backfill skips every key that another
+//! An entry whose key has no version therefore still matches its row. A backfill skips every key that another
 //! transaction uses. A transaction that conflicts with a backfill in flight waits for it instead of failing.
 
 use bytes::Bytes;
@@ -31,7 +32,7 @@ enum KeyState {
     Used,
 }
 
-/// The outcome of one round under the mutex.
+/// The result of one attempt to propose a backfill, made under the state mutex.
 enum RoundResult {
     Proposed(Timestamp, Proposal),
     NothingToWrite,
@@ -96,7 +97,8 @@ impl ReplicaSet {
         Err(Failure::Refused(Refusal::Conflict { key: None, with: None }))
     }
 
-    /// Reads `staged` before `rows`, since versions move in that order (rule 24, staged write visibility).
+    /// The state of each key in the store. Reads the column family `staged` before `rows`, because a version that moves
+    /// from `staged` to `rows` meanwhile could otherwise be missed (rule 24, staged write visibility).
     fn stored_states(&self, writes: &[Write]) -> Result<Vec<KeyState>, Failure> {
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
         let (kv, mut states) = (self.store.kv(), vec![KeyState::Unused; keys.len()]);
@@ -125,7 +127,7 @@ impl ReplicaSet {
         if let Some(refusal) = state.refusal_if_stale(*txn) {
             return Err(Failure::Refused(refusal));
         }
-        // Check after the read, because compaction may have dropped deletions during it.
+        // Check this after reading the store, because compaction may have dropped deletion markers during that read.
         if *snapshot < state.gc_threshold.max(state.last_orphan_abort) {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
@@ -180,8 +182,8 @@ impl ReplicaSet {
         ))
     }
 
-    /// [`ReplicaSet::validate_then`], which first waits for conflicting backfills. Backfills never wait, so there is no
-    /// deadlock.
+    /// Like [`ReplicaSet::validate_then`], but first waits for conflicting backfills. Backfills never wait, so there is
+    /// no deadlock.
     pub(super) async fn validate_awaiting_backfills<T>(
         &self,
         term: Option<Term>,

@@ -8,7 +8,7 @@
 //! | One has committed | Commit |
 //! | All have prepared | Commit at the highest prepare timestamp |
 //! | One has not prepared | Abort. That set first replicates a refusal, so that it rejects a late prepare |
-//! | One has forgotten it | Abort, unless the outcome has arrived here meanwhile |
+//! | One has forgotten the outcome | Abort, unless the outcome has arrived here meanwhile |
 //!
 //! The last case is safe because a commit is forgotten only after all participants have applied it.
 
@@ -52,7 +52,7 @@ impl ReplicaSet {
         }
         if self.state.lock().is_orphan(txn) && !self.options.faults.ignore_orphans {
             // A participant of this transaction was lost. The sender keeps retrying until the surviving participants
-            // have resolved the transaction, which keeps them from forgetting it.
+            // have resolved the transaction. As long as it retries, they do not forget the transaction.
             return Err(Failure::Unknown);
         }
         crate::failpoint::hit("element.before_outcome");
@@ -60,8 +60,8 @@ impl ReplicaSet {
             let mut state = self.lock_leader_state()?;
             state.prepared.entry(txn).and_modify(|prepared| prepared.is_outcome_proposed = true);
             let leader = leader(&mut state);
-            // The outcome's timestamp is above the commit's (rule 3, uncertainty interval), and so are all later ones
-            // (rule 2, commit ordering).
+            // The log entry that records the outcome gets a timestamp above the commit timestamp (rule 3, uncertainty
+            // interval), and so do all later entries (rule 2, commit ordering).
             let lower_bound = if self.options.faults.skip_outcome_clock { Timestamp::ZERO } else { lower_bound };
             let at = leader.assign_timestamp(&self.clock, lower_bound);
             let proposal = leader.propose(self.log()?, at, Command::Resolve { txn, outcome }, None);
@@ -227,8 +227,8 @@ pub(super) fn decide(own: Timestamp, responses: &[Option<TxnStatus>]) -> Option<
             Some(TxnStatus::Ended(outcome @ Outcome::Committed(_))) => return Some(*outcome),
             Some(TxnStatus::Ended(Outcome::Aborted)) => aborted = true,
             Some(TxnStatus::Prepared(at)) => highest = highest.max(*at),
-            // The gateway has finished the transaction, so a commit would already be applied here. This prepare is a
-            // late copy of an aborted one.
+            // The gateway has finished the transaction, so a commit would already be applied here. The prepare here is
+            // therefore a late duplicate from an aborted transaction.
             Some(TxnStatus::Forgotten) => aborted = true,
             // The prepare may still arrive.
             Some(TxnStatus::Absent) | None => all_prepared = false,

@@ -39,8 +39,8 @@ pub(crate) struct KeyIntent {
 }
 
 impl IntentTable {
-    /// Adds a transaction's writes and reads. The written keys are kept, so they should not be slices of a large
-    /// buffer.
+    /// Adds a transaction's writes and reads. The written keys are stored without copying, so a key that is a slice of
+    /// a large buffer would keep that whole buffer alive.
     pub(crate) fn add(&mut self, txn: TxnId, at: Timestamp, writes: Vec<Bytes>, reads: &[Span]) {
         self.remove(txn);
         let entries = writes.iter().map(|key| (key.clone(), txn));

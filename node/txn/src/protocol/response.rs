@@ -28,7 +28,7 @@ pub struct Response {
 pub enum Reply {
     /// Success without a result.
     Done,
-    /// The snapshot is safe: the log up to `index` has everything at or below it.
+    /// The snapshot is safe: the log up to `index` has every commit and prepare at or below the snapshot.
     Snapshot {
         /// The snapshot.
         snapshot: Timestamp,
@@ -70,7 +70,8 @@ pub enum Reply {
     Committed(Timestamp),
     /// Prepared at this timestamp.
     Prepared(Timestamp),
-    /// The outcome recorded here. It is the delivered one, unless the transaction had ended before.
+    /// The outcome that this set has recorded. It equals the outcome in the request, unless the transaction had already
+    /// ended.
     Resolved(Outcome),
     /// The transaction's status in this set.
     Status(TxnStatus),
@@ -104,7 +105,7 @@ pub enum Reply {
     },
     /// The result of [`Operation::WaitGraph`].
     WaitGraph(Vec<WaitEdge>),
-    /// The result of [`Operation::GatewaySilence`]. At most the time for which this element has led.
+    /// The result of [`Operation::GatewaySilence`]. Never longer than this element has been the leader.
     GatewaySilence(Duration),
     /// The predicate read is still valid, up to `resume`.
     PredicateValid {
@@ -117,7 +118,8 @@ pub enum Reply {
     },
     /// The result of [`Operation::Backfill`].
     Backfilled {
-        /// The positions of the writes that were not committed, except those whose keys had the same value already.
+        /// The positions in the request of the writes that were skipped. A write whose key already had the same value
+        /// is not listed.
         skipped: Vec<u32>,
     },
     /// The result of [`Operation::LockScanned`]: whether all keys are locked, and none of their rows has changed.
@@ -204,9 +206,9 @@ pub enum TxnStatus {
     Ended(Outcome),
     /// Prepared at this timestamp. The set has no outcome yet.
     Prepared(Timestamp),
-    /// All participants knew its outcome, and this set has forgotten it.
+    /// All participants knew the transaction's outcome, and this set has since forgotten the outcome.
     Forgotten,
-    /// The set has no record of it. Only returned if the inquiry requested no refusal.
+    /// The set has no record of the transaction. Only returned if the inquiry did not set `refuse`.
     Absent,
 }
 

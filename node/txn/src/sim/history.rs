@@ -70,7 +70,8 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     let end: Vec<u64> =
         txns.iter().map(|t| if t.result == ClientResult::Committed { t.respond } else { u64::MAX }).collect();
     // A transaction with an unknown outcome is worth ordering only while a committed one that may observe its writes is
-    // still unordered. Otherwise the search would try all subsets of the unknown ones, and a lost set leaves dozens.
+    // still unordered. Otherwise the search would try all subsets of the unknown ones, and losing a replica set leaves
+    // dozens of them.
     let observers = |t: &Record| (0..txns.len()).filter(|&i| txns[i].may_observe(t)).fold(0u128, |m, i| m | 1 << i);
     let needed_by: Vec<u128> = (0..txns.len()).map(|i| required & (1 << i | observers(txns[i]))).collect();
     let mut seen = HashSet::new();
@@ -102,8 +103,8 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     false
 }
 
-/// Whether the commit timestamps give a serial order. `committed` has the timestamps with which any set has installed
-/// each transaction.
+/// Whether the commit timestamps give a serial order. `committed` maps each transaction to the commit timestamps that
+/// the sets have stored for it.
 pub(crate) fn timestamp_order_is_serial(
     history: &[Record],
     committed: &BTreeMap<u32, BTreeSet<u64>>,

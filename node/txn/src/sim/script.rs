@@ -14,7 +14,7 @@
 //! T: for-update|for-share|for-key-share KEY…  explicit locks of a `weak` transaction, on existing rows
 //! T: lock-sets KEY… [abort]     lock in all sets with one call; `abort` fails instead of waiting
 //! T: lock-table A               take an explicit lock on all keys of a set
-//! T: check ROW ENTRY            hold ROW against removal, and read ENTRY
+//! T: check ROW ENTRY            lock ROW so that it cannot be removed, and read ENTRY
 //! T: back-and-unlock N          roll a `weak` transaction back to a savepoint, and release its later locks
 //! T: counters                   print its read counters since the last such command
 //! T: view-then-lock KEY KEY     read one key in a view and lock the other a second later (REPEATABLE READ)
@@ -29,8 +29,8 @@
 //! repeat                        deliver the last commit or prepare again
 //! log A stop|go                 stop or resume committing entries
 //! majority A lost|back          like `log`, and quorum checks fail meanwhile
-//! leader A to=SEAT keep=N       change the leader, keeping N proposals; the old leader does not notice
-//! transfer A to=SEAT            transfer leadership, which passes the locks on after `upgrade`
+//! leader A to=SEAT keep=N       change the leader, keeping N uncommitted proposals; the old one is not told
+//! transfer A to=SEAT            transfer leadership; after `upgrade`, the new leader keeps the locks
 //! deposed A on|off              send the messages for A to its deposed leader
 //! step-down A                   make the deposed leader step down
 //! flush A seat=SEAT             flush a replica's store
@@ -42,6 +42,9 @@
 //! prepared                      print the numbers of prepared, staging and locking transactions
 //! rows                          print all rows
 //! ```
+//!
+//! `begin` takes a mode. With `locks`, reads take shared locks. `queues` turns on deadlock detection and batched
+//! requests. `weak` adds lock sessions to `queues`, and models an isolation level below SERIALIZABLE.
 //!
 //! A transaction's command that takes longer than 50 ms prints `waits`. `wait` then waits up to 60 s for its result.
 
@@ -102,7 +105,7 @@ pub(super) struct Script {
 }
 
 impl Script {
-    /// Starts the sets and gateways, with these rules disabled.
+    /// Starts the sets and gateways, with the protocol rules that `faults` names disabled.
     fn new(faults: &SimFaults) -> Script {
         let runtime = super::runtime();
         let guard = runtime.enter();

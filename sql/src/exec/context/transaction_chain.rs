@@ -32,7 +32,7 @@ impl TransactionChain {
         TransactionChain { id, savepoint, has_committed: AtomicBool::new(false), state }
     }
 
-    /// Whether a part of the statement may have committed, so that a retry would repeat it.
+    /// Whether a part of the statement may have committed, so that a retry would repeat that part.
     pub(crate) fn has_committed(&self) -> bool {
         self.has_committed.load(Ordering::Relaxed)
     }

@@ -66,7 +66,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Returns whether the column was added. Rewrites the table only if the new value varies by row or has a domain.
+    /// Returns whether the column was added. Rewrites the table only if the new column's value varies by row, or its
+    /// type is a domain.
     pub(super) async fn add_column(
         &mut self,
         id: u32,

@@ -134,7 +134,7 @@ impl Editor<'_> {
         })
     }
 
-    /// Links a new table, which has the merged columns and its own constraints, to its parents.
+    /// Links a new table to its parents. The table already has the merged columns and its own constraints.
     pub(super) async fn inherit_at_creation(
         &mut self,
         id: u32,
@@ -270,7 +270,7 @@ impl Editor<'_> {
         })
     }
 
-    /// Removes the tables that were dropped since `before` from the lists of their parents.
+    /// Removes the tables that were dropped since `before` from their parents' lists of children.
     pub(super) fn forget_dropped_children(&mut self, before: &Catalog) -> Result<(), Error> {
         let catalog = self.catalog();
         let changed = BTreeSet::from_iter(catalog.changed_since(before));

@@ -44,7 +44,8 @@ impl Editor<'_> {
         table.shadow_table.as_ref().is_some_and(ShadowTable::is_automatic) && !self.is_automatic()
     }
 
-    /// Cancels the automatic moves of these tables, before a statement can write their shadow rows.
+    /// Cancels the placement advisor's moves of these tables. This happens before a statement can write their shadow
+    /// rows, which are the copies at the new placement.
     pub(super) fn cancel_moves(&mut self, ids: &[u32]) -> Result<(), Error> {
         let catalog = self.catalog();
         let tables = ids.iter().filter_map(|id| catalog.table_by_id(*id));
@@ -62,8 +63,9 @@ impl Editor<'_> {
         (table.distribution, table.home, table.is_pinned) = (distribution, None, self.default_home(table).is_some());
     }
 
-    /// Puts a sequence's new counter row into the home slot, so that inserts there depend on no other replica set. The
-    /// slot is a hash of the counter's random id, so this tries successive ids. One in 4,096 hashes to the home slot.
+    /// Puts a sequence's new counter row into the home slot, so that inserts into tables of that slot depend on no
+    /// other replica set. The row's slot is a hash of the counter's random id, so this tries successive ids. One in
+    /// 4,096 hashes to the home slot.
     pub(super) fn place_counter(&self, sequence: &mut Sequence) {
         let is_new = self.context.catalog.sequence_by_id(sequence.id).is_none_or(|old| old.counter != sequence.counter);
         if is_new && self.context.database.has_auto_placement() && !sequence.is_temporary() {
@@ -73,7 +75,8 @@ impl Editor<'_> {
         }
     }
 
-    /// ALTER TABLE … DISTRIBUTE BY. A partitioned table has no rows, and passes its placement to later partitions.
+    /// ALTER TABLE … DISTRIBUTE BY. A partitioned table has no rows, and passes its placement to partitions that are
+    /// created later.
     pub(super) async fn distribute(&mut self, id: u32, by: Option<&DistributeBy>) -> Result<(), Error> {
         self.require_level(Feature::HomePlacement.level(), "changing the distribution of a table")?;
         let (old, mut new) = (self.table(id), self.table(id));

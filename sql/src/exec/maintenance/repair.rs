@@ -33,11 +33,11 @@ use crate::value::Value;
 
 /// The number of duplicate keys that the notes list for one index.
 const DUPLICATES_REPORTED: usize = 10;
-/// Clients wait for the repair, so a function of an index or a constraint may take only this long for one row.
+/// Clients wait for the repair, so a function that an index or a constraint calls may take at most this long per row.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Rolls back all builds in progress, and repairs all indexes. Returns notes for the operator. After a transaction
-/// error, the caller must run it again.
+/// error, the caller must call this again.
 pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, Error> {
     let (database, mut notes) = (&*context.database, Vec::new());
     let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
@@ -113,7 +113,8 @@ async fn repair_table(id: u32, context: &StatementContext) -> Result<Vec<String>
     Ok(notes)
 }
 
-/// Reports the constraints that some rows violate. A lagging replica may have rows from before a constraint was added.
+/// Reports the constraints that some rows violate. A set that was recovered from a lagging replica may have rows from
+/// before a constraint was added.
 async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Vec<String>, Error> {
     let required = table.columns.iter().enumerate();
     let required = required.filter(|(position, column)| column.not_null && !table.key_columns().contains(position));
@@ -182,7 +183,7 @@ struct IndexRepairer<'a> {
     /// The first error from a row whose entry cannot be computed. Recovery can bring back such a row if it was absent
     /// when the index was created.
     invalid_row_error: OnceLock<String>,
-    /// A function's error that a retry would not fix. The row may be valid, so none of its entries is removed.
+    /// A function's error that a retry would not fix. The row may be valid, so none of the row's entries is removed.
     function_error: OnceLock<String>,
 }
 

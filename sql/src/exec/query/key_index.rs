@@ -1,8 +1,8 @@
 //! The hash index of joins and groupings: finds the numbers of the entries that have a key.
 //!
-//! A large index does not fit in the CPU's caches, and one lookup is a chain of dependent misses.
-//! [`KeyIndex::prefetch`] takes each step for many keys in a tight loop, so that the CPU overlaps their misses. It
-//! changes no result.
+//! A large index does not fit in the CPU's caches, and one lookup is a chain of dependent cache misses.
+//! [`KeyIndex::prefetch`] runs each step of the lookup for many keys in a tight loop, so that the CPU overlaps their
+//! misses. Prefetching changes no result.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
@@ -18,7 +18,7 @@ use crate::value::{Row, Value};
 pub(super) const PREFETCH_ROWS: usize = 256;
 /// An index with fewer entries is not prefetched, because it stays in the CPU's cache anyway.
 const PREFETCH_ENTRIES_MIN: usize = 8192;
-/// Ends a chain.
+/// Ends a chain of entries whose keys have the same hash.
 const END: usize = usize::MAX;
 
 /// Keys of equal width, numbered from 0.

@@ -19,8 +19,8 @@ use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
 /// The limits of one batch. Applying it delays the set's other commits by a few milliseconds.
 const BATCH_WRITES: usize = 4096;
 const BATCH_BYTES: usize = 512 << 10;
-/// The most attempts for one batch. Retries are needed because a new value of the `guard` key may not be applied in
-/// every set yet.
+/// The most attempts for one batch. A batch requires its `guard` key to have an expected value, and is retried because
+/// some sets may not have applied that value yet.
 const ATTEMPTS_MAX: usize = 6;
 
 impl Transaction {

@@ -1,7 +1,8 @@
 //! Begins a transaction without any message, at the local element's newest snapshot (rule 27, local snapshots).
 //!
-//! That snapshot is safe, since timestamps increase along the log. Only a lease can show that it is also the newest.
-//! Without one, the reads may be stale, like those from a deposed leader, and are validated at the end.
+//! No later log entry can commit below that snapshot, since timestamps increase along the log. Only a read lease can
+//! show that the snapshot also includes the set's latest commit. Without a lease, the reads may be stale, like those
+//! from a deposed leader, and are validated at the end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,8 +42,8 @@ impl Transaction {
             return false;
         };
         let (snapshot, index) = local.newest_snapshot();
-        // Check again, because the lease may have just ended. The snapshot could then include entries that the leader,
-        // if it grants no leases, does not show to its own readers yet.
+        // Check again, because the lease may have just ended. The snapshot could then include entries that are not yet
+        // visible to readers at the leader, if that leader grants no leases.
         if by_lease && !local.is_current() {
             return false;
         }
@@ -54,8 +55,8 @@ impl Transaction {
     }
 
     /// Reads in sets other than the one that issued the local snapshot. That snapshot is as old as its set's last log
-    /// entry, so it is advanced first. The earlier reads are validated in the same round trip, and the new ones count
-    /// only if that succeeds.
+    /// entry, so it is advanced first. The earlier reads are validated in the same round trip, and the new reads count
+    /// only if that validation succeeds.
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let to = self.above_snapshot(self.shared.clock.now());
         let mut read = (0..self.parts.len()).filter(|part_id| !self.parts[*part_id].read_set.is_empty());

@@ -1,10 +1,11 @@
 //! Savepoints, which roll back buffered writes.
 //!
 //! At SERIALIZABLE, locks stay held and reads are still validated, because the client has seen results that depend on
-//! them. At weaker levels, both can be rolled back too.
+//! them. At weaker levels, a rollback can also release the locks and forget the reads.
 //!
-//! Staged writes cannot be rolled back. Writes after a savepoint are therefore staged last, when they alone exceed
-//! `transaction_memory`. That makes the savepoint *irreversible*, and a rollback to it is refused.
+//! A large transaction *stages* writes: it sends them to the leader before the commit. A savepoint cannot undo staged
+//! writes, so the writes after a savepoint are staged only when they alone exceed `transaction_memory`. That makes the
+//! savepoint *irreversible*, and a rollback to it is refused.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +16,8 @@ use crate::coordinator::error::TxnError;
 use crate::protocol::{LockRelease, Operation, SetId, Span};
 
 impl Transaction {
-    /// From now on, a rollback to a savepoint also forgets the unlocked reads since then, except those of system keys.
-    /// Only for transactions whose client reads through read views.
+    /// From now on, a rollback to a savepoint also forgets the reads made without a lock since that savepoint, except
+    /// reads of system keys. Only for transactions below SERIALIZABLE, whose queries use read views.
     pub fn scope_reads_to_savepoints(&mut self) {
         self.logs_reads = true;
         self.sync_read_set_savepoints();
@@ -68,8 +69,9 @@ impl Transaction {
         Ok(())
     }
 
-    /// Directly after [`Transaction::roll_back_to`]: releases the locks that were first taken since that savepoint, and
-    /// forgets their rows. Needs feature level 4, and does nothing without [`Transaction::scope_reads_to_savepoints`].
+    /// Call this directly after [`Transaction::roll_back_to`]. Releases the locks that were first taken since that
+    /// savepoint, and removes their rows from the read set. Needs feature level 4, and does nothing without
+    /// [`Transaction::scope_reads_to_savepoints`].
     pub async fn unlock_since_savepoint(&mut self) -> Result<(), TxnError> {
         self.send_releases(|part| part.read_set.forget_locks()).await
     }
@@ -80,8 +82,8 @@ impl Transaction {
         self.parts.iter_mut().for_each(|part| part.read_set.forget_system_keys(keys));
     }
 
-    /// Releases the locks on these system keys in all sets, and on these ranges of [`Transaction::lock_range`]. Keys
-    /// that were read under them are still validated. Needs feature level 4.
+    /// Releases the locks on these system keys in all sets, and on these ranges, which [`Transaction::lock_range`]
+    /// locked. Keys that were read under these locks are still validated. Needs feature level 4.
     pub async fn unlock_system_keys(&mut self, keys: &[Bytes], ranges: &[(SetId, Span)]) -> Result<(), TxnError> {
         self.send_releases(|part| {
             let ranges = ranges.iter().filter(|(set, _)| *set == part.link.set).map(|(_, range)| range.clone());

@@ -14,14 +14,14 @@ use crate::protocol::{
 
 const SPANS_PER_REQUEST: usize = 4096;
 
-/// The most passes over the predicate reads before fences are set, which briefly refuse other commits that write into
-/// their ranges. Each pass covers only the changes during the previous one.
+/// The most validation passes over the predicate reads before fences are set. A *fence* briefly refuses other commits
+/// that write into the range of a predicate read. Each pass covers only the changes made during the previous pass.
 const PASSES_MAX: usize = 4;
 
 /// The changes that a validation has found in the ranges of predicate reads.
 #[derive(Clone, Copy, Debug, Default)]
 struct PredicateChanges {
-    /// Rows have changed that do not match the predicate.
+    /// Some rows in the range have changed, but they do not match the predicate.
     has_changes: bool,
     /// The changes did not fit into one response.
     is_multi_page: bool,
@@ -86,7 +86,8 @@ impl Validation<'_> {
         spans
     }
 
-    /// Validates parts that have few spans and no predicate reads, with one message per instance.
+    /// Validates the parts (the transaction's state in each set) that have few spans and no predicate reads. Sends one
+    /// message per instance.
     async fn validate_small_parts(self, mut parts: Vec<&mut TxnPart>) -> Result<(), TxnError> {
         let Validation { shared, txn, snapshot, advance_to } = self;
         let spans: Vec<Vec<Span>> = parts.iter_mut().map(|part| self.spans_of(part)).collect();
@@ -116,8 +117,8 @@ impl Validation<'_> {
             .map(|predicate_read| self.validate_predicate(&part.link, predicate_read, wait_policy));
         let (index, predicate_reads) =
             try_join(self.validate_spans(&part.link, &spans), try_join_all(predicate_reads)).await?;
-        // Only an advance gives a usable index. Otherwise, entries below the snapshot may still be in flight (rule 5,
-        // foreign snapshots).
+        // The returned log index covers the snapshot only if the snapshot was advanced. Otherwise, log entries below
+        // the snapshot may still be in flight (rule 5, foreign snapshots).
         if self.advance_to.is_some() {
             part.index = index.max(predicate_reads.iter().map(|(index, _)| *index).max());
         }
@@ -200,8 +201,8 @@ impl Transaction {
         })
     }
 
-    /// Advances the snapshot past all non-matching changes in the ranges of predicate reads. Must be the last step
-    /// before the commit, which validates these ranges as plain spans.
+    /// Advances the snapshot past the changes in the ranges of predicate reads, if no changed row matches the
+    /// predicate. Must be the last step before the commit, which validates these ranges as plain spans.
     pub(super) async fn finalize_predicate_reads(&mut self) -> Result<(), TxnError> {
         // A large transaction always sets fences, because its retry would be expensive.
         let mut wants_fences = self.parts.iter().any(|part| part.staged > 0);

@@ -1,4 +1,5 @@
-//! Tests that reads do not depend on how much of the backlog is installed (rule 24, staged write visibility).
+//! Tests that reads do not depend on how much of the backlog is installed (rule 24, staged write visibility). The
+//! *backlog* holds the staged writes of ended transactions. *Installing* moves the committed ones into the rows.
 
 use quorate_levels::Feature;
 

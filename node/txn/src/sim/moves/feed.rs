@@ -19,7 +19,8 @@ use crate::sim::world::Feature;
 /// A record's key is the prefix, the commit timestamp, a slot, and the number of its writer.
 const SLOT_OFFSET: usize = STAMPED_PREFIX.len() + 8;
 pub(super) const RECORDS_END: Bytes = Bytes::from_static(&[0, 0, 1, 1]);
-/// How often the consumer reads. Each read adds a transaction to the history, and long histories are slow to check.
+/// How many times the consumer reads. Each read adds a transaction to the history, and long histories are slow to
+/// check.
 const STEPS: usize = 12;
 
 pub(super) fn record_key(slot: usize, writer: u32) -> Bytes {
@@ -55,8 +56,9 @@ impl Grid {
         }
     }
 
-    /// Reads the records after the last one received. Returns false if it must be retried. The final call takes no
-    /// global snapshot, because with some seeds the snapshot's freeze of a set expires before a message can arrive.
+    /// Reads the records after the last one received. Returns false if the read must be retried. The final call takes
+    /// no global snapshot: taking one freezes the sets, and with some seeds a freeze expires before a message can
+    /// arrive.
     pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize, takes_global_snapshot: bool) -> bool {
         if !self.has_feed() {
             return true;

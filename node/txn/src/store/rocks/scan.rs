@@ -1,7 +1,7 @@
 //! Scans one range with an iterator of its own.
 //!
-//! A long scan of rows stops filling the block cache once that is full. A table larger than the cache would evict each
-//! block before it is read again, along with the blocks of other sessions.
+//! A long scan of rows stops filling the block cache once the cache is full. Otherwise, scanning a table larger than
+//! the cache would evict each of the table's blocks before it is read again, and the blocks of other sessions too.
 
 use rocksdb::ReadOptions;
 

@@ -1,7 +1,8 @@
 //! INSERT, UPDATE, DELETE and MERGE through a partitioned table: choosing the leaf, moving rows, and locking them.
 //!
-//! Statements compute rows in the column order of the table that they name. They are reordered for the leaf before its
-//! triggers and its writer see them, and back for policies, check options and RETURNING.
+//! Statements compute rows in the column order of the table that they name. The columns are put into the leaf
+//! partition's order before its triggers and its writer see a row, and back into the original order for policies, check
+//! options and RETURNING.
 
 use std::collections::HashMap;
 

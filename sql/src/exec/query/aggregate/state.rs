@@ -62,7 +62,8 @@ fn order_of(call: &AggregateCall) -> impl Iterator<Item = SortKey> {
     })
 }
 
-/// The sort order of deferred input rows, each of which ends with its group's number. It makes duplicates adjacent.
+/// The sort order of *deferred* input rows, which are set aside to be sorted and accumulated later. Each ends with its
+/// group's number. The order makes duplicates adjacent.
 pub(super) fn deferred_order(call: &AggregateCall) -> Vec<SortKey> {
     let (group, distinct) =
         (call.arguments.len() + call.order_by.len(), if call.distinct { call.arguments.len() } else { 0 });
@@ -93,7 +94,7 @@ impl State {
         self.buffer.is_some()
     }
 
-    /// Adds one row, and returns the growth of its memory in bytes.
+    /// Adds one row, and returns by how many bytes this state has grown.
     #[inline]
     pub(super) fn update(&mut self, call: &AggregateCall, inputs: &[Value]) -> Result<usize, Error> {
         if inputs.is_empty() {
@@ -118,7 +119,7 @@ impl State {
         Ok(held + self.accumulator.memory().saturating_sub(before))
     }
 
-    /// Adds a replica's partial state, and returns the growth of its memory in bytes.
+    /// Adds a replica's partial state, and returns by how many bytes this state has grown.
     pub(super) fn merge(&mut self, saved: &[Value]) -> Result<usize, Error> {
         let before = self.accumulator.memory();
         self.accumulator.merge(saved)?;

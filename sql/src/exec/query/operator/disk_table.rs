@@ -13,7 +13,7 @@ use crate::physical::operator::Materialize;
 use crate::value::{Row, Value};
 
 const BLOCK_BYTES: usize = 4 << 10;
-/// The index has the hash of one row in this many.
+/// The sparse index stores the hash of every `INDEX_INTERVAL`th row.
 const INDEX_INTERVAL: usize = 16;
 
 pub(crate) struct DiskTable {
@@ -71,7 +71,7 @@ impl DiskTableBuilder {
 }
 
 impl DiskTable {
-    /// A table of the rows that were `read` into memory, and of the `rest`.
+    /// Builds a table from the rows already in memory (`read`) and the input's remaining rows (`rest`).
     pub(super) async fn new(
         read: Vec<Row>,
         mut rest: SelectStream,
@@ -116,7 +116,7 @@ impl DiskTable {
         Lookup { position: (!key.iter().any(Value::is_null)).then_some(start), key, hash }
     }
 
-    /// The next rows that have the key, perhaps none.
+    /// The next batch of rows that have the key, which may be empty. `None` when the lookup has ended.
     pub(super) fn next_rows(&self, lookup: &mut Lookup) -> Pulled {
         let Some(position) = lookup.position else { return Ok(None) };
         let rows = self.rows.read(position)?;

@@ -1,4 +1,5 @@
-//! The nested loop join: a lookup join if the inner plan uses an index, and LATERAL.
+//! The nested loop join. It implements lookup joins, whose inner plan uses an index, and LATERAL. A *run* is one
+//! execution of the inner plan for one outer row.
 
 use std::collections::VecDeque;
 

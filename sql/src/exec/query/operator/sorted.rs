@@ -42,7 +42,7 @@ impl Unique {
     }
 }
 
-/// A segment is long, and gets a chunk of its own, if it takes more than the work memory divided by this number.
+/// A segment (rows with equal keys) is processed by itself if its size exceeds the work memory divided by this number.
 const LONG_SEGMENT_SHARE: usize = 4;
 
 /// The state of incremental sorting or grouping. A *segment* is a sequence of input rows with equal keys, and the
@@ -68,7 +68,7 @@ struct Chunk {
 
 impl Segments {
     pub(super) fn new(plan: &plan::Segments, frame: &Frame<'_>, hint: Option<u64>) -> Result<Segments, Error> {
-        // One more row shows that the last segment has ended.
+        // Expect one row more than the hint, because only the following row shows that a segment has ended.
         let input = Some(SelectStream::start(&plan.input, frame, hint.map(|rows| rows.saturating_add(1)))?);
         Ok(Segments { input, segment: Spool::new(frame.spool_space()), last: None, pending: Vec::new(), chunk: None })
     }
