@@ -1,13 +1,14 @@
 //! Read leases, which let an element know without messages that it has every committed entry. See rule 27
 //! (local snapshots and read leases) in `docs/internals/transactions.md`.
 //!
-//! The *holder* requests a promise from the leader, and from other voters if those two are not a quorum. Each promises
-//! not to change its vote for [`PROMISE_DURATION`], so no other leader can be elected. The leader also returns its last
-//! log index, and promises to commit nothing that the holder lacks (see `commit_gate`).
+//! The *holder*, the element that wants the lease, requests a promise from the leader. If holder and leader are not a
+//! quorum, it also asks other voters. Each voter promises not to change its vote for [`PROMISE_DURATION`], so no other
+//! leader can be elected. The leader also returns its last log index, and promises to commit nothing that the holder
+//! lacks (see `commit_gate`).
 //!
-//! With the promises of a quorum that includes the leader, the holder has a lease. It ends [`LEASE_DURATION`] after the
-//! holder sent the request, or when the holder's own vote changes. Only leases depend on clocks for safety: the clocks
-//! must keep running, at rates that differ by less than 10 %.
+//! With the promises of a quorum that includes the leader, the holder has a lease. The lease ends [`LEASE_DURATION`]
+//! after the holder sent the request, or when the holder's own vote changes. Only leases depend on clocks for safety:
+//! the clocks must keep running, at rates that differ by less than 10 %.
 //!
 //! The leader can be a holder too. Its lease then replaces the quorum check of a read, even while writes are in
 //! progress.
@@ -74,8 +75,8 @@ impl Group {
     }
 
     /// Returns a future that waits until this leader has applied every commit that it has announced to followers, or
-    /// `None` if it already has. A leader must wait before it responds to any request, because a lease holder may
-    /// already have shown those commits to its readers.
+    /// `None` if it already has. A leader must await this future before it responds to any request, because a lease
+    /// holder may already have shown those commits to its readers.
     pub fn await_announced_commits(&self) -> Option<BoxFuture<'static, ()>> {
         let announced_commit = self.inner.leases.as_ref()?.gate.announced_commit();
         (self.inner.leadership.last_applied() < announced_commit).then(|| {
@@ -122,8 +123,8 @@ impl Group {
         Some(Lease { vote, grant_index, requested_at })
     }
 
-    /// Handles a holder's request. Responds with this element's last log index if it promises, and with `None`
-    /// otherwise.
+    /// Handles a holder's request. Responds with this element's last log index if the element gives its promise, and
+    /// with `None` otherwise.
     pub(crate) fn handle_lease_request(&self, message: &Bytes) -> Result<Bytes, String> {
         let request: Request = codec::from_bytes(message, "request for a lease").map_err(|e| e.to_string())?;
         let promised_index = match request.vote.0 {

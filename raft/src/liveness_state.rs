@@ -1,4 +1,5 @@
-//! The state that hosts and groups keep for the policies in `liveness`. The decisions are made there.
+//! The state that hosts and groups keep for the policies in `liveness`. This module only stores that state, and
+//! `liveness` makes the decisions.
 //!
 //! None of it is durable, and losing it never affects safety.
 
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use crate::tick::{IDLE_TICK, aligned_tick};
 use crate::types::ElementId;
 
-/// How long an election or a stall is remembered.
+/// How long an election or a stall (a timer tick that is over an election timeout late) is remembered.
 pub(crate) const HISTORY_WINDOW: Duration = Duration::from_secs(30);
 /// Elections this close together count as one *episode*. They have one cause, such as a failed host that led several
 /// groups.
@@ -24,8 +25,8 @@ pub(crate) const EPISODES_TOLERATED: usize = 2;
 /// The instance counts as starved of CPU time after this many stalls within [`HISTORY_WINDOW`].
 const STARVATION_STALLS: usize = 3;
 
-/// The recent elections and stalls of one instance, shared by all its groups. `liveness::backoff` derives a delay from
-/// them.
+/// The recent elections and stalls of one instance, shared by all its groups. From this history, `liveness::backoff`
+/// derives how long to delay elections.
 pub(crate) struct ElectionBackoff {
     /// The election timeout (`election_max`).
     pub(crate) timeout: Duration,
@@ -111,7 +112,8 @@ pub(crate) type LeaderAndTerm = (ElementId, u64);
 #[derive(Default)]
 pub(crate) struct LastAcknowledgement(pub(crate) Mutex<Option<(LeaderAndTerm, u64)>>);
 
-/// Whether an element is awake, or quiescent as a leader or follower (see `liveness::quiescence`).
+/// Whether an element is awake or *quiescent*. The leader and followers of an idle group are quiescent: they rely on
+/// one *shared heartbeat* for each pair of instances instead of their own (see `liveness::quiescence`).
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum QuiescenceMode {
     Awake,
@@ -136,7 +138,7 @@ pub(crate) struct QuiescenceState {
 pub(crate) struct Quiescence {
     pub(crate) is_allowed: AtomicBool,
     /// The last term in which this element began a leadership transfer. It must not become quiescent in that term: if
-    /// the transfer fails, only its missing heartbeats trigger an election.
+    /// the transfer fails, the followers start an election only because this element's heartbeats have stopped.
     pub(crate) transfer_term: AtomicU64,
     pub(crate) state: watch::Sender<QuiescenceState>,
 }

@@ -3,8 +3,8 @@
 //!
 //! The cost of a small entry is mostly messages and fsyncs, regardless of its contents. So while entries are small and
 //! fast, only one is in flight, which makes batches larger. Large entries, slow disks and distant members need several
-//! in flight. So does a leader without a quorum, so that queued proposals reach openraft and are rejected, instead of
-//! waiting behind a stuck entry.
+//! in flight. A leader without a quorum also needs several, so that queued proposals reach openraft and are rejected,
+//! instead of waiting behind a stuck entry.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,9 @@ const IN_FLIGHT_MAX: usize = 3;
 /// An entry with at most this many bytes of commands is small.
 const SMALL_ENTRY_BYTES: usize = 64 << 10;
 
-/// An entry that completes within this time shows that the disks and the network are fast. They then count as fast for
-/// `FAST_VALIDITY`. Slower entries in that period were probably waiting for a CPU, which a larger window would not fix.
+/// An entry that completes within this time shows that the disks and the network are fast. The disks and the network
+/// then count as fast for `FAST_VALIDITY`. Slower entries in that period were probably waiting for a CPU, which a
+/// larger window would not fix.
 const FAST_ENTRY: Duration = Duration::from_millis(10);
 const FAST_VALIDITY: Duration = Duration::from_secs(1);
 
@@ -24,7 +25,7 @@ pub(crate) const STUCK_AFTER: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(crate) struct ProposalWindow {
-    /// When the newest entry was proposed. `None` if it is large.
+    /// When the newest entry was proposed. `None` if that entry is large.
     small_entry_proposed_at: Option<Instant>,
     last_fast_at: Option<Instant>,
 }

@@ -1,6 +1,7 @@
 //! Handles the Raft requests that other instances send to the elements on this one.
 //!
-//! A request names both a group and an element. It is refused if another element of that group runs here now.
+//! A request names both a group and an element. The request is refused if this instance now hosts a different element
+//! of that group.
 
 use std::sync::Arc;
 
@@ -71,8 +72,8 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     let (ack, term) = (slow_disk::acknowledged_position(&request), request.vote.leader_id.term);
     let last = request.last_log_id();
     let write_duration = || group.inner.host.log().current_write_duration();
-    // A timer costs a system call. Set it only for an empty append that arrives during a log write, because only such
-    // an append can be answered by repeating an earlier acknowledgement.
+    // A timer costs a system call. Set it only for an empty append that arrives during a log write. Only such an append
+    // can be answered without waiting for the disk, by repeating an earlier acknowledgement (see `slow_disk`).
     let may_wait = request.entries.is_empty() && write_duration().is_some();
     let can_repeat_ack = async {
         tokio::time::sleep(slow_disk::APPEND_WAIT).await;
@@ -94,8 +95,8 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
 }
 
 /// The leader's commit index, if it covers everything that was committed before the leader's election. That holds once
-/// the leader has committed an entry of its own term. Until then it sends the index that it knew as a follower, or
-/// none.
+/// the leader has committed an entry of its own term. Until then the leader sends the commit index that it knew as a
+/// follower, or none.
 fn own_term_commit(request: &AppendEntriesRequest<Types>) -> Option<u64> {
     let last = request.leader_commit.as_ref()?;
     (last.committed_leader_id().term == request.vote.leader_id.term).then_some(last.index)

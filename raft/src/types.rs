@@ -28,7 +28,8 @@ pub(crate) const PROMISE_DURATION: Duration = Duration::from_millis(400);
 pub struct GroupId {
     /// Number of the database in the grid, from 1; 0 for management.
     pub database: u32,
-    /// The low 20 bits are the replica set's number in the database, starting at 1. The high bits are its generation.
+    /// The low 20 bits are the replica set's number in the database, starting at 1. The high bits are its generation,
+    /// which distinguishes a replacement from the lost group with the same number.
     pub set: u32,
 }
 

@@ -1,8 +1,8 @@
 //! Witnesses: voters that store the log but do not apply its commands.
 //!
-//! To Raft, a witness is an ordinary voter. It must be electable, because it may be the only survivor with a committed
-//! entry. As leader it replicates its log, and the user of this crate then makes it step down. Leadership is
-//! transferred to a witness only as a last resort.
+//! To Raft, a witness is an ordinary voter. It must be electable, because it may be the only surviving member that has
+//! some committed entry. As leader it replicates its log, and the user of this crate then makes it step down.
+//! Leadership is transferred to a witness only as a last resort.
 //!
 //! A witness receives only the log position of a snapshot, and never sends a snapshot. A member that needs entries that
 //! the witness has purged must wait for another leader. So purging on a witness can cost time, but not correctness.
@@ -37,7 +37,7 @@ impl Group {
     }
 
     /// Whether this leader's host is giving up its leaderships and reaches no other full replica. A witness may still
-    /// reach one. As leader, it can then bring that replica up to date and transfer the leadership to it.
+    /// reach one. As leader, the witness can then bring that replica up to date and make it the leader.
     pub(crate) fn needs_witness_to_lead(&self, metrics: &RaftMetrics<Types>) -> bool {
         let is_other_replica = |voter: &ElementId| *voter != self.element() && !self.is_known_witness(*voter);
         self.inner.host.is_giving_up_leaderships()

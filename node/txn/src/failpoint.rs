@@ -1,9 +1,9 @@
 //! Failpoints: points where a test can crash the process, fail or pause a step, or disable a protocol rule.
 //!
 //! They are compiled into the binary and do nothing unless armed at start (`quorate start --failpoint NAME=ACTION`).
-//! Crash points lie between the steps of a commit, at the gateway and at a participant's leader. Fail points simulate
-//! rare errors, so that the operator's remedies can be tested. The state is global because a crash affects the whole
-//! process, and because the points lie deep in code that receives no context.
+//! Crash points lie between the steps of a commit, at the gateway and at a participant's leader. The points in
+//! `FAIL_POINTS` simulate rare errors, so that the operator's remedies can be tested. The state is global because a
+//! crash affects the whole process, and because the points lie deep in code that receives no context.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write as _;
@@ -39,8 +39,8 @@ pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.des
 /// just before its end is recorded. With `grid.level`, a new grid stays one feature level behind until it is finalized.
 pub const PAUSE_POINTS: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
 
-/// Protocol rules that can be disabled (`NAME=break`), to show that an end-to-end test would notice. The grid then
-/// loses and invents data.
+/// Protocol rules that can be disabled (`NAME=break`), to show that an end-to-end test would notice. The grid can then
+/// lose writes and return wrong data.
 pub const RULE_POINTS: &[&str] = &[
     "rule.read_validation",
     "rule.read_locks",

@@ -1,5 +1,5 @@
-//! Tests read-ahead against fake replica sets that count their reads: its limits, its end, and the pages that it must
-//! not use.
+//! Tests read-ahead against fake replica sets that count their reads: how far it reads, when it stops, and which
+//! prefetched pages it must discard.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
@@ -21,7 +21,7 @@ use quorate_txn::traits::{CallError, RemotePage, RemotePageRequest, SetRouter};
 const PAGES: u8 = 100;
 const SETS: [SetId; 3] = [1, 2, 3];
 
-/// Leaders with one row per page, whose value is the snapshot that it was read at.
+/// Fake leaders that return one row per page. The row's value is the timestamp of the snapshot that read it.
 #[derive(Default)]
 struct Leaders {
     now: AtomicU64,
@@ -138,7 +138,8 @@ impl Scan {
         Ok(self.txn.read_batch(None, &batch[..1]).await?.remove(0).pages.remove(0))
     }
 
-    /// The pages read in each set once the tasks are idle: the paused clock advances only then.
+    /// The number of pages read in each set once the read-ahead tasks are idle. The sleep waits for that, because the
+    /// paused clock advances only when all tasks are idle.
     async fn reads(&self) -> [usize; 3] {
         tokio::time::sleep(Duration::from_millis(1)).await;
         SETS.map(|set| self.leaders.reads[set as usize].load(Relaxed))
@@ -212,7 +213,7 @@ async fn a_set_that_is_down_fails_the_scan_only_if_it_still_is_when_the_scan_rea
 #[tokio::test(start_paused = true)]
 async fn another_replica_is_used_at_a_global_snapshot_as_long_as_it_keeps_up() {
     let all = usize::from(PAGES);
-    // The pages that the replica is asked for, and those that it delivers.
+    // Each case ends with the number of pages that are requested from the replica, and the number that it delivers.
     let cases = [
         (true, Remote { delay_ms: 3, refuses: false }, (all, all)),
         (true, Remote { delay_ms: 45, refuses: false }, (4, 3)),

@@ -1,7 +1,7 @@
 //! Leadership drain: an instance that is about to stop transfers its leaderships, and receives no new ones.
 //!
 //! Before a transfer, the leader queries the target's [`Readiness`], and avoids a draining target. A draining instance
-//! still votes, and still campaigns when there is no leader, so draining never leaves a group without one.
+//! still votes, and still campaigns when there is no leader, so draining never leaves a group without a leader.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -82,8 +82,9 @@ impl Group {
         self.offer_leadership(|_| true).await != TransferOutcome::NotYet
     }
 
-    /// If two other voters respond and exactly one of them is ready, returns it. A witness cannot serve, so it
-    /// transfers even to a replica that is not ready, but first waits for a ready replica to catch up.
+    /// If two other voters respond and exactly one of them is `Ready`, returns that voter. A witness that leads waits
+    /// briefly for this voter to catch up. After that it transfers leadership even to a voter that is not ready,
+    /// because a witness cannot serve requests.
     async fn only_ready_voter(&self) -> Option<ElementId> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let responds =

@@ -25,8 +25,8 @@ use crate::types::{ElementId, GroupId, RaftEntry, RaftLogId, RaftVote, Types};
 /// The limit on the bytes that one read for replication or applying returns. The last entry may exceed it.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The commit index is stored with an append after this many bytes of entries. At startup, openraft replays the log up
-/// to that index in small steps, but reads all later entries into memory at once.
+/// An append also stores the commit index once per this many bytes of entries. That bounds the memory at startup:
+/// openraft replays the log up to the stored index in small steps, but reads all later entries at once.
 const COMMIT_INDEX_INTERVAL_BYTES: usize = 1 << 20;
 
 /// The number of entries that one step of a purge deletes. An append waits for at most one step.
@@ -104,8 +104,8 @@ impl GroupState {
 
     /// Asserts the invariants of one group's log. See [`LogStore::check`].
     pub(super) fn check(&self, store: &LogStore, id: GroupId) {
-        // Purges and truncations update the tail before they delete, so while it is locked, no entry within its bounds
-        // is deleted.
+        // Purges and truncations update the tail before they delete. So while the tail is locked, no entry from
+        // `tail.first` to `tail.last` is deleted.
         let tail = self.tail.lock();
         tail.check();
         let last = tail.last.as_ref().map(|last| last.index);
@@ -302,8 +302,8 @@ impl RaftLogReader<Types> for GroupLog {
         self.read(start, end, usize::MAX)
     }
 
-    /// Streams entries for applying. The default implementation calls `try_get_log_entries`, which would yield each
-    /// time.
+    /// Streams entries for applying. The default implementation calls `try_get_log_entries`, which would yield to the
+    /// scheduler on every call.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -327,7 +327,7 @@ impl RaftLogReader<Types> for GroupLog {
     }
 
     /// Reads entries for replication. openraft never purges entries that a replication stream may read, so a gap at the
-    /// start is an error. Otherwise the stream would mistake later entries for the requested ones.
+    /// start is an error. If the gap were skipped, the stream would mistake later entries for the requested ones.
     ///
     /// An empty result is not an error. openraft may truncate the log while a deposed leader's stream still reads it,
     /// and then discards the result. An error would stop a healthy member.

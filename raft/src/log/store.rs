@@ -9,8 +9,8 @@
 //! - 4: a flag that acknowledged entries may have been lost
 //! - 5: a committed log id
 //!
-//! Two keys belong to no group: `format` holds the format version, and `marks` the log marks of other instances (see
-//! `peers::log_marks`).
+//! Two keys belong to no group: `format` holds the format version, and `marks` holds the log marks of other instances
+//! (their counts of durable writes, see `peers::log_marks`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -101,7 +101,7 @@ pub struct LogStore {
     pub(super) options: LogOptions,
     path: PathBuf,
     groups: Mutex<HashMap<GroupId, Arc<GroupState>>>,
-    /// The relaxed groups. Locked throughout a change.
+    /// The relaxed groups. `relax` holds this lock for the whole of a change.
     relaxed: Mutex<BTreeSet<GroupId>>,
     pub(super) appended_bytes: AtomicU64,
 }
@@ -109,7 +109,7 @@ pub struct LogStore {
 impl LogStore {
     /// Opens or creates the log in `path`. If the log is corrupt or has another format, the error names the file.
     pub fn open(path: &Path, options: LogOptions) -> Result<Arc<Self>, io::Error> {
-        // Otherwise the blocks of deleted files stay in the cache until it is full.
+        // Evict the blocks of deleted files at once. Otherwise they stay in the cache until it is full.
         let db_options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
         let mut db_options = db_options.map_err(|e| db_error(path, "configure the log", e))?;
         db_options.create_if_missing(true);
@@ -127,7 +127,8 @@ impl LogStore {
         db_options.set_stats_dump_period_sec(0);
         db_options.set_max_manifest_file_size(32 << 20);
         db_options.set_max_open_files(OPEN_FILES);
-        // With several shards, a file would be reopened for each read once its shard is full.
+        // Use one shard for the cache of open files. With several, a file whose shard is full would be reopened for
+        // each read.
         db_options.set_table_cache_num_shard_bits(0);
         // `find_torn_write` below validates the end of the log. WAL files must therefore not be recycled, because the
         // end of a recycled file looks like corruption.
@@ -138,9 +139,9 @@ impl LogStore {
         db_options.set_block_based_table_factory(&table);
         let unsynced_groups = unsynced::groups_with_lost_writes(path, options.boot.as_deref())?;
         let mut torn = torn_write::find_torn_write(path, !unsynced_groups.is_empty())?;
-        // After a reboot with relaxed groups, truncate before opening, because RocksDB would skip the missing data.
-        // That is safe without RocksDB's directory lock: any process that had opened the log since the reboot would
-        // have removed the `unsynced` marker.
+        // After a reboot with relaxed groups, cut off the torn write before opening, because RocksDB would skip the
+        // gap. That is safe without RocksDB's directory lock: any process that had opened the log since the reboot
+        // would have removed the `unsynced` marker file, which lists the relaxed groups.
         torn.take_if(|_| !unsynced_groups.is_empty()).map_or(Ok(()), torn_write::TornWrite::truncate)?;
         let db = match (DB::open(&db_options, path), torn) {
             // RocksDB got the directory's lock, so it is now certain that no other process writes to the log.
@@ -205,7 +206,8 @@ impl LogStore {
     pub fn remove_group(&self, id: GroupId) -> Result<(), io::Error> {
         self.groups.lock().remove(&id);
         tracing::trace!(group = id.as_u64(), "group removed");
-        // Drain the queue first. A later write would leave data for the group's next element to find.
+        // Drain the writer's queue first. A write after the removal would leave data that the group's next element
+        // would load.
         self.writer.drain()?;
         let start = id.as_u64().to_be_bytes().to_vec();
         let mut read = ReadOptions::default();
@@ -279,8 +281,8 @@ impl LogStore {
         self.writer.piggyback_put(MARKS_KEY, marks);
     }
 
-    /// Starts an empty synced write, unless a write is in progress. It stores pending log marks, and makes a hung disk
-    /// visible in [`LogStore::current_write_duration`].
+    /// Starts an empty synced write, unless a write is in progress. The empty write stores pending log marks, and makes
+    /// a hung disk visible in [`LogStore::current_write_duration`].
     pub fn probe(&self) {
         if self.current_write_duration().is_none() {
             self.writer

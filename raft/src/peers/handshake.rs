@@ -1,8 +1,9 @@
 //! The handshake: the first request on every connection between two members of a grid.
 //!
-//! The formats of the hello and of frames are frozen, so that different versions can communicate. Newer information
-//! goes into the handshake, which is JSON whose unknown fields are ignored. A peer that lacks this service, or that
-//! begins with another request, runs a binary of [`FIRST_LEVEL`]. It is still served.
+//! The formats of the *hello* (the bytes that open a connection) and of frames never change, so that different versions
+//! can communicate. Newer information goes into the handshake, which is JSON whose unknown fields are ignored. A peer
+//! that lacks this service, or that begins with another request, runs a binary of [`FIRST_LEVEL`]. Such a peer is still
+//! served.
 //!
 //! The handshake detects two problems:
 //!
@@ -12,13 +13,14 @@
 //!
 //! An instance counts its starts, and that count is its *incarnation*. A stale copy continues from its old count and
 //! can repeat an incarnation, so each start also gets a random number. Every instance remembers the newest start of
-//! each peer, and sends it back to that peer in the handshake. If a process receives a start that its directory has not
-//! recorded, it runs on a stale copy, and exits before it exchanges anything else. The same applies if its log was
-//! rolled back (see `log_marks`).
+//! each peer, and sends that start back to the peer in the handshake. If a process receives a start that its directory
+//! has not recorded, it runs on a stale copy, and exits before it exchanges anything else. The same applies if its log
+//! was rolled back (see `log_marks`).
 //!
-//! Peers record a start only if its process continues after the handshake. A starting process also checks with all
-//! peers before it does anything else (see [`Peers::check_startup`](super::Peers::check_startup)). Otherwise the peers
-//! would record a stale copy that is about to exit, and then refuse the correct directory.
+//! Peers record a start only if the started process keeps using the connection after the handshake. A starting process
+//! also asks all peers whether it is stale before it does anything else (see
+//! [`Peers::check_startup`](super::Peers::check_startup)). Otherwise the peers would record a stale copy that is about
+//! to exit, and then refuse the correct directory.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -73,13 +75,13 @@ struct Handshake {
     version: String,
     /// The highest feature level that the sender supports.
     level: u32,
-    /// The sender's incarnation. `start` is the random number of its current start.
+    /// The sender's incarnation. The next field, `start`, is the random number of the sender's current start.
     incarnation: u32,
     start: Option<u64>,
     /// The receiver's newest start that the sender knows.
     #[serde(rename = "knows")]
     known_start: Option<ProcessStart>,
-    /// The receiver's highest log mark that the sender knows.
+    /// The receiver's highest log mark (count of durable log writes) that the sender knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     mark: Option<LogMark>,
     /// Whether the sender is still running its startup check, and so serves no requests yet.
@@ -122,8 +124,8 @@ impl Handshake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) instance: InstanceId,
-    /// If the peer sent no handshake, this has only the incarnation on an inbound connection, and is `None` on an
-    /// outbound one.
+    /// The peer's current start. If the peer sent no handshake, an inbound connection knows only the incarnation, and
+    /// an outbound one has `None`.
     start: Option<ProcessStart>,
     level: u32,
 }
@@ -407,8 +409,8 @@ async fn respond(
     if response.is_starting {
         return Err(io::Error::new(io::ErrorKind::NotConnected, "this instance is being started").into());
     }
-    // A caller that continues sends a frame at once. A stale copy, or a caller that only ran its startup check,
-    // disconnects.
+    // A caller that goes on to use the connection sends a frame at once. A stale copy, or a caller that only ran its
+    // startup check, disconnects.
     while buffer.is_empty() {
         fill(stream, buffer).await?;
     }

@@ -32,7 +32,8 @@ impl<F> Drop for WithStack<F> {
     }
 }
 
-/// Polls and drops the future of a routine with enough stack for a whole statement. Both operations recurse.
+/// Polls and drops the future of a routine with enough stack for a whole statement. Polling and dropping both recurse
+/// into nested routines.
 pub(crate) fn on_growing_stack<F: Future + Unpin>(future: F) -> impl Future<Output = F::Output> {
     OnGrowingStack(Some(future))
 }

@@ -45,7 +45,8 @@ pub(crate) struct Mode {
 pub(crate) enum Start {
     /// Runs the query until its rows take more than this many bytes.
     Buffered(usize),
-    /// Runs only the query's init plans. Holds the number of rows that the caller expects to read; `None` for all.
+    /// Runs only the query's init plans. The field is the number of rows that the caller expects to read; `None` for
+    /// all.
     Lazy(Option<u64>),
 }
 
@@ -56,7 +57,7 @@ pub(crate) enum Outcome {
     /// All result rows of a finished statement, such as those of RETURNING, and its command tag.
     Written(Vec<Row>, CommandTag),
     Done(CommandTag),
-    /// Complete except for an index, which is built after the commit.
+    /// The statement is complete except for an index, which is built after the commit.
     Building(CommandTag, Build),
     CopyIn(Box<CopyInState>),
     CopyOut(Box<CopyOutState>),
@@ -163,7 +164,7 @@ pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<
 /// instead, because the error might not arise on current data.
 pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transaction) -> Error {
     // Transaction, system and limit errors do not depend on the data read, so they need no validation. A corruption
-    // error does: a row that is newer than the plan's table definition looks damaged.
+    // error does need it: a row that is newer than the plan's table definition looks damaged.
     if matches!(error.code.class(), "53" | "57")
         || error.code == SqlState::LOCK_NOT_AVAILABLE
         || (error.ends_transaction() && error.code != SqlState::DATA_CORRUPTED)

@@ -25,7 +25,7 @@ pub(super) fn remaining(scan: &Scan, set: usize, from: Option<&ScanCursor>) -> O
 }
 
 /// The first rows of `range` in the direction of the scan, with the transaction's `own` writes applied, in key order.
-/// Returns one row more than a page holds, if there are that many.
+/// Returns up to one row more than a page holds, so that the caller can tell whether another page follows.
 pub(super) fn first_rows<'w>(
     stored: &BTreeMap<Bytes, Versions>,
     own: impl Iterator<Item = (&'w Bytes, &'w Option<Bytes>)>,

@@ -76,8 +76,8 @@ impl MemoryTransaction {
         is_valid
     }
 
-    /// The commit as of which a read sees rows, and whether the read must be validated. Below SERIALIZABLE, client
-    /// reads use the read view, and other reads use a refreshed snapshot.
+    /// The timestamp at which a read sees rows, and whether the read must be validated. Below SERIALIZABLE, reads of
+    /// rows for the client (`client`) use the read view, and other reads use a refreshed snapshot.
     fn visible_version(&mut self, client: bool, state: &State) -> (u64, bool) {
         match self.read_view {
             Some(view) if client => return (view, false),

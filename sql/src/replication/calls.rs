@@ -1,4 +1,4 @@
-//! The SQL functions that read and advance slots, and that log messages.
+//! The SQL functions that read and advance replication slots, and that emit logical decoding messages.
 //!
 //! They do not acquire their slot, so a cancelled call leaves nothing behind. They advance the slot only if no other
 //! session has changed it meanwhile.
@@ -119,14 +119,14 @@ impl Feed {
         transaction.commit().await.map(|()| is_capturing)
     }
 
-    /// Adds messages to the record of a transaction that is about to commit, unless no slot needs them.
+    /// Adds messages to the change record of a transaction that is about to commit, if any slot may need them.
     pub(crate) async fn log_messages(
         &self,
         messages: &[Entry],
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // Skipping the messages is safe: a slot that is created after this check starts after them, and after any row
-        // changes that were not logged.
+        // Skipping the messages is safe: a slot that is created after this check starts at a later position than these
+        // messages, and than any row changes that were not logged.
         if !transaction.change_log().is_empty() || self.with_retries(|| self.is_capturing()).await? {
             for message in messages {
                 append(transaction, message).await?;
@@ -146,7 +146,7 @@ impl Feed {
     }
 
     /// The LSN that `pg_logical_emit_message` returns for a transactional message. It is a recent position of the feed,
-    /// because the message's own is not known before the commit.
+    /// because the message's own position is not known before the commit.
     pub(crate) async fn message_position(&self) -> Result<Lsn, Error> {
         Ok(self.recent_position().await?.unwrap_or(Lsn(Position::FIRST.lsn)))
     }

@@ -1,5 +1,6 @@
-//! The periodic work on a database's change feed: it moves the head and the floor, invalidates and removes slots,
-//! and stops the capture. Any number of instances may do it at once, but one suffices.
+//! The periodic maintenance of a database's change feed. It advances the *head* (a stored, recent end of the feed) and
+//! the *floor* (the position before which records may be removed). It also invalidates and removes replication slots,
+//! and stops capturing changes when no slot needs them. Any number of instances may run it at once, but one suffices.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::storage::{HistoricalSnapshot, Placement, ReadMode};
 
 /// When the disk is full, only slots that retain more than this are invalidated.
 const FULL_DISK_BYTES_MAX: u64 = 16 << 20;
-/// Starting and stopping the capture is DDL, so the capture continues for this many seconds after the last slot is
-/// gone.
+/// Change capture continues for this many seconds after the last slot is gone, because stopping and restarting it each
+/// take a DDL transaction.
 const CAPTURE_LINGER_SECONDS: i64 = 10;
 /// How long one attempt to stop the capture waits for open writers. Other DDL waits meanwhile.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The state that an instance keeps between rounds of maintenance.
 #[derive(Default)]
 pub struct Maintenance {
-    /// The last epoch whose records were counted.
+    /// The last epoch whose change records were counted to advance the head.
     epoch: u64,
     /// Change capture was already off at `epoch`, so there are no further records to count.
     has_ended: bool,
@@ -35,7 +36,8 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// Does one round, and returns the slots. Call it only if the database has a head, which its first slot creates.
+    /// Does one round, and returns the slots. Call it only if the feed has a head, which is created with the database's
+    /// first slot.
     ///
     /// # Errors
     /// Fails if one of its transactions fails. The next round continues the work.
@@ -74,7 +76,8 @@ impl Feed {
         let old = head
             .filter(|head| head.history == history)
             .ok_or_else(|| Error::serialization_failure("the change feed has restarted"))?;
-        // The floor rises at most to the previous head, because other sessions may still be counting LSNs from it.
+        // The floor rises at most to the previous head, because other sessions may still be computing LSNs by counting
+        // records from that head.
         let mut new = Head { floor: old.position, ..old };
         if end.lsn > old.position.lsn {
             (new.position, new.time) = (end, self.timer.now().timestamp());
@@ -102,7 +105,8 @@ impl Feed {
 
     async fn stop_capture(&self) -> Result<(), Error> {
         let Some(mut transaction) = self.set_capture(false).await? else { return Ok(()) };
-        // The lock on the head keeps slots from being created, so another transaction can list them.
+        // The lock on the head keeps slots from being created, so it is safe to list the slots in a separate
+        // transaction.
         Head::read(ReadMode::EXCLUSIVE, &mut *transaction)
             .await?
             .ok_or_else(|| Error::serialization_failure("no change feed"))?
@@ -113,9 +117,9 @@ impl Feed {
     }
 }
 
-/// The key ranges that no slot needs any more, in the replica set of `placement`, and the floor's LSN. Without
-/// `has_chunks`, records are not read. The floor is read from an epoch's snapshot, so recovering the database to its
-/// last epoch cannot lower it.
+/// The key ranges that no slot needs any more, in the replica set of `placement`, and the floor's LSN. `has_chunks` is
+/// whether the set may store chunks, the parts of long records. Only then are the records read, to find their chunks.
+/// The floor is read from an epoch's snapshot, so recovering the database to its last epoch cannot lower the floor.
 ///
 /// # Errors
 /// Fails if the epoch cannot be read.

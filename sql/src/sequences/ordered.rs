@@ -1,16 +1,18 @@
 //! Ordered sequences: `nextval` returns values in real-time order across all gateways.
 //!
-//! One gateway, the *server*, holds the counter's range and allocates batches from it. Any gateway can become the
-//! server by reserving a range, which raises the counter's *serial*, the version number of its stored row. Requests go
-//! to the gateway on the instance of the counter's leader, but only for speed. The order rests on a check by the
-//! requesting gateway, the *client*. The check costs no further round trip:
+//! One gateway, the *server*, holds a range of values that it has reserved from the sequence's stored counter, and
+//! allocates batches from that range. Any gateway can become the server by reserving a range, which raises the
+//! counter's *serial*, the version number of its stored row. Requests go to the instance that leads the counter's
+//! replica set, but only for speed. The order rests on a check by the requesting gateway, the *client*. The check costs
+//! no further round trip:
 //!
 //! ```text
 //! client:  ┬ request a batch ──────────────────┬ the batch's serial is lower? → retry with `serial_min`
 //!          └ read the counter's stored serial ─┘
 //! ```
 //!
-//! The read is linearizable, so it sees every takeover whose values were returned before the draw began.
+//! The read is linearizable, so if a new server returned any value before this `nextval` began, the read sees that
+//! server's serial.
 
 use std::time::{Duration, Instant};
 
@@ -26,8 +28,8 @@ use crate::storage::{Database, Placement, SequenceRange};
 
 /// A statement that has used up a batch gets one that is this many times as large.
 const GROWTH: i64 = 4;
-/// A batch older than this is given back to the server, so that a slow statement's values stay close to those of other
-/// statements.
+/// The unused values of a batch older than this are given back to the server, so that a slow statement's values stay
+/// close to those of other statements.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
@@ -74,7 +76,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// Reserves values and returns the first. The unused values of `previous` go back to the server. The new batch is
-    /// sized by how much of `previous` was used, or by `count` if `previous` is absent or has ended.
+    /// sized by how much of `previous` was used, or by `count` if `previous` is `None` or `end` was called on it.
     pub(super) async fn draw(
         database: &dyn Database,
         sequence: &Sequence,
@@ -116,7 +118,8 @@ impl Batch {
         self.left.next < self.left.end
     }
 
-    /// Gives the batch's unused values back to the server. They become a gap if later ones have been allocated.
+    /// Gives the batch's unused values back to the server. They become a gap in the sequence if later values have been
+    /// allocated.
     pub(super) async fn return_unused(self, database: &dyn Database) {
         if self.has_unused() {
             let request = Request { sequence: self.sequence, unused: Some(self.left), count: 0, serial_min: 0 };

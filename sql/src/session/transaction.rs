@@ -44,7 +44,7 @@ pub(super) struct OpenTransaction {
     pub(super) has_streamed: bool,
     /// The session holds changes that take effect at the commit. See [`Session::open_for_session_change`].
     pub(super) has_session_changes: bool,
-    /// The transaction can hold temporary objects.
+    /// `transaction` has the wrapper that keeps the session's temporary objects (see `temporary::transaction`).
     pub(super) is_wrapped: bool,
     /// The catalog that the last statement saw. Cached prepared statements are checked against it.
     pub(super) catalog: Option<Arc<Catalog>>,
@@ -69,7 +69,7 @@ impl Session {
     /// Makes sure that a transaction is open.
     ///
     /// # Errors
-    /// The error that aborted the transaction, if the block has continued with ROLLBACK TO.
+    /// If an error aborted the whole transaction and the block then continued with ROLLBACK TO, returns that error.
     pub(super) fn open(&mut self) -> Result<(), Error> {
         self.open_at(self.now())
     }
@@ -86,7 +86,7 @@ impl Session {
         Ok(())
     }
 
-    /// Begins a transaction. A retry passes the age of the transaction that it replaces.
+    /// Begins a transaction. A retry passes the failed attempt's age as `retry_age`, to keep its priority in deadlocks.
     pub(super) fn begin(&mut self, retry_age: Option<u64>, began: i64) -> Result<OpenTransaction, Error> {
         self.serial += 1;
         self.begin_trace();

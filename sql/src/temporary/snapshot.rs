@@ -52,7 +52,8 @@ impl Snapshot {
         }
     }
 
-    /// The first rows of a range within one storage id, continuing `after` a key. At least one, if there is any.
+    /// The first rows of a range within one storage id, starting after the key `after` if it is given. Returns at least
+    /// one row if any remains.
     pub(super) fn read_range(
         &self,
         range: &Range<Bytes>,

@@ -23,7 +23,7 @@ use crate::storage::{
 
 const PAGE_ROWS: u64 = 1024;
 
-/// Adds a session's temporary objects to its transaction, which may be in progress.
+/// Adds a session's temporary objects to its transaction. The transaction may already have run statements.
 pub(crate) fn wrap(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> Box<dyn Transaction> {
     Box::new(TemporaryTransaction::new(inner, store))
 }
@@ -34,10 +34,10 @@ struct TemporaryTransaction {
     /// The temporary state at each savepoint, oldest first. Savepoints from before the transaction was wrapped are not
     /// listed: a rollback to one of them restores the committed state.
     savepoints: Vec<(u64, Snapshot)>,
-    /// The stored and the merged catalog that were last returned or set.
+    /// The last catalog that was read or set: first without the temporary objects, then with them.
     catalogs: Option<(Arc<Catalog>, Arc<Catalog>)>,
     rows_read: u64,
-    /// Only the marks that watch temporary tables, with their storage ids.
+    /// The write marks that cover temporary tables, each with its storage ids and the temporary state at the mark.
     marks: Vec<(WriteMark, Vec<u32>, Snapshot)>,
 }
 
@@ -111,7 +111,7 @@ impl TemporaryTransaction {
 #[async_trait]
 impl Transaction for TemporaryTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
-        // A canceled DDL statement may have left its scope behind.
+        // Reset the `DdlScope`, which a canceled DDL statement may have left set.
         self.state().scope = Default::default();
         self.inner.begin_statement(options);
     }

@@ -1,8 +1,9 @@
 //! A coordinator's background tasks. They deliver outcomes to every participant, resolve transactions that their
 //! sessions have left in doubt, and send heartbeats.
 //!
-//! No task gives up while the coordinator runs. An undelivered outcome holds back the watermark, so the sets cannot
-//! forget old outcomes. After the coordinator stops, the participants resolve its transactions among themselves.
+//! No task gives up while the coordinator runs. An undelivered outcome would hold back the gateway's watermark, the
+//! transaction id below which the sets may forget outcomes. After the coordinator stops, the participants resolve its
+//! transactions among themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +58,8 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
         let known_term = link.term();
         let result =
             shared.call(link, operation.clone()).await.map(|response| match (response.result, job.notification) {
-                // A deposed leader does not know the locks and staged writes at the new one.
+                // A deposed leader has answered, so retry: it cannot drop the locks and staged writes at the new
+                // leader.
                 (Ok(_), Notification::Unlock) if response.term < known_term => Err(Failure::NotLeader { hint: None }),
                 (result, _) => result,
             });
@@ -81,7 +83,8 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
                 tracing::error!(set = link.set, ?txn, ?other, "unexpected answer to an outcome");
             }
             (Err(_), _) if shared.has_set_ended(link.set) => return,
-            // Messages pile up while a set is down. Only one probes for the leader, and the others wait for it.
+            // Messages pile up while a set is down. Only one delivery probes for the leader, and the others wait for
+            // that probe.
             (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if probe_guard.is_none() => {
                 match link.leader_probe.try_lock() {
                     Ok(guard) => probe_guard = Some(guard),
@@ -165,7 +168,7 @@ async fn resolve(shared: Arc<CoordinatorState>, doubtful: InDoubt) {
 
 /// Queries the participants for the outcome. A participant that has no record of the transaction refuses it permanently
 /// (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` has the known prepare timestamps. Returns
-/// `Ok(None)` if the outcome was forgotten, a participant has ended, or `until` has passed.
+/// `Ok(None)` if the outcome was forgotten, a participant was removed or lost, or `until` has passed.
 pub(crate) async fn query_outcome(
     shared: &CoordinatorState,
     txn: TxnId,
@@ -198,7 +201,7 @@ pub(crate) async fn query_outcome(
     }
 }
 
-/// Requests a transaction's status from one set, until the set responds or has ended.
+/// Requests a transaction's status from one set, and retries until the set responds, is removed or is lost.
 pub(crate) async fn inquire(
     shared: &CoordinatorState,
     link: &SetLink,

@@ -1,4 +1,5 @@
-//! Copies and deletes rows between two changes of the map, in small batches.
+//! Copies and deletes rows in small batches, between two changes of the distribution map. The *mover* does this work
+//! while it moves slots from their owners to *target* sets.
 //!
 //! The scans that find the rows run outside the copying transaction, so concurrent writes cannot fail its validation.
 //! No row is missed, because once the map names a target, every write also goes to the target. Each row is read again
@@ -65,7 +66,7 @@ struct RowToCopy {
     to: SetId,
 }
 
-/// Scans an extent in one set. Each page has its own snapshot, taken after the page was requested.
+/// Scans an extent (a key range) in one set. Each page has its own snapshot, taken after the page was requested.
 struct RowScanner<'a> {
     mover: &'a Mover<'a>,
     set: SetId,
@@ -102,7 +103,8 @@ impl Mover<'_> {
         RowScanner { mover: self, set, remaining: Some(scan_range((extent.start.clone(), extent.end.clone()))) }
     }
 
-    /// Copies the duplicated rows to the filling members, and deletes the rows there that the source does not have.
+    /// Copies the rows that every set must have (*duplicated* rows) to the sets that may lack some (*filling* sets).
+    /// Also deletes the duplicated rows there that the source set does not have.
     pub(super) async fn fill(&self, stored: &StoredCatalog) -> Result<(), TxnError> {
         let (from, mut extents) = (stored.source, self.schema.extents(&stored.catalog)?);
         extents.retain(|extent| extent.slot_of.is_none());
@@ -252,7 +254,8 @@ impl Mover<'_> {
         let rows = match self.faults.copy_without_rereading {
             true => rows_to_copy.iter().map(|row_to_copy| row_to_copy.scanned_value.clone()).collect(),
             false => {
-                // Lock a single key first, as in `write_map`.
+                // Lock a single key first, because only a transaction that already holds a lock gives up its waits for
+                // older transactions. The mover then yields to writers instead of blocking them.
                 txn.lock_get(from, &keys[..1]).await?;
                 txn.lock_get(from, &keys).await?
             }
@@ -263,7 +266,7 @@ impl Mover<'_> {
         self.commit(txn, stored, from).await
     }
 
-    /// Commits if the map in `set` is still the one by which the rows were chosen.
+    /// Commits only if `set` still has the map that was used to choose the rows.
     async fn commit(&self, mut txn: Transaction, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
         let key = self.schema.map_key();
         if !self.faults.skip_map_check

@@ -1,12 +1,12 @@
-//! Lets two kinds of transactions wait for a conflicting prepare instead of failing validation: the holder of a [system
-//! key](crate::protocol::is_system_key), and a large transaction at its prepare. A large transaction would otherwise
-//! lose all its work to any short transaction that has just read one of its rows.
+//! Lets two kinds of transactions wait for a conflicting prepare instead of failing validation: one that has locked a
+//! [system key](crate::protocol::is_system_key), and a large one (with staged writes) that is preparing. A large
+//! transaction would otherwise lose all its work to any short transaction that has just read one of its rows.
 //!
 //! A transaction of either kind makes competing transactions fail, but perhaps in only one set. The competitors still
 //! prepare in their other sets, and cause conflicts there until their abort arrives. To avoid losing against
 //! transactions that never commit, a transaction of either kind waits for their outcomes and is validated again.
 //! Correctness does not depend on this wait. The waiting transaction is refused after [`OUTCOME_TIMEOUT`], or earlier
-//! if its other participants treat it as in doubt.
+//! if its other participant sets start to resolve it as an in-doubt transaction.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use super::validate::ValidationRequest;
 use crate::protocol::{Failure, Refusal, Term, TxnId};
 
 impl ReplicaSet {
-    /// [`ReplicaSet::validate_then`], which first waits for conflicting prepares if the transaction outranks them.
+    /// [`ReplicaSet::validate_then`], but first waits for the conflicting prepares that `outranks` lets the transaction
+    /// wait for.
     pub(super) async fn validate_awaiting_prepares<T>(
         &self,
         term: Option<Term>,
@@ -45,7 +46,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether `txn` may wait for `other`. Its rank must be strictly higher, or the two could wait for each other.
+    /// Whether `txn` may wait for `other`. Holders of a system key rank highest, then large transactions, then all
+    /// others. `txn` must rank strictly higher than `other`, or the two could wait for each other.
     fn outranks(&self, txn: TxnId, other: TxnId) -> Result<bool, Failure> {
         let state = self.lock_leader_state()?;
         let leader = state.leader.as_ref().expect("checked by lock_leader_state");

@@ -1,5 +1,5 @@
-//! Reports the locks and waits at a leader. Operators use this to find blocking transactions, and gateways to detect
-//! deadlocks.
+//! Reports the locks and waits at a leader. Administrators use the report to find blocking transactions, and gateways
+//! use it to detect deadlocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! An element's in-memory state: indexes over the applied log, the leader's state, and the waiting requests.
 //!
 //! One mutex protects all of it, and is never held across an await or a slow read. Apply updates the store before this
-//! state. So if a committed intent is gone from here, its row is already in the store.
+//! state. So once a committed intent (a prepared transaction's write) is gone from this state, its row is already in
+//! the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,8 +26,9 @@ use crate::store::ReplicatedState;
 use crate::store::ledger::EpochLedger;
 use crate::store::record::{PrepareRecord, StagedRecord};
 
-/// A transaction releases its locks early only within these limits on its keys and spans, and on its written bytes.
-/// They are needed because each next lock holder decodes the prepare record on a consensus thread.
+/// A transaction releases its locks early only within these limits on its keys and spans, and on its written bytes. The
+/// limits are needed because every transaction that takes over one of the locks decodes the prepare record, on a
+/// consensus thread.
 const EARLY_RELEASE_KEYS_MAX: usize = 256;
 const EARLY_RELEASE_BYTES_MAX: usize = 64 << 10;
 
@@ -241,7 +243,8 @@ impl State {
         self.wake();
     }
 
-    /// A command with this timestamp was applied, so earlier proposals of this term are applied or permanently lost.
+    /// Stops tracking the proposals up to `at`. The command with that timestamp was applied, so earlier proposals of
+    /// this term are applied or permanently lost.
     fn retire_proposals(&mut self, at: Timestamp) {
         let Some(leader) = &mut self.leader else { return };
         leader.in_flight_staged_prepares.retain(|_, proposed| *proposed > at);
@@ -287,7 +290,7 @@ impl State {
     /// Begins to lead in a term whose first entry is applied.
     pub(crate) fn become_leader(&mut self, term: Term, clock: &Clock, faults: &InjectedFaults, now: Duration) {
         self.become_follower();
-        // Start above all timestamps in the log, and all that an earlier leader may have promised.
+        // Start above all timestamps in the log, and above every snapshot that an earlier leader may have issued.
         let last = if faults.ignore_horizon { self.max_timestamp } else { self.max_timestamp.max(self.horizon) };
         clock.merge(last);
         let mut locks = self.inherited_locks(term, faults);
@@ -306,7 +309,7 @@ impl State {
         self.waiters.retain(|waiter| matches!(waiter.wait, Wait::Applied(_) | Wait::Ended(_)));
     }
 
-    /// The log index that a replica must have applied to read at a snapshot that this leader has promised.
+    /// The log index that a replica must have applied to read at a snapshot that this leader has issued or made safe.
     pub(crate) fn index_for_snapshot(&self, snapshot: Timestamp) -> LogIndex {
         if self.is_satisfied(Wait::ProposalsDone(snapshot)) { self.covering_index } else { NO_INDEX }
     }
@@ -378,7 +381,7 @@ impl State {
         snapshot >= self.gc_threshold || (is_global && self.ledger.is_readable(snapshot, self.gc_threshold))
     }
 
-    /// Whether a transaction is below its gateway's replicated watermark.
+    /// Whether a transaction's id is below its gateway's replicated watermark, so its outcome may have been forgotten.
     pub(crate) fn is_forgotten(&self, txn: TxnId) -> bool {
         self.watermarks.get(&txn.gateway()).is_some_and(|below| txn < *below)
     }
@@ -412,8 +415,8 @@ impl State {
         staged.map(|(txn, _)| *txn).collect()
     }
 
-    /// Transactions with staged writes whose prepare is applied. With `proposed`, also those being validated or in
-    /// flight.
+    /// Transactions that have staged writes and an applied prepare. With `proposed`, also those whose prepare is being
+    /// validated or is in flight.
     pub(crate) fn staged_prepares(&self, proposed: bool) -> BTreeSet<TxnId> {
         let applied = self.prepared.iter().filter(|(_, prepared)| prepared.staged.is_some()).map(|(txn, _)| *txn);
         let leader = self.leader.as_ref().filter(|_| proposed);

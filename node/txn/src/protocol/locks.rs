@@ -53,8 +53,8 @@ pub enum LockMode {
     Removal,
     /// Like [`LockMode::Removal`], for a row whose key changes. Later lock responses list the deleted row in `moved`.
     Move,
-    /// Conflicts with [`LockMode::Removal`] and deletion. The row may change meanwhile, so it does not join the read
-    /// set.
+    /// Conflicts with [`LockMode::Removal`] and deletion. The row may be updated while the lock is held, so the row
+    /// does not join the read set.
     KeyShare,
     /// Takes no lock, but waits like [`LockMode::KeyShare`], and reads the newest version.
     Probe,
@@ -86,7 +86,8 @@ pub struct LockOptions {
 }
 
 impl LockOptions {
-    /// Whether the response may hold rows that no commit validates, and so needs a leadership check.
+    /// Whether the response may contain rows that the transaction's commit will not validate. Such a response needs a
+    /// quorum check.
     pub fn may_need_quorum_check(&self, mode: LockMode) -> bool {
         self.existing_only || (self.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe))
     }
@@ -95,7 +96,7 @@ impl LockOptions {
 /// The response to [`Operation::LockKeys`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedKeys {
-    /// A safe snapshot at which the rows are the newest.
+    /// A snapshot at which `rows` are the newest versions. It is safe: nothing new can commit at or below it.
     pub snapshot: Timestamp,
     /// The log index that a replica must have applied to read at `snapshot`, or [`super::NO_INDEX`].
     pub index: LogIndex,
@@ -125,7 +126,8 @@ pub struct LockSessionId {
 pub struct RequiredLocks {
     /// The transaction's lock session must still be this one.
     pub lock_session: Option<LockSessionId>,
-    /// The commit takes these keys in [`LockMode::KeyShare`] unless it holds them, and is refused if it cannot.
+    /// The commit locks these keys in [`LockMode::KeyShare`] unless the transaction already holds them. It is refused
+    /// if it cannot get a lock.
     pub key_shares: Vec<Bytes>,
 }
 
@@ -140,7 +142,8 @@ impl RequiredLocks {
     }
 }
 
-/// Locks that a transaction releases before it ends. The release also ends its requests that still wait for them.
+/// Locks that a transaction releases before it ends. The release also cancels the transaction's pending requests for
+/// those locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRelease {
     /// The release's sequence number. It increases within the transaction, so that a late duplicate cannot release a

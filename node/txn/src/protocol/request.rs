@@ -15,7 +15,7 @@ use super::{
 use super::{LockMode, Refusal, Reply};
 use crate::clock::Timestamp;
 
-/// The most bytes of keys and values in a staged batch of several writes.
+/// The most bytes of keys and values in a staged batch (see `Operation::Stage`), unless it has only one write.
 pub const STAGED_BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The most bytes of key and value in one write. Binaries below feature level 3 accept only [`STAGED_BATCH_BYTES_MAX`].
@@ -84,15 +84,16 @@ pub struct GatewayStatus {
 /// transaction (and batch number), and executed at most once in a term.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Shows that the gateway is alive. Sent at least every 150 ms to each set where it holds locks, and every second
-    /// to the others. Idempotent. Returns [`Reply::Done`].
+    /// Shows that the gateway is alive. Sent at least every 150 ms to each set where the gateway holds locks, and every
+    /// second to the others. Idempotent. Returns [`Reply::Done`].
     Heartbeat,
     /// Requests a snapshot that any replica can read once it has applied the returned log index. Idempotent. Returns
     /// [`Reply::Snapshot`].
     Snapshot {
         /// `None` requests a new snapshot, which includes everything acknowledged before the request. Otherwise the
         /// leader makes the given snapshot *safe*: nothing new can commit at or below it. That is needed if another set
-        /// issued it, or if it has advanced past an uncertain version.
+        /// issued the snapshot, or if the snapshot has advanced past an uncertain version (rule 3, uncertainty
+        /// interval).
         at: Option<Timestamp>,
         /// Confirm leadership. If false, the transaction must validate every set with a quorum check before it ends
         /// (rule 11, validation before results).
@@ -124,13 +125,13 @@ pub enum Operation {
     /// commits and prepares until [`Operation::Unfreeze`] arrives or the freeze expires. Idempotent. Returns
     /// [`Reply::Frozen`] once all commands that already have a timestamp are applied.
     Freeze {
-        /// Whether this set is frozen before the others. Concurrent global snapshots queue at that first set, which
-        /// lets writers run between two freezes.
+        /// Whether this set is frozen before the others. Concurrent global snapshots queue at that first set, so that
+        /// writers can run between two freezes.
         first: bool,
     },
     /// Fixes a global snapshot at `at` and unfreezes the set, which then assigns only higher timestamps. Sent when all
     /// sets are frozen. Returns [`Reply::Snapshot`] after a quorum check in the freeze's term, or
-    /// [`Refusal::NotFrozen`] if the freeze did not last.
+    /// [`Refusal::NotFrozen`] if the freeze has ended meanwhile.
     Unfreeze {
         /// The term of the freeze.
         term: Term,
@@ -223,8 +224,8 @@ pub enum Operation {
         /// If the transaction is unknown here, replicate a refusal first, so that the status is final.
         refuse: bool,
     },
-    /// Checks that nothing in the spans has changed since the snapshot, or is about to. Idempotent. Returns
-    /// [`Reply::Valid`] or [`Refusal::Conflict`].
+    /// Checks that nothing in the spans has changed since the snapshot, and that no change to them is pending.
+    /// Idempotent. Returns [`Reply::Valid`] or [`Refusal::Conflict`].
     Validate {
         /// The validating transaction, if it has an id. Its own writes and locks are no conflict.
         txn: Option<TxnId>,
@@ -258,7 +259,8 @@ pub enum Operation {
         replacement_count: usize,
     },
     /// Allows the set to forget the outcomes of old multi-set commits. Every replica from which a lost set could be
-    /// revived has them already (rule 19, outcome retention for revived replicas). Idempotent. Returns [`Reply::Done`].
+    /// revived already has those outcomes (rule 19, outcome retention for revived replicas). Idempotent. Returns
+    /// [`Reply::Done`].
     ReleaseOutcomes {
         /// Commits at or below this timestamp may be forgotten.
         up_to: Timestamp,
@@ -275,12 +277,12 @@ pub enum Operation {
         /// The instance.
         instance: u32,
     },
-    /// Checks that no changed row in the range matches the predicate, or has matched it (rule 25, predicate reads).
-    /// Waits for intents. Idempotent. Returns [`Reply::PredicateValid`] or [`Refusal::Conflict`].
+    /// Checks that no changed row in the range matches the predicate, either now or in an earlier version (rule 25,
+    /// predicate reads). Waits for intents. Idempotent. Returns [`Reply::PredicateValid`] or [`Refusal::Conflict`].
     ValidatePredicate(Box<ValidatePredicate>),
-    /// Refuses other commits that write into the spans, and waits for those in progress. The fence ends with the
-    /// transaction's own commit, or after a short time. Idempotent. Returns [`Reply::Snapshot`], without a quorum
-    /// check.
+    /// Sets up a *fence*: the leader refuses other commits that write into the spans. The request waits for such
+    /// commits that are already in progress. The fence ends with the transaction's own commit, or after a short time.
+    /// Idempotent. Returns [`Reply::Snapshot`], without a quorum check.
     Fence {
         /// The wait policy, which must have a transaction id. Of two overlapping fences, the older transaction's wins.
         wait_policy: WaitPolicy,

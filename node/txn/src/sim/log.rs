@@ -64,7 +64,8 @@ struct SimReplica {
     running: Option<Process>,
     /// The number of the replica's current process. Calls from earlier processes have no effect.
     process: usize,
-    /// The store had the entries up to this index when the process started, so their replies are not compared.
+    /// The store had applied the entries up to this index when the process started. When they are replayed, their
+    /// replies are not compared with those of other replicas.
     applied_at_start: usize,
     /// The number of log entries that were passed to the replica.
     applied: usize,
@@ -74,7 +75,7 @@ struct SimReplica {
     lost_proposals: Vec<ProposalSender>,
 }
 
-/// The log as one process of a replica sees it.
+/// The log, as seen by one process of a replica.
 pub(crate) struct SimReplicaLog {
     set: Weak<SimSet>,
     replica: usize,
@@ -267,7 +268,7 @@ impl SimSet {
         replies
     }
 
-    /// Flushes a replica's store. Later writes are lost if its process dies.
+    /// Flushes a replica's store. Writes after the last flush are lost if the replica's process dies.
     pub(crate) fn flush(&self, replica: usize) {
         self.element(replica).flush().expect("a store in memory can be flushed");
     }

@@ -1,8 +1,8 @@
 //! Clients that lock one row, and then read and write another without a lock (rule 33, explicit locks).
 //!
-//! The locked row never changes, so validating it cannot reveal a lost lock. The commit does not validate the reads of
-//! the other row, but the history records them. So the history is serializable only if no transaction commits after
-//! losing its lock.
+//! The locked row, the *mutex*, never changes, so validating it cannot reveal a lost lock. The commit does not validate
+//! the reads of the other row, but the history records them. So the history is serializable only if no transaction
+//! commits after losing its lock.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::coordinator::{LockParams, LockResult, Options, TxnError};
 use crate::protocol::LockMode;
 
 const MUTEX: Key = 1;
-/// The keys that the mutex protects: one in its own set, for one-phase commits, and one in another.
+/// The keys that the mutex protects: one in the mutex's replica set, for one-phase commits, and one in another set.
 const PROTECTED: [Key; 2] = [0, KEYS_PER_SET + 1];
 
 /// Runs one random transaction. No other kind of client may run in the same simulation, since it would write the keys

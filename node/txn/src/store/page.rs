@@ -1,11 +1,11 @@
 //! Builds one page of a scan: either rows, or the output of a pushdown plan over them.
 //!
-//! A page ends when it has reached its limit of rows or bytes. With a plan, it also ends when the plan asks for that or
-//! has run long enough, however small the output is. This lets other readers run, and bounds the work for a reader that
-//! has gone away.
+//! A page ends when it has reached its limit of rows or bytes. With a plan, it also ends when the plan reports that its
+//! output is full or has used up its time, however small the output is. This lets other readers run, and bounds the
+//! work for a reader that has gone away.
 //!
-//! If the plan fails on a row, the page ends before that row. The page is an error only if that row is its first. An
-//! error is thus reported only when the scan really reaches the row.
+//! If the plan fails on a row, the page ends before that row. The error is returned only if that row is the first of
+//! the page. An error is thus reported only when the scan really reaches the row.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -21,8 +21,8 @@ const PUSHDOWN_TIME_MAX: Duration = Duration::from_millis(10);
 /// cheap row, so the long interval applies as long as each interval takes less than [`FAST_INTERVAL_MAX`].
 const CLOCK_EVERY: (u32, u32) = (4, 32);
 const FAST_INTERVAL_MAX: Duration = Duration::from_micros(50);
-/// A plan yields the CPU this often. Otherwise the scheduler may delay a woken thread until its next tick, for
-/// milliseconds, regardless of priority.
+/// A running plan yields the CPU this often. Otherwise another thread that wakes up may wait milliseconds for the OS
+/// scheduler's next tick, regardless of its priority.
 const YIELD_EVERY: Duration = Duration::from_micros(250);
 
 /// The resume key that continues a scan after `key`.
@@ -63,7 +63,7 @@ struct Timer {
     began: Instant,
     /// Entries until the clock is read again.
     countdown: u32,
-    /// The times since `began` of the last reading and the last yield.
+    /// When the clock was last read, and when the thread last yielded, both measured from `began`.
     read_at: Duration,
     yielded_at: Duration,
 }
@@ -113,8 +113,8 @@ impl Page {
         if self.reverse { key > other } else { key < other }
     }
 
-    /// Ends the page before this entry, deleted or not, if the plan has run long enough. Never ends it before its first
-    /// entry.
+    /// Ends the page before this entry, deleted or not, if the plan has run long enough. Never ends the page
+    /// before the first entry.
     #[inline]
     pub(super) fn end_if_timed_out(&mut self, key: &[u8]) -> bool {
         let Some(running) = &mut self.pushdown else { return false };

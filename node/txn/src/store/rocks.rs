@@ -48,11 +48,11 @@ const METADATA_BLOCK: usize = 4 << 10;
 const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 
 /// The number of flush threads, which all stores of the process share. A flush mostly waits for the disk, once for each
-/// family. If it queued behind the flushes of other stores, its own store's writes would stall.
+/// column family. If a store's flush queued behind those of other stores, that store's writes would stall.
 const FLUSH_THREADS: i32 = 4;
 
 /// Flushes and compactions start writeback after this many bytes. If a whole file reached the disk only with its final
-/// fsync, the Raft log's fsyncs would queue behind it, and all commits with them.
+/// fsync, the Raft log's fsyncs would queue behind it, and so would all commits.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
 /// The `staged` family is compacted once it has this many level-0 files. RocksDB slows writes down at 20.
@@ -66,15 +66,15 @@ const FILTER_SHARE: f64 = 0.025;
 /// writes, until the store receives more than that between two flushes.
 const SMALL_FILTER_BYTES: usize = 1 << 20;
 
-/// The disk space that is preallocated for a MANIFEST at a time. With RocksDB's default, it would be most of an empty
+/// The disk space that is preallocated for a MANIFEST at a time. RocksDB's default would make up most of an empty
 /// store's size.
 const MANIFEST_STEP_BYTES: usize = 64 << 10;
 
 /// RocksDB compacts a file with this share of tombstones into the next level.
 const TOMBSTONE_SHARE: f64 = 0.4;
 
-/// The hash buckets of history's write buffer: about one per eight versions when it is full. They take memory even in
-/// an idle store.
+/// The number of hash buckets in the `history` family's write buffer: about one per eight versions when the buffer is
+/// full. The buckets take memory even in an idle store.
 const HISTORY_BUCKETS: usize = 16 << 10;
 
 /// Write buffers grow by this many bytes. Blocks are small, since most buffers stay nearly empty.
@@ -83,7 +83,7 @@ const ARENA_BLOCK_BYTES: usize = 32 << 10;
 /// Removes all cached blocks of a file when it is deleted. Otherwise a small, busy store fills the cache with them.
 const UNCACHE_OPTION: &str = "uncache_aggressiveness=10000";
 
-/// `get_many` uses an iterator from this many keys on. The iterator may pass this many unrequested entries, plus
+/// `get_many` uses an iterator from this many keys on. The iterator may step over this many unrequested entries, plus
 /// [`WALK_SKIPS_PER_KEY`] for each requested key.
 const WALK_KEYS_MIN: usize = 32;
 const WALK_SKIPS_PER_KEY: usize = 4;
@@ -111,7 +111,8 @@ impl StoreMemory {
     /// quarter of that. Each store gets write buffers of about `write_buffer_bytes`, and up to three times that if
     /// flushes fall behind.
     pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
-        // In this cache, a hit takes no lock and reorders no list. With 0, it estimates the size of entries itself.
+        // In this cache, a hit takes no lock and reorders no list. The argument 0 makes the cache estimate the size of
+        // entries itself.
         let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
         StoreMemory {
             overhead: Arc::new(Overhead::new(cache.clone(), cache_bytes)),
@@ -124,7 +125,8 @@ impl StoreMemory {
         }
     }
 
-    /// The approximate memory of the open stores when they are idle. The block cache shrinks to make up for it.
+    /// The approximate memory of the open stores when they are idle. The block cache shrinks to compensate for this
+    /// memory.
     pub fn overhead_bytes(&self) -> usize {
         self.overhead.bytes()
     }
@@ -135,8 +137,8 @@ impl StoreMemory {
         StoreMemory { open_files: i32::try_from(limit).unwrap_or(i32::MAX), ..self }
     }
 
-    /// Shrinks the files so that a compaction usually needs at most `bytes` of free disk space. It writes about a dozen
-    /// files before it removes any.
+    /// Lowers the target file size so that a compaction usually needs at most `bytes` of free disk space. A compaction
+    /// writes about a dozen files before it removes any.
     #[must_use]
     pub fn with_compaction_space(self, bytes: u64) -> Self {
         StoreMemory { file_bytes: (bytes / 16).clamp(FILE_BYTES.0, FILE_BYTES.1), ..self }
@@ -162,7 +164,7 @@ pub(crate) struct RocksKv {
     bytes_since_flush: AtomicUsize,
     has_full_filters: AtomicBool,
     _reservation: Reservation,
-    /// Dropped after `db`.
+    /// A token that lives as long as the store's files are open. It is declared after `db`, and so dropped after it.
     open_files: Arc<()>,
 }
 
@@ -258,8 +260,8 @@ impl RocksKv {
         // By default, RocksDB starts 15 threads for each family to open its files. Each thread leaves a few long-lived
         // allocations, which keep memory pages from being freed.
         options.set_max_file_opening_threads(1);
-        // With RocksDB's default of 64 shards, a few files fill a shard permanently, and any further file in it is
-        // reopened for each lookup.
+        // Use one shard for the cache of open files. With RocksDB's default of 64, a few files fill a shard
+        // permanently, and any further file in that shard is reopened for each lookup.
         options.set_table_cache_num_shard_bits(0);
         options.set_info_logger(logger(path));
         options.set_stats_dump_period_sec(0);
@@ -330,8 +332,8 @@ impl RocksKv {
     }
 }
 
-/// Sends RocksDB's warnings to the instance's log. Its own `LOG` file costs each store a descriptor and 250 kB of
-/// memory.
+/// Sends RocksDB's warnings to the instance's log. RocksDB's own `LOG` file would cost each store a file descriptor and
+/// 250 kB of memory.
 fn logger(path: &Path) -> InfoLogger {
     let path = path.to_owned();
     InfoLogger::new_callback_logger(LogLevel::Warn, move |level, text| match level {
@@ -377,8 +379,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     // Automatic compactions run on other threads, at times that a simulation's seed does not determine.
     options.set_disable_auto_compactions(quorate_platform::is_simulated());
     options.set_compression_type(DBCompressionType::Lz4);
-    // When one family's write buffer is full, all families are flushed. So each gets the store's whole limit as its
-    // size. The total size of the buffers is limited separately.
+    // When one family's write buffer is full, all families are flushed. To avoid early flushes, each family's buffer
+    // may grow to the store's whole limit. The total size of the buffers is limited separately.
     options.set_write_buffer_size(memory.write_buffer_bytes);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(5);
@@ -401,7 +403,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_SHARE);
     }
     if family == Family::Staged {
-        // Staged writes are deleted soon, so it is best to merge them only once, with their deletion.
+        // Staged writes are deleted soon, so delay compaction until it can merge them with their tombstones in one
+        // pass.
         options.set_level_zero_file_num_compaction_trigger(STAGED_L0_FILES);
     }
     if matches!(family, Family::Outcomes | Family::Prepared) {
@@ -634,7 +637,8 @@ mod tests {
     fn older_versions_of_a_row_are_found_in_order_in_write_buffers_and_files() {
         let folder = tempfile::tempdir().unwrap();
         let kv = store_with_many_files(folder.path(), Family::Rows);
-        // Rows share buckets, and the first row's bucket outgrows a plain list.
+        // Rows share buckets, and the first row has so many versions that RocksDB converts its bucket from a list to a
+        // skip list.
         let versions = |row: u32| if row == 0 { 1200 } else { 3 };
         let rows = 0..2 * HISTORY_BUCKETS as u32;
         let key = |row: u32, at| record::history_key(&row.to_be_bytes(), Timestamp(at));

@@ -69,7 +69,7 @@ impl Proxy {
         Self { address, shared, accepting }
     }
 
-    /// Sets the address that connections are forwarded to. Without one, they break.
+    /// Sets the address that connections are forwarded to. With `None`, new connections are closed at once.
     pub fn set_target(&self, target: Option<SocketAddr>) {
         *self.shared.target.lock() = target;
     }

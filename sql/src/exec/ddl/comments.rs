@@ -58,7 +58,7 @@ impl Editor<'_> {
 
     /// Applies the [`Marker`] at the end of a comment, and returns the text to store. Dumps use markers for properties
     /// that PostgreSQL's syntax cannot express, such as a distribution. A table's marker applies only while the table
-    /// has no primary key, as during a restore; otherwise it is stored as ordinary text.
+    /// has no primary key, as during a restore; otherwise the marker is stored as ordinary text.
     async fn apply_marker<'t>(
         &mut self,
         target: &CommentTarget,
@@ -136,8 +136,8 @@ impl Editor<'_> {
     /// key last, so the marker has stayed in the comment until now.
     pub(super) async fn apply_hash_marker(&mut self, table: &mut Table) -> Result<(), Error> {
         let Some(comment) = table.comments.get(&Part::Whole).cloned() else { return Ok(()) };
-        // A dump puts the table's real marker last. If that marker has been applied already (DUPLICATE or HOME), the
-        // rest of the comment is the user's text, even if it looks like a marker.
+        // A dump appends the table's marker after the user's own comment. If that marker has been applied already
+        // (DUPLICATE or HOME), the rest of the comment is the user's text, even if it looks like a marker.
         if table.distribution == Distribution::Duplicate || has_home_marker(table) || !awaits_key(table, &comment) {
             return Ok(());
         }

@@ -49,8 +49,8 @@ pub(crate) async fn run(
     Ok(CommandTag::counted("SELECT", count))
 }
 
-/// Fails with 40001 if a table of the query has changed. The query was planned and authorized before DDL moved the
-/// transaction to the newest catalog.
+/// Fails with 40001 if a table of the query has changed. The query was planned and authorized before this statement's
+/// DDL switched the transaction to the newest catalog.
 fn require_same_tables(run: &Run, after: &StatementContext, except: Option<u32>) -> Result<(), Error> {
     let mut used = run.plan.tables.iter().filter(|used| Some(used.id) != except);
     if used.any(|used| after.catalog.table_by_id(used.id) != run.context.catalog.table_by_id(used.id)) {
@@ -102,7 +102,8 @@ fn definition(create: &CreateTable, query: &SelectPlan, context: &StatementConte
             value_source: None,
         });
     }
-    // Only key columns can be hashed, and this statement has no other way to declare a key.
+    // Make the DISTRIBUTE BY HASH columns the primary key. Rows can be distributed only by key columns, and this
+    // statement has no other way to declare a key.
     if let Some(DistributeBy::Hash(columns)) = &create.distribute_by {
         let rule = Rule::PrimaryKey { columns: columns.clone(), include: Vec::new() };
         plain.constraints.push(ConstraintDefinition::plain(None, rule));

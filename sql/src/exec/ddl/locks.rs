@@ -1,4 +1,4 @@
-//! Locks the objects that a statement names, before it reads their definitions.
+//! Locks the objects that a DDL statement names, before it reads their definitions.
 //!
 //! The statement therefore waits for earlier DDL on these objects and sees its result. This holds even if the old
 //! definitions would make the statement fail or do nothing. Any other object is locked when the statement publishes its
@@ -34,9 +34,9 @@ fn excludes_all_readers(ddl: &Ddl) -> bool {
     }
 }
 
-/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on its targets. Such a statement must exclude readers
-/// from the start, even if it changes no query's result. Otherwise later DDL in the same transaction block could
-/// deadlock with a reader that goes on to write.
+/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on its targets. Such a statement must block readers
+/// from the start, even if it changes no query's result. Otherwise a transaction could read the table and then wait to
+/// write it, while later DDL in this statement's block waits for that reader: a deadlock.
 fn excludes_readers(ddl: &Ddl, single_statement: bool) -> bool {
     let concerns_readers = |operation: &AlterOperation| match operation {
         AlterOperation::AddConstraint(constraint) => !matches!(constraint.rule, Rule::ForeignKey(_)),

@@ -30,7 +30,8 @@ impl Editor<'_> {
         self.rights.require_owner(&schema.acl, "schema", name).map(|()| schema)
     }
 
-    /// The schema for a new object: the `written` one, or else the first on the search path. Requires CREATE on it.
+    /// The schema for a new object: the one that the statement names (`written`), or else the first on the search path.
+    /// Requires CREATE on it.
     pub(super) fn creation_schema(&self, written: Option<&str>) -> Result<SchemaName, Error> {
         let path = self.context.search_path()?;
         let name =
@@ -65,9 +66,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Writes a new version of each relation in a schema, with the schema's `new` name if it has one. A statement
-    /// checks the gateway's cached catalog only against the catalog rows of the relations that it uses, so it would not
-    /// notice a change of the schema alone.
+    /// Writes a new version of each relation in a schema, with the schema's `new` name if it has one. New versions are
+    /// needed because a statement validates only the catalog rows of the relations that it uses. If only the schema's
+    /// row changed, the statement would keep using its gateway's outdated catalog.
     pub(super) fn resave_contents(&mut self, schema: u32, new: Option<&SchemaName>) -> Result<(), Error> {
         let catalog = self.catalog();
         catalog.dependent_objects(schema).try_for_each(|object| match new.or(object.schema()) {
@@ -136,7 +137,7 @@ impl Editor<'_> {
         self.create_elements(&schema, elements).await
     }
 
-    /// Runs the statements inside CREATE SCHEMA as its owner, with the schema at the front of the search path.
+    /// Runs the statements inside CREATE SCHEMA as the schema's owner, with the schema at the front of the search path.
     async fn create_elements(&mut self, schema: &Schema, elements: &[SchemaElement]) -> Result<(), Error> {
         if elements.is_empty() {
             return Ok(());
@@ -229,7 +230,7 @@ impl Editor<'_> {
     }
 }
 
-/// Qualifies the name in an element of CREATE SCHEMA. Fails with 42P15 if it names another schema.
+/// Qualifies the object name in a statement inside CREATE SCHEMA. Fails with 42P15 if it names another schema.
 fn qualify_element(change: &mut Change, schema: &str) -> Result<(), Error> {
     let name = match change {
         Change::CreateTable(create) => &mut create.name,

@@ -202,8 +202,8 @@ impl Editor<'_> {
             if table.indexes.iter().any(|index| index.role == crate::catalog::Role::Primary) {
                 return Ok(());
             }
-            // The declared primary key now needs its own index. If the table has an anchor index for a self-referencing
-            // foreign key, that index already has the right entries.
+            // The declared primary key now needs its own index. A self-referencing foreign key may have given the table
+            // an *anchor* index, a hidden copy of the row keys. That index already has the right entries.
             let id = match table.indexes.iter().position(|index| index.role == crate::catalog::Role::Anchor) {
                 Some(anchor) => table.indexes.remove(anchor).id,
                 None => self.transaction.catalog().new_storage_id().await?,
@@ -230,7 +230,7 @@ impl Editor<'_> {
             [AlterOperation::DistributeIndex(by)] => return Box::pin(self.distribute_index(name, by.as_ref())).await,
             _ => (false, operations),
         };
-        // Indexes and sequences take storage options too.
+        // Storage options are also accepted for indexes and sequences, but are ignored there.
         let is_ignored = |operation: &AlterOperation| match operation {
             AlterOperation::SetOptions(_) => self.find_table_or_view(name).is_err(),
             other => matches!(other, AlterOperation::Ignored { column: None }),
@@ -389,7 +389,7 @@ impl Editor<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
-        // The privilege on a partitioned table or a parent covers the tables below it.
+        // The TRUNCATE privilege on a table also covers its partitions and child tables.
         let (mut done, mut visited, mut covered) = (0, 0, Vec::new());
         let with_children = (0..names.len()).filter(|i| !only.contains(i)).filter_map(|i| catalog.table_by_id(ids[i]));
         for child_table in Vec::from_iter(with_children.flat_map(|table| catalog.child_tables_of(table))) {

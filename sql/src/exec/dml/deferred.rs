@@ -99,7 +99,7 @@ pub(crate) async fn run_deferred(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     Box::pin(fire_events(all, context, transaction)).await?;
-    // The checks of one constraint are merged, because finding children may take a scan.
+    // The checks of one constraint are merged, because each search for child rows may need a table scan.
     let mut due: BTreeMap<(u32, bool), ConstraintCheck> = BTreeMap::new();
     let mut positions = Vec::new();
     {

@@ -1,14 +1,14 @@
 //! Enforces EXCLUDE constraints by reading their index.
 //!
 //! Rows can conflict only if their `=` keys are equal. Such rows form a *group*, whose entries are adjacent in key
-//! order. A check scans the group in all replica sets, and that scan is validated with the transaction. Below
-//! SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. The group's lock is
-//! on a key that belongs to no index entry. Correctness does not depend on that lock.
+//! order. A check scans the group in all replica sets, and that scan joins the transaction's read set for validation.
+//! Below SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. The group's
+//! lock is on a key that belongs to no index entry. Correctness does not depend on that lock.
 //!
 //! If the only key besides the `=` keys is a range with `&&`, a check reads only the entries next to the new one:
 //! ranges sort by their lower bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent
-//! pairs there, even if the new entry has since been deleted, because that entry may have hidden a conflict between its
-//! neighbours.
+//! pairs of those entries, even if the new entry has since been deleted, because that entry may have hidden a conflict
+//! between its neighbours.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub(super) fn group_lock(table: &Table, index: &Index, values: &[Value]) -> Resu
     Ok((placement, index.prefix(group)?.into()))
 }
 
-/// One exclusion constraint. Values are those of its index's keys, and none of them is NULL.
+/// One exclusion constraint. Its methods take the values of the index's keys, none of which may be NULL.
 pub(crate) struct Exclusion<'a> {
     table: &'a Table,
     index: &'a Index,
@@ -89,7 +89,7 @@ impl<'a> Exclusion<'a> {
         Ok(true)
     }
 
-    /// Locks the groups of these values, which waits for their other writers.
+    /// Locks the groups of these values, waiting for other transactions that write to those groups.
     pub(crate) async fn lock(&self, all: &[Row], transaction: &mut dyn Transaction) -> Result<(), Error> {
         let locks = all.iter().map(|values| group_lock(self.table, self.index, values).map(|(p, key)| (key, p)));
         let sorted: BTreeMap<Bytes, Placement> = locks.collect::<Result<_, _>>()?;

@@ -1,11 +1,11 @@
 //! Enforces constraints that span several rows: foreign keys, exclusion constraints and DEFERRABLE unique constraints.
 //!
-//! While a statement writes, it records [`PendingConstraintChecks`]. At its end it runs the [referential
+//! While a statement writes, it records [`PendingConstraintChecks`]. At its end, the statement runs the [referential
 //! actions](super::referential_actions), and then the checks.
 //!
 //! The check of a child row locks its parent against removal, and reads the parent's entry in a unique index. That read
 //! is validated with the transaction. Only deleting the parent or changing its key writes the entry, so other updates
-//! do not conflict. The check of a removed parent searches for its [`super::children`].
+//! do not conflict. When a parent is removed, the check searches for its [`super::children`].
 //!
 //! A deferred check that does not pass yet is queued in the transaction as a [`ConstraintCheck`]. It holds values, not
 //! rows, so it stays correct whatever later statements do.
@@ -34,7 +34,7 @@ use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
-/// A referenced key that was removed, and the new key of its row if that was updated.
+/// A referenced key that was removed and, if an UPDATE removed it, the row's new key.
 pub(crate) type RemovedKey = (Row, Option<Row>);
 
 /// The checks and referential actions that the changes of one table require. Constraints are named by their ids.
@@ -111,7 +111,7 @@ impl PendingConstraintChecks {
         self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
     }
 
-    /// Drops the values that pass their check already, so that a load of any size takes little memory.
+    /// Drops the values that already pass their check, so that a bulk load of any size takes little memory.
     pub(super) async fn prune(
         &mut self,
         table: u32,
@@ -226,8 +226,8 @@ impl PendingConstraintChecks {
 }
 
 impl ConstraintCheck {
-    /// Whether this is a deferred foreign key check of child rows that can be queued without being tried first. As in
-    /// PostgreSQL, the parent is then locked only when the constraint is due.
+    /// Whether this is a deferred foreign key check of child rows that can be queued without being run first. As in
+    /// PostgreSQL, the parent is then locked only when the deferred check runs.
     fn can_defer_unchecked(&self, context: &StatementContext) -> bool {
         !self.of_parent
             && context.settings.isolation() != Isolation::Serializable

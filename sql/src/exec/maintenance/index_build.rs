@@ -1,15 +1,16 @@
 //! The steps of an online build of an index or a [`crate::catalog::ShadowTable`]. Each step is its own transaction.
 //!
 //! Every writer maintains the index from the commit that added it to the catalog (rule 14, catalog validation). The
-//! build only has to add the older rows. It lists them without validation. Then it locks a few at a time, reads their
-//! newest versions, and writes their entries. Every step can be repeated, even by several instances at once, so any
-//! instance may resume a stalled [`Build`].
+//! build only has to add the older rows. It lists them in a scan that is not validated. Then it locks a few rows at a
+//! time, reads their newest versions, and writes their entries. Every step can be repeated, even by several instances
+//! at once, so any instance may resume a stalled [`Build`].
 //!
 //! Where storage allows it, most rows take the [`bulk`] path instead, and only changed rows are locked.
 //!
-//! An outdated index is rebuilt the same way. A replacement with the current semantics is built as a second index, so
-//! that the old index keeps enforcing uniqueness, and is unchanged if the build fails. At the end the old index takes
-//! over the new entries. A change of an index's placement uses such a replacement too.
+//! An index is *outdated* if its entries were computed with the *semantics* (the results of operators and functions) of
+//! an older feature level. It is rebuilt the same way. The replacement is built as a second index, so that the old
+//! index keeps enforcing uniqueness, and is unchanged if the build fails. At the end the old index takes over the new
+//! entries. A change of an index's placement uses such a replacement too.
 
 mod bulk;
 mod external_sort;
@@ -100,7 +101,8 @@ impl Build {
         transaction.commit().await.map(|()| true)
     }
 
-    /// Marks the build for a later rollback by any instance. Unlike the rollback itself, this waits for no writer.
+    /// Marks the build for a later rollback by any instance. Unlike the rollback itself, this does not wait for the
+    /// table's writers.
     pub(crate) async fn abandon(&self, database: &dyn Database) -> Result<(), Error> {
         let mut transaction = begin_builder(database)?;
         if SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.is_some() {
@@ -140,7 +142,7 @@ impl Build {
     }
 
     /// Opens a read-only snapshot for listing rows; `None` if the build has ended. The snapshot's catalog has the new
-    /// index, so the snapshot has every row that predates it.
+    /// index, so the snapshot has every row that predates the index.
     pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
         let mut transaction = begin_builder(database)?;
         transaction.statement().declare(Declarations::read_only_block());
@@ -174,7 +176,8 @@ impl Build {
     /// [`Build::end`] without the commit. It may wait for the table's open writers.
     pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         let mut catalog = locked_catalog(transaction, &[]).await?;
-        // Some of the new entries may have been in a lost replica set.
+        // After the loss of a replica set, the build counts as incomplete, because some new entries may have been
+        // there.
         let complete = complete && !transaction.index_builds().needs_repair();
         if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_in_progress(table)) {
             catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);

@@ -1,8 +1,8 @@
 //! COMMIT and ROLLBACK in a procedure or a DO block.
 //!
-//! Both are allowed only if the top-level statement is the only statement of its transaction, and every call from it
-//! down to the routine is a CALL or DO. The transaction is replaced by a new one while the top-level statement keeps
-//! running. After that the statement is never retried.
+//! Both are allowed only if the top-level statement is the only statement of its transaction, and every call from that
+//! statement down to the routine is a CALL or DO. The transaction is replaced by a new one while the top-level
+//! statement keeps running. After that the statement is never retried.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,7 +85,7 @@ impl Invocation<'_> {
             Ok(())
         };
         chain.id.store(0, Ordering::Relaxed);
-        // The cursors of routines hold all their rows, and stay open.
+        // Keep the routines' cursors open across the reset. All their rows have been computed above.
         let cursors = session_state.routines.checkpoint();
         session_state.reset_transaction_state();
         session_state.routines.rewind(&cursors);

@@ -1,8 +1,8 @@
 //! Decides when an operator has to spill.
 //!
-//! An operator may hold its work memory. A hash table may also borrow from the memory that the instance's queries
-//! share, because spilling costs it more than it costs a sort. Both hash tables and sorts spill earlier if the session
-//! comes close to its own limit, so a plan with many operators does not fail.
+//! An operator may use up to its work memory. A hash table may also borrow from the memory that the instance's queries
+//! share, because spilling is more expensive for a hash table than for a sort. Both hash tables and sorts spill earlier
+//! if the session comes close to its own limit, so a plan with many operators does not fail.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) trait SpillContext {
 /// The memory of one operator.
 pub(crate) struct Reservation {
     granted: usize,
-    /// The number of reservations that divide one work memory.
+    /// The number of reservations that share the operator's work memory equally.
     parts: usize,
     may_borrow: bool,
     loan: Option<MemoryLoan>,

@@ -13,13 +13,14 @@ use crate::exec::rows::{BATCH_BYTES, BATCH_ROWS, memory};
 use crate::logical::query::SortKey;
 use crate::value::{Row, Value, row_memory};
 
-/// With a LIMIT, surplus rows are dropped once there are this many, and at least as many as are wanted.
+/// With a LIMIT, surplus rows are dropped once the sorter holds this many rows, and at least twice the limit.
 const SURPLUS_MIN: usize = 4096;
 /// The limit on the runs that one merge reads.
 const FAN_IN_MAX: usize = 256;
-/// A merge may take this much memory even if its runs were shorter.
+/// A merge may use this much memory, even if the sort had less for building its runs.
 const MERGE_BYTES_MIN: usize = 512 << 10;
-/// The fewest rows that are sorted with a [`prefix`]. Fewer fit in the CPU's cache, and sort as fast without one.
+/// The fewest rows that are sorted with a [`prefix`]. Fewer rows fit in the CPU's cache, and sort as fast without
+/// prefixes.
 const PREFIX_ROWS_MIN: usize = 256;
 /// A sort of at least this many rows runs as blocking work, so that it does not delay other sessions.
 const LONG_SORT_ROWS: usize = 50_000;
@@ -32,7 +33,7 @@ pub(crate) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Orderi
         .unwrap_or(Ordering::Equal)
 }
 
-/// A number that orders the values of one column as `key` does, except that different values may get the same one.
+/// A number that orders the values of one column as `key` does, except that different values may get the same number.
 fn prefix(value: &Value, key: &SortKey) -> Option<u64> {
     let signed = |number: i64| number.cast_unsigned() ^ (1 << 63);
     let leading = |bytes: &[u8]| {
@@ -98,7 +99,7 @@ impl Sorter {
         Sorter { wanted, ..self }
     }
 
-    /// Makes this sorter one of `parts` sorts that divide one work memory.
+    /// Makes this sorter one of `parts` sorts that share an operator's work memory.
     pub(crate) fn sharing(self, parts: usize) -> Sorter {
         Sorter { reservation: Reservation::for_sort(parts), ..self }
     }

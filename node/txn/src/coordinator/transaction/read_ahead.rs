@@ -1,12 +1,13 @@
 //! Read-ahead for long scans: tasks read the next pages of several replica sets, or of several parts of one
 //! set's range, in parallel.
 //!
-//! A prefetched page is only a cached response. Its task reads at a copy of the snapshot, records nothing, and never
-//! moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the prefetched
-//! one if the request and the snapshot are still the same, records its span, and overlays the write buffer.
+//! A prefetched page is only a cached response. Its task reads at a copy of the snapshot, adds nothing to the read set,
+//! and never moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the
+//! prefetched page if the request and the snapshot are still the same. `read_batch` also adds the page's span to the
+//! read set, and applies the transaction's buffered writes.
 //!
-//! A task stops at any error or uncertain version and does not report it. The scan gets the same result from its own
-//! read if it reaches that page.
+//! A task stops at any error or uncertain version and reports neither. If the scan reaches that page, it reads the page
+//! itself and gets the same result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +73,8 @@ impl ReadAhead {
     }
 }
 
-/// The snapshot of a page. It and the request determine the page's rows, and whether they need validation.
+/// The snapshot of a page. Together with the request, the snapshot determines the page's rows, and whether they need
+/// validation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SnapshotKey {
     at: Timestamp,
@@ -94,8 +96,8 @@ struct Stream {
 }
 
 impl Stream {
-    /// Whether this stream reads ahead for these reads. If a forward scan is split into parts, their end keys tell them
-    /// apart.
+    /// Whether this stream reads ahead for these reads. If a forward scan is split into parts, each part's stream is
+    /// recognized by its end key.
     fn serves(&self, reads: &SetReads) -> bool {
         let is_other_part = matches!((&self.next, reads.ranges.first()), (ReadOp::Scan { end, reverse: false, .. }, Some(range)) if *end != range.end);
         self.set == reads.set && !(is_other_part && self.extent == ReadAheadExtent::Range)
@@ -183,8 +185,9 @@ impl PrefetchedPage {
 }
 
 impl Transaction {
-    /// Starts read-ahead for the first range of each entry of `batch`, unless it is already in progress. It reads in
-    /// the transaction or in one of its views. Ranges that depend on staged writes or need locks are left to the scan.
+    /// Starts read-ahead for the first range of each entry of `batch`, unless it is already in progress. Pages are read
+    /// at the snapshot of `view`, or at the transaction's if there is no view. Ranges that depend on staged writes or
+    /// need locks are left to the scan.
     pub fn start_read_ahead(
         &mut self,
         mut view: Option<&mut ReadView>,
@@ -286,7 +289,7 @@ impl Transaction {
         Some((page.result, page.round_trips))
     }
 
-    /// `None` without a snapshot, or with one that the next read may move.
+    /// The snapshot to prefetch at. `None` if there is no snapshot yet, or if the next read may move it.
     fn snapshot_key(&self) -> Option<SnapshotKey> {
         let at = self.snapshot.filter(|_| !self.options.shared_locks && !self.has_local_snapshot)?;
         Some(SnapshotKey {
@@ -342,7 +345,7 @@ impl Transaction {
                 if sender.send((page, reservation)).is_err() {
                     return;
                 }
-                // A local element responds without ever yielding.
+                // Yield explicitly, because a read from an element on this instance never yields.
                 tokio::task::yield_now().await;
             }
         };

@@ -1,8 +1,10 @@
-//! Key shares (FOR KEY SHARE) and guards (locks that refuse commits which have read the key). Validation cannot replace
-//! these locks. This module also releases locks at a rollback to a savepoint.
+//! Key shares (FOR KEY SHARE) and guards. While a key is guarded, the leader refuses other transactions' commits that
+//! have read it. Validating the holder's read set cannot make up for the loss of either kind of lock. This module also
+//! releases locks at a rollback to a savepoint.
 //!
-//! A commit that relies on such a lock names the lock session in which it was granted. It is refused if the leader has
-//! dropped the transaction's locks since. Within a lock session, only a [`LockRelease`] removes such a lock.
+//! A commit that relies on such a lock names the *lock session* in which the lock was granted: an unbroken period in
+//! which the leader has kept the transaction's locks. The commit is refused if that session has ended. Within a lock
+//! session, only a [`LockRelease`] removes such a lock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -49,7 +51,7 @@ impl LockTable {
         Some(*owner.lock_session.get_or_insert(LockSessionId { term, number: self.arrivals }))
     }
 
-    /// Whether the transaction holds the key in this mode, or in one that is released together with it.
+    /// Whether the transaction holds the key in this mode, or in a mode that shares its list in a `LockRelease`.
     pub(crate) fn holds(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> bool {
         match mode {
             LockMode::KeyShare => self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn)),

@@ -1,4 +1,5 @@
-//! Tests early lock release (rule 28), including how the next lock holder fails if the outcome is lost.
+//! Tests early lock release (rule 28), including how the next lock holder fails if the previous holder's outcome is
+//! lost before it reaches the log.
 
 use tokio::task::JoinHandle;
 
@@ -28,8 +29,8 @@ fn update(term: Term, snapshot: Timestamp) -> Operation {
 }
 
 /// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two. Transaction 2 requested `wanted`
-/// before that prepare. Proposals are held. Returns the set, the request that commits transaction 1, and the pending
-/// lock request of transaction 2.
+/// before that prepare. New proposals are held back from the log. Returns the set, the request that commits transaction
+/// 1, and the pending lock request of transaction 2.
 async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Response>) {
     let set = TestSet::new();
     log(&set, Command::RaiseLevel { level: Feature::UnsettledReads.level() }).await;
@@ -43,7 +44,8 @@ async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Re
     (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }, waiting)
 }
 
-/// Continues [`prepared`] until transaction 2 has `a` and its new value, at the returned snapshot.
+/// Continues [`prepared`] until transaction 2 has locked `a` and read transaction 1's value for it. The returned
+/// timestamp is the snapshot of that read.
 async fn released_early() -> (TestSet, Operation, Timestamp) {
     let (set, resolve, waiting) = prepared(&["a"]).await;
     assert!(!waiting.is_finished());

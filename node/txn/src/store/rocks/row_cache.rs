@@ -1,9 +1,9 @@
-//! An LRU cache of short rows, and of prepare records until their outcome. RocksDB takes about 15,000 instructions for
-//! a lookup, even on a hit in its own cache.
+//! An LRU cache of short rows, and of the prepare records of transactions that have no outcome yet. RocksDB takes about
+//! 15,000 instructions for a lookup, even on a hit in its own cache.
 //!
-//! The cache always agrees with the store. A key is removed before it is written, and put back afterwards. A value that
-//! was read during any write to its store is not cached. Neither are deleted rows, since compaction drops them without
-//! notice. No lock is held while the store is read.
+//! The cache always agrees with the store. A key is removed from the cache before it is written to the store, and put
+//! back afterwards. A value that was read during any write to its store is not cached. Neither are deleted rows, since
+//! compaction drops them without notice. No lock is held while the store is read.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -70,7 +70,7 @@ impl CacheKey<'_> {
         true
     }
 
-    /// Replaces the key's entry. Only removes it if the value is a deletion or too large.
+    /// Replaces the key's entry. If the value is a deletion or too large, removes the old entry and adds none.
     fn put_into(&self, bucket: &mut Bucket, value: &[u8]) {
         self.remove_from(bucket);
         let &CacheKey { generation, family, key, .. } = self;
@@ -103,8 +103,8 @@ impl RowCache {
         self.generations.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Loads a bucket into the CPU's cache. It reads the mutex without locking it, because the CPU can overlap the
-    /// cache misses of plain loads, but not those of lock operations.
+    /// Loads a bucket into the CPU's cache. This reads the bucket's mutex without locking it, because the CPU can
+    /// overlap the cache misses of plain loads, but not those of lock operations.
     fn prefetch(&self, name: &CacheKey<'_>) {
         std::hint::black_box(self.bucket(name).is_locked());
     }
@@ -168,7 +168,8 @@ impl CachedRows {
         Ok(true)
     }
 
-    /// Calls `write`, and updates the batch's keys in the cache. If the write fails, they are only removed.
+    /// Calls `write`, and updates the batch's keys in the cache. If the write fails, the keys are removed from the
+    /// cache and not put back.
     pub(super) fn wrap_write(
         &self,
         batch: &Batch,

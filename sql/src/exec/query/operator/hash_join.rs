@@ -1,7 +1,8 @@
 //! The hash join. Without keys it compares every pair of rows.
 //!
 //! If the plan says so, one side is read first, and its keys [filter](crate::physical::join_filter) the scan of the
-//! other. An inner side that does not fit in memory makes it a [partitioned join](spilled), which uses no such filter.
+//! other. If the inner side does not fit in memory, the join becomes a [partitioned join](spilled), which uses no such
+//! filter.
 
 mod probe;
 mod spilled;

@@ -1,7 +1,7 @@
 //! The rows of an IN subquery, and the three-valued test of whether values are among them.
 //!
-//! Rows that do not fit in memory go to a [`DiskTable`]. Those that cannot be hashed are spooled, and read once for
-//! each batch of values.
+//! Rows that do not fit in memory go to a [`DiskTable`]. If such rows cannot be hashed, they are spooled instead, and
+//! read once for each batch of tested values.
 
 use std::collections::{HashMap, HashSet};
 
@@ -54,7 +54,7 @@ struct MemberSet {
 }
 
 impl Members {
-    /// Reads a run of `query` to its end.
+    /// Reads all rows of one execution of `query`.
     pub(super) async fn read(
         mut probe: Probe,
         query: &CorrelatedPlan,
@@ -171,7 +171,8 @@ impl MemberSet {
             return Ok(Some(true));
         }
         let has_null = has_null(values);
-        // With a NULL in the values, or in each of the other rows, no row can be equal, so the first unknown decides.
+        // If `values` has a NULL, or every row in `others` has one, no comparison can be true. The first unknown
+        // comparison then decides the result.
         let can_match = !has_null && !self.is_hashed;
         let mut result = Some(false);
         for row in self.others.iter().chain(self.hashed.iter().take_while(|_| has_null)) {

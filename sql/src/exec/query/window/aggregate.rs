@@ -1,8 +1,8 @@
 //! An aggregate over the frames of one partition.
 //!
 //! A frame that only grows adds each row once. Accumulators cannot remove a row, so a frame whose start moves is kept
-//! as a queue of two stacks, which adds each row at most twice. That needs states that merge exactly; the other
-//! aggregates, and short frames, are recomputed whenever the start moves.
+//! as a queue of two stacks, which adds each row at most twice. The queue needs an aggregate whose partial states can
+//! be merged without changing the result. Other aggregates, and short frames, are recomputed whenever the start moves.
 
 use std::ops::Range;
 
@@ -20,7 +20,8 @@ use crate::value::{Row, Value, row_memory};
 const SHORT_FRAME: usize = 16;
 /// The number of rows that are added between two checks for an interrupt.
 const CHECK_INTERVAL: usize = 256;
-/// The arguments of `CACHED_ROWS` consecutive rows are cached, each row's only if they fit in `CACHED_ROW_BYTES`.
+/// The arguments of `CACHED_ROWS` consecutive rows are cached. A row whose arguments exceed `CACHED_ROW_BYTES` is
+/// skipped.
 const CACHED_ROWS: usize = 1024;
 const CACHED_ROW_BYTES: usize = 1024;
 

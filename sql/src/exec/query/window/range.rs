@@ -11,8 +11,8 @@ use crate::value::{
 
 /// Compares `value` with `base - offset` if `subtract`, and otherwise with `base + offset`. None of them is NULL.
 ///
-/// Integers and times never overflow or wrap around. NaN is greater than any other value. Infinity minus infinity
-/// equals every number, so that such a frame is unbounded.
+/// Integers and times never overflow or wrap around. NaN is greater than any other value. A bound of infinity minus
+/// infinity compares equal to every number, so that the frame is unbounded on that side.
 ///
 /// # Errors
 /// 22013 for an offset that is negative or NaN, 22008 for a timestamp or interval out of range.

@@ -1,7 +1,7 @@
 //! The result of a function: RETURN, RETURN NEXT, RETURN QUERY and output parameters.
 //!
-//! A scalar is converted to the result type. A row must already have the types of the result's fields. The caller
-//! checks the result's domains.
+//! A scalar is converted to the result type. A row must already have the types of the result's fields. The function's
+//! caller checks the result against domain constraints.
 
 use super::Interpreter;
 use super::compile::DeclaredType;

@@ -9,7 +9,7 @@ use crate::error::{Error, SqlState};
 use crate::parse::ddl::ReplicaIdentity;
 use crate::value::Value;
 
-/// Clients accept no larger message.
+/// The size of the largest message that clients accept.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 pub(super) struct PerTransaction {
