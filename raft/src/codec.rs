@@ -7,7 +7,7 @@
 //!
 //!     format version (1) | term (8) | index (8) | kind (1) | body | CRC-32 of the preceding fields (4)
 //!
-//! The body of a batch is a length (4) and the bytes for each command. The body of a membership is postcard.
+//! The body of a batch holds each command's length (4) and bytes. The body of a membership is encoded with postcard.
 //!
 //! A wrong checksum is an `InvalidData` error. An intact entry with another format version is an `Unsupported` error.
 //! The log store adds the path, group and index to either error, and the element stops.

@@ -60,7 +60,8 @@ impl Group {
     /// Call it on the leader. A leader that is not in `wanted` transfers its leadership: before the voters change if
     /// possible, otherwise afterwards. Without a quorum the call waits. It may be cancelled at any time.
     ///
-    /// Set `needs_all` if members are removed without replacement. The remaining voters must then be up to date too.
+    /// Set `needs_all` if members are removed without replacement. The voters then change only once the remaining ones
+    /// have caught up too.
     pub fn step_membership<'a>(
         &'a self,
         wanted: &'a BTreeMap<ElementId, Member>,

@@ -1,4 +1,5 @@
-//! Logical replication: slots, and the decoding of change records for their consumers.
+//! Logical replication: replication slots (not the grid's hash slots), and the decoding of change records for their
+//! consumers.
 //!
 //! ```text
 //! records of all replica sets → reader → decoder → plugin → a stream, or the rows of a function
@@ -6,14 +7,15 @@
 //!
 //! Transactions write their own [records](crate::storage::changes). Records are read in key order, and only from the
 //! snapshot of an epoch, because no later commit can add a record that sorts before the records of that epoch. An LSN
-//! is a byte offset in that sequence, so every gateway computes the same LSNs. The *head* stores a recent end of the
-//! feed, from which LSNs are counted, and the *floor*, the position up to which records may be removed. The head and
-//! the slots are rows that are duplicated in every replica set.
+//! is a byte offset in that sequence, so every gateway computes the same LSNs. The *head* stores two positions. One is
+//! a recent end of the sequence, from which LSNs are counted. The other is the *floor*, up to which records may be
+//! removed. The head and the slots are rows that are duplicated in every replica set.
 //!
 //! Invariants:
 //! - Changes are captured as long as a slot exists that is not lost (invalidated).
 //! - Only records up to the head's floor are removed, and the floor never passes a slot that is not lost.
-//! - Removal ignores snapshots. A reader therefore checks the floor after each read, and never skips a gap.
+//! - Records may be removed even while a snapshot reads them. A reader therefore checks the floor after each read, and
+//!   never skips a gap.
 
 mod calls;
 mod decoder;

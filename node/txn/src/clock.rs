@@ -1,10 +1,10 @@
 //! Hybrid logical timestamps, the clock that issues them, and its time sources.
 //!
-//! No guarantee of the protocol depends on this clock: it may jump, stop or be wrong. The receiver of a message merges
-//! its timestamp, so the clocks of a grid stay close together. Two measures keep one bad clock from breaking the grid
-//! permanently. Physical readings outside [`PHYSICAL_MS_MIN`]..[`PHYSICAL_MS_MAX`] are ignored. And the counter carries
-//! over into all 64 bits, so a clock that was pushed far ahead still advances. Timeouts use only
-//! [`TimeSource::monotonic`].
+//! No guarantee of the protocol depends on this clock: it may jump, stop or be wrong. The receiver of a message
+//! advances its own clock to the message's timestamp (*merges* it), so the clocks of a grid stay close together. Two
+//! measures keep one bad clock from breaking the grid permanently. Physical readings outside
+//! [`PHYSICAL_MS_MIN`]..[`PHYSICAL_MS_MAX`] are ignored. And a timestamp's logical counter overflows into its
+//! milliseconds, so a clock that was pushed far ahead still advances. Timeouts use only [`TimeSource::monotonic`].
 
 use std::fmt;
 use std::sync::Arc;

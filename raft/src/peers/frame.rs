@@ -1,7 +1,7 @@
 //! The wire format of a peer connection. Sizes are in bytes, and integers are big-endian.
 //!
-//! - The caller sends a *hello*: preface (4), wire version (2), class (1), grid (16), instance (4), incarnation (4) and
-//!   the called instance (4).
+//! - The caller sends a *hello*: preface (4), wire version (2), connection class (1), grid id (16), its instance (4),
+//!   its incarnation, which counts its starts (4), and the called instance (4).
 //! - The called side responds with its wire version (2), the length of a refusal (2) and the refusal's text. A length
 //!   of 0 accepts the connection.
 //! - Then both sides send *frames*: length of the rest (4), kind (1), service (1), call number (8) and the message.
@@ -169,7 +169,7 @@ impl WriteBuffer {
 /// threads, where yielding would wake another thread.
 pub(super) async fn yield_to_ready_tasks() {
     let mut must_yield = tokio::runtime::Handle::current().metrics().num_workers() == 1;
-    // tokio's `yield_now` would also poll the sockets.
+    // Yield by hand, because tokio's `yield_now` would also make the runtime poll the sockets.
     std::future::poll_fn(|context| {
         if !std::mem::take(&mut must_yield) {
             return Poll::Ready(());

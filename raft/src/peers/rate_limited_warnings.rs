@@ -12,8 +12,8 @@ use tokio::time::Instant;
 const PAUSE_FIRST: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// The limit on remembered warnings, because a reason can contain text from a non-member. At the limit, new warnings
-/// are dropped.
+/// The limit on remembered warnings, needed because a reason can contain arbitrary text from a peer outside the grid.
+/// At the limit, new warnings are dropped.
 const ENTRIES_MAX: usize = 1000;
 
 #[derive(Default)]

@@ -36,7 +36,7 @@ impl Coordination {
             if cache.changes == changes && (read.is_some() || read_at.is_some()) {
                 cache.read_at = Some(now);
             }
-            // A read from before a change must not replace another session's read from after it.
+            // If the defaults changed during this read, do not overwrite newer ones that another session has cached.
             if let Some(read) = read.filter(|_| cache.changes == changes || cache.read_at.is_none()) {
                 cache.all = read;
             }

@@ -2,7 +2,7 @@
 //!
 //! An operator checks whether its rows fit in its [`Reservation`]. If not, it continues with a [`Sorter`], with hash
 //! [`Partitions`] or with a plain [`Spool`]. No input is read twice and no volatile expression is evaluated twice, so
-//! spilling changes neither a query's rows nor its effects. All three keep rows with equal keys in their order.
+//! spilling changes neither a query's rows nor its effects. All three keep rows with equal keys in their input order.
 
 mod codec;
 mod partitions;

@@ -1,4 +1,4 @@
-//! The gateways of the database in memory. A gateway is dead once its last handle is dropped.
+//! The gateways of the in-memory database. A gateway is dead once its last handle is dropped.
 
 use std::sync::Arc;
 

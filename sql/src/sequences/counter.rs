@@ -1,7 +1,8 @@
 //! The stored counter of a sequence, changed by small transactions of its own.
 //!
-//! A range is used only after its commit was acknowledged, and at durability 0 only once a database epoch (a recovery
-//! point) contains it. A range whose commit has an unknown outcome becomes a gap.
+//! A gateway reserves a *range* of values by advancing the counter. The range is used only after that commit was
+//! acknowledged, and at durability 0 only once a database epoch (a recovery point) contains the commit. A range whose
+//! commit has an unknown outcome becomes a gap.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use crate::storage::{
 /// At an interactive pace, values are therefore in order across all gateways.
 const GROWTH_WINDOW: Duration = Duration::from_millis(500);
 pub(super) const RANGE_MAX: i64 = 1 << 14;
-/// The minimum size of a range at durability 0, where each range costs an epoch.
+/// The minimum size of a range at durability 0, where each reservation has to create a database epoch.
 const UNSYNCED_RANGE_MIN: i64 = 1 << 12;
 /// A gateway reserves at most `1 / SHARE` of the remaining values, so that other gateways do not run out while it has
 /// plenty.
@@ -54,7 +55,7 @@ impl Counter {
         })
     }
 
-    /// Invalidates the ranges of all gateways.
+    /// Begins a new epoch of the sequence (unrelated to database epochs), which invalidates the ranges of all gateways.
     async fn next_epoch(&mut self, sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<(), Error> {
         self.epoch += 1;
         let row = SystemRow::sequence_epoch(sequence.counter);
@@ -83,7 +84,7 @@ pub(super) async fn epoch(database: &dyn Database, sequence: &Sequence) -> Resul
     .await
 }
 
-/// The stored `last_value` and `is_called`, and the serial of the write that stored them.
+/// The stored `last_value` and `is_called`, and the counter's `serial`.
 pub(super) async fn stored(database: &dyn Database, sequence: &Sequence) -> Result<((i64, bool), u64), Error> {
     read(database, sequence, || None).await.map(|counter| ((counter.last, counter.called), counter.serial))
 }
@@ -107,8 +108,8 @@ async fn read(
     .await
 }
 
-/// Reserves the next range in place of `old`, which must no longer be drawn from. The server of an ordered sequence
-/// passes the number of values that its client has `requested`.
+/// Reserves the next range in place of `old`, which must no longer be drawn from. The gateway that serves an ordered
+/// sequence passes the number of values that the drawing gateway has `requested`.
 pub(super) async fn reserve_range(
     database: &dyn Database,
     sequence: &Sequence,
@@ -199,7 +200,8 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
     Ok(epoch)
 }
 
-/// Reads a counter, and raises its bound in the background in each replica set where the bound is missing or too low.
+/// Reads a counter, and raises its *bound* (a value beyond all that were drawn) in the background, in each replica set
+/// where the bound is missing or too low.
 ///
 /// # Errors
 /// Fails if the transaction that reads the counter fails.
@@ -227,7 +229,8 @@ pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken:
             SystemRow::sequence_epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
         counter.epoch = counter.epoch.max(stored_epoch.unwrap_or(0)).max(taken.map_or(0, |taken| taken.epoch));
         counter.next_epoch(sequence, &mut *transaction).await?;
-        // No gateway may mistake the next write for the one that reserved its own range.
+        // Skip past the serials of lost writes, so that no gateway mistakes the next write for the one that reserved
+        // its range.
         counter.serial = counter.serial.max(counter.epoch << 40);
         if let Some(Bound { value: taken, .. }) = taken {
             let (last, end) =

@@ -10,9 +10,9 @@
 //! An unknown outcome (40003) is never retried, because the commit may have succeeded. Neither is an error that a
 //! routine has raised, or a statement in which a routine has committed.
 //!
-//! A statement that may be retried within its transaction runs under an internal savepoint, and its rows are held back.
-//! After a conflict, its writes are rolled back, and it runs again with a new read view. It keeps its locks, so each
-//! attempt starts with more of the rows that it needs already locked.
+//! A statement that may be retried within its transaction runs under an internal savepoint, and its result rows are
+//! held back from the client. After a conflict, its writes are rolled back, and it runs again with a new read view. It
+//! keeps its locks, so each attempt starts with more of the rows that it needs already locked.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -127,15 +127,15 @@ pub(super) async fn run_with_retries(
             retries.back_off(retry_context.to_mut()).await;
         }
         open.transaction.statement().restart().await?;
-        // The failed attempt's read point (its mark in the transaction's writes) must be released before the next
-        // attempt begins.
+        // The failed attempt may hold a write mark, which hides the transaction's later writes from it. Release that
+        // mark before the next attempt begins.
         drop(run);
         run = plan(compiled, parameters, &retry_context, open).await?;
     }
 }
 
-/// Checks the deferred constraints and fires the deferred triggers. In a READ COMMITTED block, that is retried like a
-/// statement. Returns the triggers' changes to the session.
+/// Checks the deferred constraints and fires the deferred triggers. In a READ COMMITTED transaction block, this step is
+/// retried like a statement. Returns the triggers' changes to the session.
 pub(super) async fn check_deferred(
     mut session_context: SessionContext,
     open: &mut OpenTransaction,

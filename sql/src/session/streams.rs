@@ -83,8 +83,8 @@ pub struct RowStream {
     returned: u64,
     /// For FETCH, the cursor's name and the number of rows that remain to be returned.
     cursor: Option<(String, u64)>,
-    /// The tag of a statement that completed before its rows were returned. `SELECT` and `FETCH` count `returned`
-    /// instead.
+    /// The tag of a statement that completed before its rows were returned. For `SELECT` and `FETCH`, the tag's row
+    /// count comes from `returned` instead.
     tag: CommandTag,
 }
 

@@ -24,16 +24,18 @@ pub struct Config {
     pub freeze_timeout: Duration,
     /// The interval of heartbeats to a set where locks are held. Leaders drop the locks of a silent gateway.
     pub heartbeat: Duration,
-    /// The interval of heartbeats to the other sets. They carry the watermark and the oldest snapshot.
+    /// The interval of heartbeats to the other sets. They carry the gateway's oldest snapshot and its watermark (the id
+    /// below which all its transactions are finished).
     pub heartbeat_idle: Duration,
     /// Computes when idle heartbeats are due next, from the current time and their interval. Coordinators that compute
     /// the same instant share one timer wake-up.
     pub next_idle_heartbeat: fn(Instant, Duration) -> Instant,
-    /// The most bytes that one transaction buffers. Beyond this, even the writes after a savepoint are staged.
+    /// The most bytes that one transaction buffers. Beyond this, even the writes after a savepoint are staged (sent to
+    /// their sets before the commit), so the transaction can no longer roll back to that savepoint.
     pub transaction_memory: usize,
     /// Bytes of one staged batch, at most [`STAGED_BATCH_BYTES_MAX`](crate::protocol::STAGED_BATCH_BYTES_MAX).
     pub staged_batch: usize,
-    /// The most outcomes and unlocks in flight to one set.
+    /// The most outcome and unlock notifications in flight to one set.
     pub outcomes_in_flight: usize,
     /// Requests to at least this many sets are sent with one message per instance. With fewer sets, it is cheaper to
     /// combine snapshot requests with those of other sessions.
@@ -54,7 +56,7 @@ pub struct Config {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct InjectedFaults {
-    /// Skip the validation of reads from several sets, or without a quorum check (rule 7, ReadIndex; rule 11,
+    /// Skip the validation of reads that span several sets or had no quorum check (rule 7, ReadIndex; rule 11,
     /// validation before results).
     pub skip_validation: bool,
     /// Report an unknown outcome as failed (rule 6, ambiguous proposals).
@@ -85,7 +87,8 @@ pub struct InjectedFaults {
     pub skip_staged_validation: bool,
     /// Keep the results of a batch's other sets when one set advances the snapshot (rule 3, uncertainty interval).
     pub keep_stale_batch: bool,
-    /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13, bounded waiting).
+    /// After locking in several sets in parallel, keep the locks in later sets while waiting for a lock in an earlier
+    /// set (rule 13, bounded waiting).
     pub ignore_lock_order: bool,
     /// Check scanned rows only for changes since the transaction's snapshot, even if an older read view read them (rule
     /// 30, locks on scanned rows).

@@ -1,8 +1,8 @@
 //! Sends idempotent requests to many replica sets at once, with one message per instance.
 //!
-//! A batch is only a cheaper way to send its requests. Each request has its own response and its own copy of the local
-//! element's Raft vote, for the quorum check. A request that the batch leaves unanswered is sent again on its own.
-//! Batches must therefore not contain commits or lock requests.
+//! A batch is only a cheaper way to send its requests. Each request has its own response. Each also carries the Raft
+//! vote of this instance's element of the set, which the leader counts towards its quorum check. A request that the
+//! batch leaves unanswered is sent again on its own. Batches must therefore not contain commits or lock requests.
 
 use std::sync::atomic::Ordering;
 

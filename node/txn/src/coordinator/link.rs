@@ -24,7 +24,7 @@ pub(crate) struct SetLink {
     /// Notified when `lock_holders` rises from zero.
     first_lock_holder: Arc<Notify>,
     pub(crate) heartbeat_in_flight: AtomicBool,
-    /// The set did not respond to a freeze. Cleared by any response from a leader.
+    /// The set did not respond to a request to freeze for a global snapshot. Cleared by any response from a leader.
     pub(crate) suspect: AtomicBool,
     /// The last call found the set unavailable.
     pub(crate) down: AtomicBool,
@@ -39,7 +39,7 @@ pub(crate) struct SetLink {
     /// Batches requests that make a snapshot from another set safe to read in this set (rule 5, foreign snapshots).
     pub(crate) foreign_snapshots: SnapshotBatcher,
     pub(crate) jobs: mpsc::UnboundedSender<DeliveryJob>,
-    /// Held by the one retried delivery that probes for the leader.
+    /// Held by the one `DeliveryJob` that keeps retrying until it finds the set's leader. The others wait for it.
     pub(crate) leader_probe: tokio::sync::Mutex<()>,
 }
 

@@ -1,9 +1,9 @@
 //! The reads and locks of a transaction in one replica set, with an undo log for savepoints.
 //!
 //! Only transactions below SERIALIZABLE keep the log. They record reads only for constraints and locks, so a read needs
-//! no validation once the writes that depend on it are rolled back. System keys never enter the log. An entry that
-//! leaves the log becomes permanent, which is always safe. A key that stays locked for writing or in shared mode stays
-//! in the read set.
+//! no validation once the writes that depend on it are rolled back. System keys never enter the log. An entry that is
+//! not in the log is *permanent*: no rollback to a savepoint removes it. Making an entry permanent is always safe. A
+//! key remains in the read set as long as it is locked for writing or in shared mode.
 
 use std::collections::BTreeSet;
 
@@ -245,7 +245,8 @@ impl ReadSet {
         self.log = log;
     }
 
-    /// Sets the newest savepoint that can be rolled back to. It takes over the log entries of later savepoints.
+    /// Sets the newest savepoint that can be rolled back to. The log entries of later savepoints now belong to this
+    /// one.
     pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
         self.log_pending_request();
         self.savepoint = savepoint;
@@ -268,8 +269,8 @@ impl ReadSet {
         self.log.extend(newest.into_iter().filter(|entry| !matches!(entry, Entry::Read(_))));
     }
 
-    /// Forgets everything since the newest savepoint, and returns the locks that were not held before it. They count
-    /// as unanswered requests until [`ReadSet::record_response`] is called.
+    /// Forgets everything since the newest savepoint, and returns the locks that were not held before it. These locks
+    /// stay in `unanswered`, in case their release fails, until [`ReadSet::record_response`] is called.
     pub(crate) fn forget_locks(&mut self) -> LockRelease {
         let mut release = LockRelease::default();
         for entry in self.take_newest() {

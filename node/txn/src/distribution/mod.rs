@@ -3,7 +3,7 @@
 //! The [`Map`] is a catalog row, so slots move like an online schema change: through ordinary transactions, in steps.
 //! Any two consecutive versions of the map can be in use at once. Replica sets know nothing of the map. `map` defines
 //! what each step means for readers and writers, `mover` takes the steps, and `rows` copies and deletes rows between
-//! them.
+//! the steps.
 //!
 //! A [`Schema`] supplies the meaning of the keys.
 
@@ -74,8 +74,8 @@ pub trait Schema: Send + Sync {
         Vec::new()
     }
 
-    /// Waits for the open transactions that a new map would fail, and keeps new ones waiting until the result is
-    /// dropped. Correctness does not depend on this.
+    /// Waits for the open transactions that would fail if the map changed, and keeps new ones waiting until the
+    /// returned guard is dropped. Correctness does not depend on this.
     async fn pause_writers(&self) -> Box<dyn Send> {
         Box::new(())
     }
@@ -131,9 +131,9 @@ pub struct InjectedFaults {
     pub skip_version_bump: bool,
     /// Copy the scanned values without reading them again.
     pub copy_without_rereading: bool,
-    /// Give slots to a set that may still have rows of them.
+    /// Give slots to a set that may still have old rows of those slots.
     pub skip_purge: bool,
-    /// Remove sets while others still lack outcomes.
+    /// Remove sets while other sets still lack the outcomes of prepared transactions.
     pub skip_outcome_wait: bool,
     /// Copy and delete without reading the map.
     pub skip_map_check: bool,

@@ -34,8 +34,9 @@ use crate::protocol::{
     BACKGROUND_AGE, GatewayId, LockMode, LockSessionId, Span, TxnId, WaitEdge, WaitPolicy, is_system_key,
 };
 
-/// How long a lock holder waits for the outcome of a prepared transaction. It is longer than an outcome takes under
-/// load, or after its gateway has died. It is short enough not to block others for long when a set is down.
+/// How long a transaction that holds locks waits for the outcome of a prepared transaction. The timeout is longer than
+/// an outcome takes under load, or after the prepared transaction's gateway has died. It is short enough not to block
+/// others for long when a set is down.
 pub(crate) const OUTCOME_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a wait. The error names the blocking transaction, if it is known.
@@ -61,7 +62,7 @@ pub(crate) struct LockTable {
     guards: BTreeSet<(Bytes, TxnId)>,
     moves: MovedKeys,
     arrivals: u64,
-    /// Counts the locks that were released because their holder staged the key.
+    /// Counts the locks that were released because their holder staged a write of the key (sent it before the commit).
     pub(crate) released_by_staging: u64,
 }
 
@@ -351,8 +352,8 @@ impl LockTable {
 
     /// Releases the locks on keys that their holder has staged. `writes` has each key, and whether it is deleted.
     ///
-    /// Locks on system keys and locks with waiters stay. So do locks that exclude key shares, unless the key is
-    /// deleted, because only a staged deletion keeps key shares out.
+    /// Locks on system keys and locks with waiters stay. So do locks that conflict with key shares, unless the staged
+    /// write is a deletion: a staged deletion blocks key shares by itself, but other staged writes do not.
     pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, writes: impl Iterator<Item = (&'k Bytes, bool)>) {
         let Some(owner) = self.owners.get_mut(&txn) else { return };
         if self.spans.iter().any(|lock| lock.waiting.is_some()) {
@@ -419,8 +420,8 @@ impl LockTable {
         self.owners.range(first..below).map(|(txn, _)| *txn).collect()
     }
 
-    /// Fails the waiters that have timed out or may be deadlocked, on all spans and on `keys`. A committing transaction
-    /// no longer waits for locks, so its waiters get more time.
+    /// Fails the waiters that have timed out or may be deadlocked, on all spans and on `keys`. A committing holder no
+    /// longer waits for locks and so is in no deadlock. Its waiters therefore get more time.
     pub(crate) fn expire_within(
         &mut self,
         keys: impl RangeBounds<Bytes>,

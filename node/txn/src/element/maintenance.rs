@@ -1,5 +1,6 @@
-//! A leader's periodic maintenance. It times out waits, drops the locks of silent gateways, extends the horizon, raises
-//! thresholds and the feature level, installs the backlog, and starts the resolution of transactions in doubt.
+//! A leader's periodic maintenance. It times out waits, drops the locks of silent gateways, extends the horizon (the
+//! highest timestamp that it may promise to a reader), raises thresholds and the feature level, installs the backlog
+//! (the staged writes of ended transactions), and starts the resolution of transactions in doubt.
 //!
 //! An idle set writes nothing to its log.
 
@@ -56,8 +57,8 @@ impl ReplicaSet {
                 self.propose_maintenance(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
                 self.propose_install(&mut state, log, now);
-                // Resolve nothing until the log has recorded a set's loss, or the other participants' responses could
-                // be misread.
+                // If a set is lost, resolve no transaction until the log has recorded the loss. Otherwise the other
+                // participants' responses could be misread.
                 if self.propose_set_replacements(&mut state, log, now) {
                     Vec::new()
                 } else {
@@ -80,15 +81,16 @@ impl ReplicaSet {
     fn expire_silent_gateways(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let State { leader: Some(leader), prepared, staged, incarnations, .. } = state else { return };
         leader.fences.expire(now);
-        // After a stall, allow time for the gateways' queued messages to be read. Do not allow it twice in a row, or a
-        // leader whose ticks are always late would never drop a lock.
+        // After a stall, allow time for the gateways' queued messages to be read. Do not grant this grace period twice
+        // in a row, or a leader whose ticks are always late would never drop a lock.
         let last_check = std::mem::replace(&mut leader.silence_checked_at, now);
         if now >= last_check + STALL_MIN && leader.stall_ended_at != Some(last_check) {
             leader.stall_ended_at = Some(now);
         }
         let is_past_grace = leader.stall_ended_at.is_none_or(|ended| now >= ended + self.options.gateway_silence_max);
         let silent_for = |gateway: GatewayId| {
-            // A newer incarnation counts even before it is logged, since the leader may be deposed before that.
+            // A newer incarnation (restart) of the instance proves that this gateway has ended. Use that proof even
+            // before it is logged, since the leader may be deposed before it can log it.
             let is_newer =
                 |info: &GatewayId| info.instance() == gateway.instance() && info.incarnation() > gateway.incarnation();
             if incarnations.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
@@ -214,8 +216,8 @@ impl ReplicaSet {
         let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_MIN);
         let size = leader.install_pacing.next_chunk(now, leader.last_used, backlog.len());
         let writes = pace.saturating_mul(size as u32).min(self.options.install_writes);
-        // Without disk space for the replaced versions, a transaction stays in the backlog until those versions are no
-        // longer readable.
+        // Installing a transaction keeps the versions that it overwrites, which takes disk space. If disk space is low,
+        // the transaction stays in the backlog until no reader can need those versions.
         let is_low_on_disk = self.is_low_on_disk.load(Ordering::Relaxed);
         let next = backlog.iter().find(|(_, entry)| {
             !is_low_on_disk || entry.needs_no_history(state.ledger.readable_from(state.gc_threshold))

@@ -2,10 +2,10 @@
 //! (rule 19, outcome retention for revived replicas).
 //!
 //! A prepared transaction is an *orphan* if one of its participant sets has ended (was removed or lost). Once a set has
-//! logged the loss, it accepts no prepares of orphans, and no outcomes for them from outside. Each participant's state
-//! at that point therefore stays fixed. Each survivor resolves the orphan itself, from the responses of all survivors.
-//! A replacement set responds for the set that it was bootstrapped from. All survivors reach the same outcome, because
-//! they use the same responses or each other's outcomes.
+//! logged the loss, it refuses to prepare an orphan, and accepts no outcome for one from a gateway or another set. The
+//! orphan's state in that set therefore stays fixed. Each surviving participant asks all the others for their state,
+//! and resolves the orphan from their responses. A replacement set responds for the set that it was bootstrapped from.
+//! All survivors reach the same outcome, because they use the same responses or each other's outcomes.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -35,7 +35,7 @@ pub struct SurvivorState {
     pub max_timestamp: Timestamp,
     /// The replica's set may have forgotten the outcomes of commits up to this timestamp.
     pub outcomes_released: Timestamp,
-    /// The rows of the requested range, assuming that all its prepared transactions commit.
+    /// The rows of the requested range, assuming that all the replica's prepared transactions commit.
     pub rows: BTreeMap<Bytes, Bytes>,
     range: Range<Bytes>,
     prepared: BTreeMap<TxnId, Timestamp>,
@@ -130,8 +130,9 @@ impl ReplicaSet {
                 return Ok(Reply::Status(TxnStatus::Prepared(prepared.at)));
             }
         }
-        // The stored outcome is reliable even below the gateway's watermark. A commit's outcome would have been kept,
-        // and no prepare is accepted any more. A transaction without a record has therefore aborted.
+        // Outcomes below the gateway's watermark are usually forgotten, but that of a multi-set commit would have been
+        // kept. And this set no longer accepts the transaction's prepare. A transaction without a record has therefore
+        // aborted.
         let outcome = self.store.outcome(txn).map_err(|error| self.fatal(error))?;
         Ok(Reply::Status(TxnStatus::Ended(outcome.unwrap_or(Outcome::Aborted))))
     }
@@ -146,7 +147,7 @@ impl ReplicaSet {
             .filter(|replacement| *replacement != Some(self.set));
         let responses = join_all(others.map(async |replacement| match replacement {
             Some(set) => self.query_status(set, Operation::InquireAfterLoss { txn, replacement_count }).await,
-            // The set has no replacement, so nothing shows that it had prepared.
+            // The lost set has no replacement, so there is no evidence that it had prepared the transaction.
             None => Some(TxnStatus::Ended(Outcome::Aborted)),
         }));
         let responses = responses.await;

@@ -20,7 +20,8 @@ pub(super) async fn read(
     if world.rng.chance(50) { read_keys(world, txn, view).await } else { read_ranges(world, txn, view).await }
 }
 
-/// Locks some keys, which the transaction may hold already, and returns the keys that are now locked exclusively.
+/// Locks some keys, possibly ones that the transaction already holds, and returns the keys that are now locked
+/// exclusively.
 pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());

@@ -59,7 +59,7 @@ impl<'a> EpochDiff<'a> {
         Ok(self.page)
     }
 
-    /// Compares only these ascending keys. `rest` is the resume key if all of them fit into the page.
+    /// Compares only these ascending keys. If all of them fit into the page, the next page starts at `rest`.
     pub(crate) fn compare_keys(mut self, keys: &[Bytes], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
         for key in keys {
             self.compare_key(key)?;

@@ -1,9 +1,10 @@
-//! A filter that avoids lookups of absent outcomes. Every replica looks up the outcome of each commit, and nearly
-//! always finds none.
+//! A filter that avoids lookups of transaction outcomes that are not stored. When a replica applies a commit, it checks
+//! whether the transaction already has an outcome, and nearly always finds none.
 //!
-//! A gateway's ids ascend, and its transactions end in roughly that order. The filter hashes ids into buckets, and
-//! keeps each bucket's highest id that has an outcome. A higher id has none. An outcome is recorded before it is
-//! written and never removed, so the filter has no false negatives.
+//! A gateway's transaction ids ascend, and its transactions end in roughly that order. The filter hashes ids into
+//! buckets, and keeps each bucket's highest id that has an outcome. A higher id has none. An outcome is added to the
+//! filter before it is written to the store, and is never removed from the filter, so the filter has no false
+//! negatives.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -65,8 +65,8 @@ impl Store {
                 ControlFlow::Continue(())
             })
         };
-        // Read the backlog, then `rows`, then `history`, because versions move in that direction (rule 24, staged write
-        // visibility). A version that moves meanwhile is seen twice.
+        // Read the backlog (staged writes that are not installed yet), then `rows`, then `history`, because versions
+        // move in that direction (rule 24, staged write visibility). A version that moves meanwhile is seen twice.
         let mut flow = ControlFlow::Continue(());
         if let Some(backlog) = self.backlog()
             && let Some(version) = self.backlog_version(&backlog, key)?

@@ -2,8 +2,8 @@
 //! tables, and hardly any writes one.
 //!
 //! The cache agrees with the store, except that it may keep a deletion that compaction has dropped. A key is removed
-//! before it is written, and a value that was read during any write to system rows is not cached. The lock is not held
-//! while the store is read.
+//! from the cache before it is written to the store, and a value that was read during any write to system rows is not
+//! cached. The cache's lock is not held while the store is read.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! The thresholds that decide what compaction may drop.
 //!
 //! Only *durable* thresholds count. If a crash undid a threshold that compaction had followed, the log would be
-//! replayed over a store that lacks data which the older threshold protects. That could be an outcome, without which a
-//! duplicated request would prepare its transaction again, or a version that the replica must serve while it catches
-//! up.
+//! replayed over a store that lacks data which the older threshold protects. The missing data could be a transaction's
+//! outcome, without which a duplicated request would prepare the transaction again. Or it could be a row version that
+//! the replica must serve while it catches up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) struct Thresholds {
     pub(crate) gc_threshold: Timestamp,
     /// Epochs that stay readable even below the threshold, ascending (rule 20, epochs).
     pub(crate) pinned: Vec<Timestamp>,
-    /// Outcomes of a gateway below its watermark are forgotten.
+    /// Each gateway's watermark: the outcomes of its transactions with lower ids may be forgotten.
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
     /// The outcomes of multi-set commits above this timestamp are kept despite the watermark.
     pub(crate) outcomes_released: Timestamp,
@@ -40,7 +40,7 @@ impl Thresholds {
                     && self.pinned.first().is_none_or(|oldest| version.commit <= *oldest)
             }),
             // A version is obsolete once the next one is committed at or below the threshold. Reads at or above the
-            // threshold then see the newer version, or find it uncertain.
+            // threshold then see the newer version, or find it in their uncertainty interval.
             Family::History => record::superseded_at(value).is_some_and(|superseded| {
                 let version = record::history_version(value).and_then(VersionHead::decode);
                 let is_seen_at = |epoch| version.is_none_or(|version| (version.commit..superseded).contains(epoch));

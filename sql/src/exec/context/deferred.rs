@@ -112,8 +112,8 @@ impl Deferred {
         self.open_events(0).map(|(_, event)| event.table).collect()
     }
 
-    /// Takes the first open event from index `from` on. Deferred events count only if `all` is set. The event is
-    /// completed before it fires, because its trigger may run SET CONSTRAINTS.
+    /// Takes the first open event from index `from` on. Deferred events count only if `all` is set. The event is marked
+    /// as completed before it fires, so that a SET CONSTRAINTS in its trigger does not fire it again.
     pub(crate) fn take_event(&mut self, from: usize, all: bool) -> Option<(usize, DeferredEvent)> {
         let due = self.open_events(from).find(|(_, event)| all || !self.modes.defers(event.trigger, event.timing));
         let (index, event) = due.map(|(index, event)| (index, event.clone()))?;
@@ -124,8 +124,8 @@ impl Deferred {
     /// Returns to the state at the start of a transaction. Most transactions never change that state.
     pub(crate) fn reset(&mut self) {
         let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, completed: _ } = self;
-        // The ignored fields change only together with `pending`. Test its capacity instead of its length, because a
-        // rollback to a savepoint can empty it without freeing its memory.
+        // The ignored fields change only together with `pending`. Test the capacity of `pending` instead of its length,
+        // because a rollback to a savepoint can empty it without freeing its memory.
         if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
             *self = Deferred::default();
         }
@@ -190,7 +190,8 @@ impl ConstraintCheck {
     }
 }
 
-/// A deferred trigger event. DDL cannot change the table's columns while it is pending, so its rows stay valid.
+/// A deferred trigger event. DDL cannot change the table's columns while it is pending, so the event's `rows` stay
+/// valid.
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredEvent {
     pub table: u32,

@@ -1,4 +1,5 @@
-//! ANALYZE: samples tables for this gateway's estimates, and their indexes for the statistics in the catalog.
+//! ANALYZE: samples tables and their indexes. Table statistics stay in this gateway's memory, and index statistics are
+//! stored in the catalog.
 
 use std::sync::Arc;
 

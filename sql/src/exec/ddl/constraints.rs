@@ -103,7 +103,8 @@ impl Editor<'_> {
         }
         // In PostgreSQL 15 the name of a NOT NULL constraint need not be unique.
         if let Some(name) = name.filter(|_| !matches!(definition.rule, Rule::NotNull(_))) {
-            // Primary keys are exempt: they may share a name, as they could before Quorate had other indexes.
+            // The name of a constraint's index must be unused in the schema. Primary keys are exempt: they may share a
+            // name, as they could before Quorate had other indexes.
             if let Rule::Unique(_) | Rule::Exclude(..) | Rule::TemporalKey { .. } = definition.rule {
                 self.is_name_available(&table.schema, name, false)?;
             }
@@ -283,8 +284,9 @@ impl Editor<'_> {
             is_unenforced,
         };
         self.edit(child.id, |child| child.foreign_keys.push(key))?;
-        // Add the anchor index only after both tables have been edited, so that both are locked at once. A transaction
-        // that is writing the child table may need the parent table next.
+        // Add the anchor index (see `referenced_index`) only after both tables have been edited, so that both are
+        // locked at once. Locking the parent first could block a transaction that is writing the child table and needs
+        // the parent next.
         if let Some(anchor) = anchor {
             self.add_index(self.table(parent.id), anchor).await?;
         }
@@ -360,8 +362,8 @@ impl Editor<'_> {
         }
         if let Constraint::Foreign(key) = constraint {
             let parent = self.table(key.parent);
-            // Take the DDL locks before blocking the writers. Another transaction that holds a DDL lock needs the lock
-            // on the parent table's catalog row in order to commit.
+            // Take the DDL locks first. Blocking the writers locks the parent table's catalog row, and another
+            // transaction that holds a DDL lock needs that row in order to commit. The opposite order could deadlock.
             self.publish().await?;
             self.transaction.table_locks().block_writers(&parent).await?;
             for partition in self.catalog().descendants_of(&parent) {

@@ -262,8 +262,8 @@ impl Editor<'_> {
     }
 
     pub(super) fn drop_index(&mut self, table: u32, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
-        // An anchor index (`Role::Anchor`) is hidden. To users and in the dependency graph, it is the primary key's
-        // index.
+        // An anchor index (`Role::Anchor`) is a hidden index on the primary key, for foreign keys to reference. To
+        // users and in the dependency graph, it appears as the primary key's index.
         let is_anchor = self.table(table).index(id).is_some_and(|index| index.role == Role::Anchor);
         self.drop_dependents_of_index(table, if is_anchor { oids::index(table) } else { id }, dropped, cascade)?;
         self.edit(table, |table| table.indexes.retain(|index| index.id != id))

@@ -54,7 +54,8 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
 /// Fails with 42P16 unless the new columns of a view begin with its old ones.
 ///
 /// A view's column has a domain only if it selects a table's column directly. So a column without a domain may replace,
-/// or be replaced by, any column of its base type. Dumps rely on that: they replace `NULL::domain` by the column.
+/// or be replaced by, any column of its base type. Dumps rely on that: they create a placeholder view that selects
+/// `NULL::domain`, and later replace it with the real query.
 fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Result<(), Error> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
     if new.len() < old.len() {

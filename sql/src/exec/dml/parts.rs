@@ -44,7 +44,8 @@ impl Drop for MarkGuard<'_> {
     }
 }
 
-/// Runs the init plans and all parts of a plan. The body of COPY or a utility is left to the caller.
+/// Runs the init plans and all parts of a plan. If the main statement is COPY or a utility statement, the caller runs
+/// it.
 ///
 /// # Errors
 /// The error of the first part that fails.

@@ -1,7 +1,7 @@
 //! Foreign keys that reference a partitioned table. Each referenced key is looked up in the leaf that it belongs in.
 //!
-//! The foreign key names the partitioned table. Every table below it lists the key among its references, so changing a
-//! leaf's row affects the referencing rows just as it would in an unpartitioned table.
+//! The foreign key names the partitioned table. Every table below it lists the foreign key among its incoming
+//! references, so changing a leaf's row affects the referencing rows just as it would in an unpartitioned table.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Referential actions on the children of removed keys: CASCADE, SET NULL, SET DEFAULT and RESTRICT.
 //!
 //! Cascades run in rounds. Each round finds the children of all foreign keys before it changes any, and writes each row
-//! once. Foreign keys may share columns, so one action could otherwise mistake a value that another has written for a
+//! once. Foreign keys may share columns, so one action could otherwise mistake a value written by another action for a
 //! reference to a different parent.
 //!
 //! The children's [`triggers`] fire as for an UPDATE or DELETE by each foreign key, and share the statement's queue. If
@@ -155,8 +155,8 @@ impl<'c> Actions<'c> {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        // Earlier steps may remove at most the children that they have found. If RESTRICT finds one child more than
-        // that, the constraint is certainly violated.
+        // RESTRICT tolerates children that earlier steps remove, and those steps remove at most the children that they
+        // have found. If RESTRICT finds one child more than that, the constraint is certainly violated.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
             Some(enough) => SearchPurpose::Restrict { enough, of_parent: true },

@@ -27,7 +27,7 @@ pub(super) enum PassEnd {
 /// The state of a pass in progress.
 struct Driver<'a> {
     build: &'a mut Build,
-    /// The progress that a resuming builder saw last. See [`super::backfill`].
+    /// If this session has resumed the build: the stored progress that it saw last. See [`super::backfill`].
     last_seen: &'a mut Option<Build>,
     context: &'a StatementContext,
     timer: &'a dyn Timer,
@@ -57,7 +57,7 @@ pub(super) async fn backfill_pass(
             return Ok(PassEnd::TakenOver);
         }
         while from.is_some() && driver.paced(load.spill_chunk(), 0).await {
-            // A build whose progress does not change is considered stalled.
+            // Count one more row, because a build whose progress does not change is considered stalled.
             if !driver.advance(&[], driver.build.rows_done + 1).await? {
                 return Ok(PassEnd::TakenOver);
             }
@@ -108,7 +108,7 @@ impl Driver<'_> {
                 return Ok(true);
             }
             let left = step(self.build, rows, &mut self.batch_rows, self.context, self.timer).await?;
-            // A build whose progress does not change is considered stalled.
+            // Count one more row, because a build whose progress does not change is considered stalled.
             self.build.rows_done += u64::from(left.len() < rows.len());
             rows = left;
         }

@@ -1,9 +1,9 @@
 //! Locks that a client has requested with a locking clause or LOCK TABLE (rule 33, explicit locks).
 //!
-//! The client may use such a lock as a mutex for anything, so validating the locked row cannot replace it. A lock
-//! session is an unbroken period in which a transaction holds its locks in one set. The transaction commits only if, in
-//! every set, the session in which it took its first explicit lock is still current. A commit or prepare names that
-//! session. A transaction without writes instead requests the current session from each leader.
+//! The client may use such a lock as a mutex for anything, so validating the locked row cannot make up for a lost lock.
+//! A lock session is an unbroken period in which a transaction holds its locks in one set. The transaction commits only
+//! if, in every set, the session in which it took its first explicit lock is still current. A commit or prepare names
+//! that session. A transaction without writes instead asks each leader for the current session's id.
 
 use bytes::Bytes;
 use futures::future::try_join_all;

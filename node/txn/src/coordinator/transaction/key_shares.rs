@@ -3,8 +3,9 @@
 //! `Options::detects_deadlocks`.
 //!
 //! None of these keys joins the read set. Instead, a commit *claims* its key shares by listing them. For guards, and
-//! for key shares that it cannot list, it names its lock session. A call sends its requests to all sets in parallel, so
-//! it waits for locks in no fixed order.
+//! for key shares that do not fit into the list, the commit names its *lock session*: the unbroken period in which the
+//! leader has kept the transaction's locks. The commit fails if that session has ended. Each method sends its requests
+//! to all sets in parallel, so it waits for locks in no fixed order.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -125,8 +126,8 @@ impl Transaction {
         locked.into_iter().map(LockResult::into_value).collect()
     }
 
-    /// Returns each response with the position of its check. They are sorted by snapshot, so that recording one never
-    /// advances the transaction past the next.
+    /// Returns each response with the position of its check. The responses are sorted by snapshot, so that recording
+    /// one never advances the transaction's snapshot past that of the next.
     async fn request_locks(
         &mut self,
         checks: &[KeyCheck],

@@ -1,8 +1,8 @@
 //! Locks the rows of several pipelined statements in one round trip, before these statements run.
 //!
-//! Only free keys are taken, and only those before the first key that another transaction holds are kept. The
-//! transaction then has the same locks as if it had requested them one by one, so no new deadlock can arise. Each
-//! statement then finds its row in the [cache of locked rows](super::lock_sets).
+//! The requests lock only free keys, and never wait. If another transaction holds a key, the locks on all later keys
+//! are released again. The transaction then has the same locks as if it had requested them one by one, so no new
+//! deadlock can arise. Each statement then finds its row in the [cache of locked rows](super::lock_sets).
 
 use std::sync::atomic::Ordering;
 
@@ -61,7 +61,8 @@ impl Transaction {
             .zip(responses)
             .filter_map(|(set, response)| Some((set, response.filter(|_| set.count_before(end) > 0)?)))
             .collect();
-        // Sort by snapshot, so that recording one response never advances the transaction past the next.
+        // Sort by snapshot, so that recording one response never advances the transaction's snapshot past that of the
+        // next response.
         kept.sort_unstable_by_key(|(set, response)| (response.snapshot, set.part_id));
         let rows_read = self.rows_read;
         for (set, mut response) in kept {
@@ -75,9 +76,10 @@ impl Transaction {
         Ok(end)
     }
 
-    /// Groups the keys that are not locked yet by set. Stops before a key that may be locked already, since that lock
-    /// must not be released if an earlier key turns out to be held. Also stops before a set that is down, whose error
-    /// belongs to a later statement. Also returns the position at which it stopped.
+    /// Groups the keys that are not locked yet by set. Also returns the position at which the grouping stopped. It
+    /// stops before a key that this transaction may have locked already, since that lock must not be released if
+    /// another transaction holds an earlier key. It also stops before a key in a set that is down, so that the
+    /// statement which needs that key reports the error.
     fn keys_to_try(&mut self, keys: &[(SetId, Bytes)]) -> (Vec<SetKeys>, usize) {
         let mut sets: Vec<SetKeys> = Vec::new();
         for (position, (set, key)) in keys.iter().enumerate() {

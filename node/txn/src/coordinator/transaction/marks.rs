@@ -1,9 +1,11 @@
-//! A *mark* is a point in a transaction, such as the start of a statement, as of which it can read its own writes.
+//! A *mark* is a point in a transaction, such as the start of a statement. A read as of a mark sees only the writes
+//! that the transaction made before that point.
 //!
 //! A mark watches the keys with some prefixes. The first write of such a key saves the key's previous buffered state,
 //! its *image*. Reads as of the mark use the image instead of the write buffer. If the key was not buffered at the
-//! mark, these reads go to the replica set, so keys with an image must not be staged. If memory runs out nevertheless,
-//! the mark is *lost*: reads of its keys then fail, and all other operations still work.
+//! mark, these reads go to the replica set. Keys with an image therefore must not be staged (sent to the set before the
+//! commit). If they have to be staged because memory runs out, the mark is *lost*: reads of its keys then fail, and all
+//! other operations still work.
 
 use std::collections::BTreeMap;
 
@@ -66,12 +68,13 @@ impl Transaction {
         self.marks.retain(|mark| mark.number != number);
     }
 
-    /// Makes later reads see the transaction's writes as of a mark, or with `None` the newest. Not for locking reads.
+    /// Makes later reads see the transaction's writes as of a mark, or all its writes if `number` is `None`. Not for
+    /// locking reads.
     pub fn read_as_of(&mut self, number: Option<u64>) {
         self.read_mark = number;
     }
 
-    /// Whether a key that the mark watches was written since, and not rolled back.
+    /// Whether a key that the mark watches was written after the mark, and not rolled back.
     ///
     /// # Errors
     /// [`TxnError::Limit`] if the mark is lost.

@@ -1,7 +1,7 @@
 //! A session's transaction, which keeps its reads, buffered writes and locks per replica set ([`TxnPart`]).
 //!
-//! `read`, `batch` and `fetch` read rows, and `validate` checks them. `read_view` has the reads that the commit does
-//! not validate, and `local` starts a transaction without messages.
+//! The modules `read`, `batch` and `fetch` read rows, and `validate` checks them. `read_view` has the reads that the
+//! commit does not validate, and `local` starts a transaction without messages.
 //!
 //! The transaction can roll back to a savepoint after [`TxnError::Limit`], [`TxnError::Busy`], a
 //! [`TxnError::Duplicate`] of its own write, any error of a read view, or a cancelled operation. After any other error
@@ -69,10 +69,11 @@ pub struct Options {
     /// Wait for locks regardless of the holder's age, and check for deadlocks meanwhile. Needs feature level 2. Any
     /// non-default [`LockParams`] requires this option.
     pub detects_deadlocks: bool,
-    /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
+    /// Combine the requests to many sets into one message per instance, and lock in several sets in parallel. Needs
+    /// feature level 3.
     pub batches: bool,
     /// Leaders return the ids of [lock sessions](crate::protocol::LockSessionId), which [`LockParams::is_explicit`]
-    /// needs, and releases are numbered. Needs feature level 4 and `detects_deadlocks`.
+    /// needs. Lock releases also carry sequence numbers. Needs feature level 4 and `detects_deadlocks`.
     pub lock_sessions: bool,
     /// The transaction stores its id here as soon as it has one, for monitoring.
     pub id: Option<Arc<AtomicU64>>,
@@ -124,7 +125,8 @@ pub struct Transaction {
     global_snapshot: Option<Arc<GlobalSnapshot>>,
     /// The snapshot comes from this instance's own element, and may be old.
     has_local_snapshot: bool,
-    /// The snapshot is an epoch. It is global too, but its log indexes are requested on demand.
+    /// The snapshot is an epoch. Like a global snapshot, it is consistent across all sets, but each set's log index for
+    /// it is requested on demand.
     is_historical: bool,
     /// The reads need validation: one had no quorum check or was in a set other than `snapshot_origin`, or the snapshot
     /// has advanced.
@@ -151,8 +153,8 @@ pub struct Transaction {
     read_mark: Option<u64>,
     /// Commit or prepare requests were sent, so only the outcome may release the locks.
     committing: bool,
-    /// Set by [`Transaction::allow_new_id`]. Each channel closes when its participant has learned that the commit has
-    /// aborted.
+    /// Set by [`Transaction::allow_new_id`]. Holds a channel for each participant of an aborted commit, which closes
+    /// once that participant has received the outcome.
     abort_deliveries: Option<Vec<oneshot::Receiver<()>>>,
     /// Whether an existing row was locked in a mode other than key share. The client may use that row as a mutex.
     has_locked_rows: bool,

@@ -93,7 +93,7 @@ impl BulkLock {
 #[derive(Debug, Default)]
 pub(super) struct BulkLocks {
     by_first_key: BTreeMap<Bytes, BulkLock>,
-    /// The number of bulk locks per holder, so that releasing any other transaction needs no search.
+    /// The number of bulk locks per holder, so that releasing a transaction without bulk locks needs no search.
     counts: BTreeMap<TxnId, usize>,
 }
 

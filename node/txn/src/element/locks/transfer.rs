@@ -1,6 +1,7 @@
 //! Copies granted locks from one leader's table to the next one's. Waiters are left out, and resend their requests.
 //!
-//! A transaction's locks are copied completely or not at all, because its lock session stands for all of them.
+//! A transaction's locks are copied completely or not at all, because a commit takes an unchanged lock session id as
+//! proof that the transaction still holds all of them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

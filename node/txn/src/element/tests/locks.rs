@@ -185,8 +185,8 @@ async fn system_key_lock_waits_for_readers_and_refuses_new_ones() {
     set.call(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("it has no conflict");
 }
 
-/// Transaction 1 has locked the system key and read "row". The prepare of transaction 2, which writes "row", is in
-/// flight.
+/// Returns a set in which transaction 1 has locked the system key and read "row". The prepare of transaction 2, which
+/// writes "row", is in flight.
 async fn holder_and_conflicting_prepare() -> (TestSet, Timestamp) {
     let set = TestSet::new();
     set.call(lock(1, &[SYSTEM])).await.unwrap();

@@ -52,7 +52,7 @@ impl TimeSource for TestTime {
     }
 }
 
-/// A log of one replica set with one element at a time.
+/// The log of a replica set that has only one element. A simulated crash replaces that element.
 pub(super) struct TestLog {
     inner: Mutex<LogInner>,
 }

@@ -1,4 +1,5 @@
-//! Tests the store: versions, garbage collection, recovery, checkpoints, and the errors for a damaged or foreign store.
+//! Tests the store: versions, garbage collection, recovery, checkpoints, and the errors for a store that is damaged or
+//! is not Quorate's.
 
 use std::fs;
 use std::path::Path;

@@ -25,7 +25,8 @@ pub(crate) struct KeyChanges {
     /// For each key taken: the number of the change and the key's hash. Sorted by change.
     taken: Vec<(usize, u64)>,
     freed_by: HashMap<u64, usize>,
-    /// The changes that alter a row's entry in an exclusion constraint. Comparing keys cannot reveal their conflicts.
+    /// The changes that alter a row's entry in an exclusion constraint. Such entries can conflict without having equal
+    /// keys.
     exclusion_changes: Vec<usize>,
     /// The keys that the current change frees.
     freeing: Vec<u64>,

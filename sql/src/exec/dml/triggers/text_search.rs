@@ -12,7 +12,8 @@ use crate::parse::stored::name_parts;
 use crate::types::Extended;
 use crate::value::{Row, Value};
 
-/// The new row with its vector. An UPDATE keeps the vector unless one of the text columns is `assigned`.
+/// Returns the new row with its `tsvector` column recomputed. An UPDATE leaves that column unchanged unless one of the
+/// text columns is `assigned`.
 pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize], stemmers: Stemmers) -> Result<Row, Error> {
     let misuse = |problem: &str| Error::new(SqlState::new("39P01"), format!("tsvector_update_trigger: {problem}"));
     let (Some(new), TriggerTime::Before) = (call.new, call.trigger.time) else {

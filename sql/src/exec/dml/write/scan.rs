@@ -43,7 +43,8 @@ pub(super) async fn next_locked(
         values.push(stored.value);
     }
     let lock = RowLock::for_change(!plan.is_update());
-    // A scan that reads as of a write mark does not see the transaction's newest writes.
+    // A scan that reads as of a write mark does not see the transaction's newest writes, so all its rows must be read
+    // again.
     let unchanged = if transaction.marks().read_mark().is_none() {
         transaction.row_locks().lock_scanned(&keys, lock.strength).await?
     } else {

@@ -11,8 +11,8 @@ use crate::storage::Placement;
 /// A run takes at most the instance's memory divided by this number, clamped to the bounds in [`RUN_BYTES`].
 const MEMORY_SHARE: usize = 10;
 const RUN_BYTES: (usize, usize) = (1 << 20, 256 << 20);
-/// The record limit of a run. It bounds the time of the first partitioning step, which does not yield. It is just below
-/// a power of two, so that one more page of records fits without doubling the capacity of `items`.
+/// The record limit of a run. It bounds the time of the sort's first partitioning step, which does not yield. The limit
+/// is just below a power of two, so that one more page of records fits without doubling the capacity of `items`.
 const RUN_RECORDS: usize = (1 << 20) - (16 << 10);
 /// Keys and values are packed into blocks of this size.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -91,7 +91,8 @@ impl SortedRun {
 
     /// The next records in key order. At the end it returns `None`, and the run is empty again.
     ///
-    /// Each call sorts only as much as it returns, and partitions the rest as far as that needs.
+    /// This is an incremental quicksort: each call partitions the remaining records until the smallest ones fit into a
+    /// chunk, and sorts only those.
     pub(super) fn next_chunk(&mut self) -> Option<Vec<Record>> {
         if self.taken == self.items.len() {
             *self = SortedRun::default();

@@ -6,8 +6,8 @@
 //! - The inputs of aggregates whose states grow are *deferred*: they are sorted by group, and added when their group is
 //!   returned. That applies to DISTINCT, ORDER BY and aggregates such as `array_agg`.
 //!
-//! A group is therefore in exactly one table, and gets its rows in their order. One frequent key needs no more memory
-//! than its result. Each table has at least one group, so the recursion ends.
+//! A group is therefore in exactly one table, and gets its rows in input order. A group with very many rows needs no
+//! more memory than its result. Each table keeps at least one group, so the recursive partitioning ends.
 
 use std::hint::black_box;
 

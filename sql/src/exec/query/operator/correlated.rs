@@ -1,8 +1,8 @@
 //! Runs a correlated plan for a batch of outer rows.
 //!
 //! A *run* is one execution of the plan, for one outer row. All runs of a batch start together and read their first
-//! rows with shared requests ([`Batcher`]). That finishes most of them. A run with many rows is left open, and its
-//! consumer reads the rest when it reaches that outer row, so memory stays bounded.
+//! rows with shared requests ([`Batcher`]). Most runs need no more than that. A run with many rows is left open, and
+//! its consumer reads the rest when it reaches that outer row, so memory stays bounded.
 
 use std::collections::HashMap;
 
@@ -89,7 +89,7 @@ impl Probe {
 /// The runs of a correlated plan for a batch of outer rows.
 pub(super) struct Probes {
     pub probes: Vec<Probe>,
-    /// By outer row: the index of its run. Rows with equal arguments share one if the plan allows.
+    /// For each outer row, the index of its run in `probes`. Rows with equal arguments share a run if the plan allows.
     pub probe_indexes: Vec<usize>,
 }
 

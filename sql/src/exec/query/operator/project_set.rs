@@ -1,4 +1,4 @@
-//! Set-returning functions. A series is produced as it is read, since it may be too long to hold.
+//! Set-returning functions. A series is produced as it is read, since it may be too long to keep in memory.
 
 use super::{Output, Pulled};
 use crate::error::Error;
@@ -11,7 +11,7 @@ use crate::value::{Row, Value, row_memory};
 pub(crate) struct State {
     input: SelectStream,
     pending: std::vec::IntoIter<Row>,
-    /// The row being expanded, with the position in each of its sets.
+    /// The row being expanded, with the position in each set-returning function's result.
     current: Option<(Row, Vec<Elements>)>,
 }
 

@@ -1,7 +1,7 @@
 //! The sorted rows of one window partition, and its peer groups.
 //!
-//! A large partition is on disk. Each call reads it at a few positions that move steadily, so a small cache of blocks
-//! serves nearly all reads.
+//! A large partition is on disk. Each window function call reads it at a few positions that move steadily, so a small
+//! cache of blocks serves nearly all reads.
 
 use std::ops::Range;
 
@@ -11,8 +11,8 @@ use crate::exec::query::bitmap::Bitmap;
 use crate::exec::spill::Spool;
 use crate::value::{Row, Value};
 
-/// The number of blocks cached per call. A call reads at four positions: both ends of its frame, and the rows that it
-/// adds before and after the excluded rows.
+/// The number of blocks cached per call. A call reads at four positions: both ends of its frame, and the next row to
+/// aggregate on each side of the rows that EXCLUDE omits.
 const BLOCKS_PER_CALL: usize = 4;
 
 pub(super) struct Partition {
