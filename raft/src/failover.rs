@@ -92,7 +92,8 @@ impl FailoverTracker {
     /// this member has never known a leader.
     ///
     /// Attempts less than `gap` apart form one series, even if the leader made contact between them. A leader that has
-    /// lost its quorum alternates between pauses and heartbeats, and each pause may be shorter than the back-off.
+    /// lost its quorum alternates between pauses and heartbeats, and each pause may be shorter than the election
+    /// back-off. If each heartbeat restarted the back-off, no election would begin.
     pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
         let (mut state, now) = (self.0.lock(), Instant::now());
         state.leader?;

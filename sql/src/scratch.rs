@@ -95,7 +95,8 @@ impl Drop for MemoryLoan {
 pub(crate) enum SpillPurpose {
     /// A query, which fails if it cannot spill. It may use the whole budget.
     Query,
-    /// A sort of records that will be stored. It leaves half the budget to those records and to queries.
+    /// A sort of records that will be stored. It may use only half the budget, so that disk space remains for storing
+    /// those records and for queries.
     BulkLoad,
 }
 

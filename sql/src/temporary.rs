@@ -1,8 +1,8 @@
 //! The temporary tables and sequences of one session: a catalog overlay, and rows in ordered maps.
 //!
 //! All of it is in the session's memory, in persistent maps, so a savepoint is a cheap copy. A session has one open
-//! transaction at a time. [`transaction`] wraps it, and only its commit turns `current` into `committed`. Sessions that
-//! never create a temporary object use unwrapped transactions.
+//! transaction at a time. [`transaction`] wraps that transaction. Its changes go to the `current` state, which only its
+//! commit copies to the `committed` state. Sessions that never create a temporary object use unwrapped transactions.
 
 mod snapshot;
 mod transaction;
@@ -45,8 +45,8 @@ struct State {
     /// see an id reused.
     ids_used: u32,
     scope: DdlScope,
-    /// The last merged catalog, with the stamp of the stored catalog and the overlay that it was made of. Reusing it
-    /// keeps its [`Catalog::stamp`] the same, so cached plans stay valid.
+    /// The inputs and the result of the last merge: the stored catalog's stamp, the overlay, and the merged catalog.
+    /// Reusing the merged catalog keeps its [`Catalog::stamp`] the same, so cached plans stay valid.
     merged: Option<(u64, Overlay, Arc<Catalog>)>,
     /// The results of ANALYZE, by storage id.
     statistics: HashMap<u32, Arc<TableStatistics>>,

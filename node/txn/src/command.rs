@@ -1,7 +1,7 @@
 //! The commands in a replica set's log, the results of applying them, and the encoding of both.
 //!
-//! Every command carries the term in which it was validated, and apply ignores it in any other (rule 9, term fencing).
-//! It also carries a timestamp. The timestamps of applied commands increase along the log.
+//! Every command carries the term in which it was validated, and is ignored if its log entry has another term (rule 9,
+//! term fencing). A command also carries a timestamp. The timestamps of applied commands increase along the log.
 
 use std::ops::Range;
 
@@ -258,7 +258,7 @@ pub(crate) enum ApplyResult {
     Ended(Outcome),
     /// Prepared at this timestamp, now or before.
     Prepared(Timestamp),
-    /// The transaction lies below its gateway's watermark.
+    /// The transaction's id is below its gateway's watermark, so it has finished and its outcome may have been dropped.
     Forgotten,
     /// A `MarkEpoch`, `HoldEpochs` or `Discard` command has not taken effect.
     Declined,

@@ -19,11 +19,12 @@ pub struct InjectedFaults {
     pub ignore_in_flight_writes: bool,
     /// After an early lock release, return the row without the previous holder's update (rule 28).
     pub stale_early_release: bool,
-    /// Scan stamped rows without waiting for those that are only prepared (rule 32, stamped writes).
+    /// Scan rows whose keys contain their commit timestamp, without waiting for prepared writes of such rows (rule 32,
+    /// stamped writes).
     pub skip_stamped_wait: bool,
-    /// Commit without checking the spans read.
+    /// Commit without validating the transaction's read set.
     pub skip_read_validation: bool,
-    /// Forget the spans read once a prepare is validated.
+    /// Do not protect a prepared transaction's read set from writers until its outcome is known.
     pub skip_read_locks: bool,
     /// Read the committed versions without waiting for pending intents.
     pub skip_intent_wait: bool,
@@ -45,8 +46,8 @@ pub struct InjectedFaults {
     pub ignore_freeze: bool,
     /// Confirm a freeze while commits are still in flight (rule 17, global read snapshots).
     pub skip_freeze_drain: bool,
-    /// In a partial snapshot, ignore transactions that were resolved while the freeze drained (rule 17, global read
-    /// snapshots).
+    /// In a partial snapshot, ignore transactions that were resolved while the freeze waited for commands in flight
+    /// (rule 17, global read snapshots).
     pub ignore_late_outcomes: bool,
     /// Complete a global snapshot although the freeze has expired, or was another leader's (rule 17, global read
     /// snapshots).

@@ -25,8 +25,8 @@ use crate::types::{ElementId, GroupId, InstanceId};
 /// The host gives up its leaderships once a log write has waited this long. Reads of the stores will soon block too.
 const HUNG_DISK: Duration = Duration::from_secs(3);
 
-/// One write that takes this long marks the disk as slow. `LogStore::is_disk_slow` needs several, which can take
-/// seconds.
+/// One write that takes this long marks the disk as slow. `LogStore::is_disk_slow` alone could take seconds to notice,
+/// because it needs several slow writes.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 
 /// The pause between two transfers of one group doubles up to this limit.
@@ -73,9 +73,10 @@ impl HealthProblem {
 
     fn affects(self, group: &Group) -> bool {
         let is_unreachable = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
-        // The management leader records the instances that it cannot reach as down. Their replica sets may then lack a
-        // majority of running members with free space, and so stop growing because of this host's full disk. So an
-        // unhealthy host gives up the management group even if all voters of that group are reachable.
+        // A replica set may grow only while a majority of its members is running and has free disk space. A member on
+        // this host may have a full disk. If this host also leads the management group, it records every instance that
+        // it cannot reach as down, and the set may lose that majority. So an unhealthy host gives up the management
+        // group even if all voters of that group are reachable.
         let is_unhealthy_manager = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unhealthy();
         self != HealthProblem::DegradedDisk || is_unhealthy_manager || group.voters().iter().any(is_unreachable)
     }
@@ -101,8 +102,8 @@ impl HealthProblem {
             healthier.contains(instance) && (self != HealthProblem::Slow || !group.is_known_witness(*voter))
         };
         let if_suitable = async |(voter, instance): (ElementId, InstanceId)| {
-            // The new leader must have a quorum without this element. Otherwise it would still wait for this disk or,
-            // if it is a witness, transfer the leadership back.
+            // The new leader must have a quorum without this element. Otherwise its commits would still wait for this
+            // host's disk. A witness without such a quorum would transfer the leadership back.
             let needs_others =
                 matches!(self, HealthProblem::HungDisk | HealthProblem::DegradedDisk) || group.is_known_witness(voter);
             (!needs_others || has_quorum_without_self(peers, group, (voter, instance)).await).then_some(voter)

@@ -15,8 +15,9 @@ use tokio::time::Instant;
 use crate::liveness_state::Quiescence;
 use crate::types::Types;
 
-/// The length of a pause, and of the time between pauses, in leader leases. It covers a follower's leader lease plus
-/// its longest election timeout.
+/// The length of a pause, and of the time between pauses, as a multiple of the leader lease (the time for which a
+/// follower refuses to vote after a message from its leader). A pause must cover that lease plus the follower's longest
+/// election timeout.
 const PAUSE_LEASES: u32 = 2;
 
 /// Decides when the leader of one group must not send.

@@ -408,7 +408,7 @@ async fn an_entry_of_a_later_version_is_not_reported_as_corruption() {
         db.put(entry_key(ONE, 2), value).unwrap();
     });
     let error = open(&path).group(ONE).err().expect("the last entry is read when a group is opened");
-    // The kind matters: after `InvalidData`, the element would be rebuilt from a snapshot.
+    // The error kind must not be `InvalidData`, which would make the element rebuild itself from a snapshot.
     assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
     assert!(error.to_string().ends_with("entry 2: log entry has format version 2; this version reads 1"), "{error}");
 }

@@ -1,11 +1,13 @@
-//! Log marks, which detect that an instance's disk was rolled back to an earlier point of the same incarnation.
+//! Log marks, which detect that an instance's disk was rolled back to an earlier point of the same incarnation (one run
+//! of the instance's process).
 //!
 //! A [`LogMark`] counts the durable writes in an instance's log, so it never decreases. An instance sends its mark with
 //! appends, append responses and vote responses. So a peer that relies on its log always knows how much was written.
 //! The other voters of its groups receive the mark shortly afterwards, by broadcast.
 //!
-//! Peers return the mark in the handshake. If the first start after the mark's incarnation found fewer writes than the
-//! mark counts, the process runs on a stale copy, and exits before it exchanges anything else. So an instance can form
+//! In the handshake, a peer sends the instance the last mark that it received from that instance. The instance compares
+//! it with the number of writes that its log had at the first start after the mark's incarnation. If the log had fewer,
+//! the instance runs on a stale copy of its disk, and exits before it exchanges anything else. So an instance can form
 //! a quorum only with peers that have confirmed its log.
 //!
 //! Received marks are saved with the next write of the local log. If a mark is lost, a rollback may go undetected, but

@@ -228,8 +228,8 @@ impl Future for PendingResponse {
     type Output = Frame;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Frame> {
-        // Bypass tokio's cooperative budget. If it were used up, this request would not start, and later ones could
-        // overtake it.
+        // Bypass tokio's cooperative budget. If the budget were used up, this request would not start, and later ones
+        // could overtake it.
         let work = std::pin::pin!(tokio::task::unconstrained(&mut self.work));
         let Poll::Ready(result) = work.poll(context) else { return Poll::Pending };
         Poll::Ready(response_frame(self.service, self.call, result))

@@ -201,8 +201,8 @@ async fn a_peer_with_another_wire_version_is_refused_without_affecting_members()
     member.call(2, Class::Bulk, ECHO, number(2)).await.unwrap();
 }
 
-/// Creates a process of instance 3. `starts` lists incarnations with their random numbers, and ends with the current
-/// one.
+/// Creates a process of instance 3. `starts` lists its incarnations, each with the random number that identifies that
+/// start. The last is the current incarnation.
 fn third_instance<const N: usize>(starts: [(u32, u64); N]) -> (Peers, Identity) {
     let member = Identity { incarnation: starts[N - 1].0, ..identity(3) };
     let non_member = Identity { grid: uuid::Uuid::nil(), instance: 0, ..member };

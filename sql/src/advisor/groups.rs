@@ -1,5 +1,5 @@
 //! Splits the traced tables into groups that share no transaction, and lists the layouts that each table and index
-//! could have.
+//! could have. A *trace* records the accesses of one sampled transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -73,7 +73,7 @@ pub(super) struct MemberIndex {
     pub(super) index: Index,
     /// The average number of rows per distinct value of the index's first column.
     pub(super) rows_per_value: f64,
-    /// The index's possible placements. A hash placement comes first. Empty if a user has chosen one.
+    /// The index's possible placements. A hash placement comes first. Empty if a user has chosen a placement.
     pub(super) choices: Vec<IndexPlacement>,
 }
 

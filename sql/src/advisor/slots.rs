@@ -1,8 +1,8 @@
 //! Proposes slots to move from busy replica sets to idle ones.
 //!
 //! Hashing gives every set the same number of slots, but not the same work if a key has few values, such as tenants. A
-//! slot's work can be estimated only if the slot occurs in many traces, so only such slots move. A slot that is the
-//! home of a table stays, because it may hold most of the database.
+//! slot's work can be estimated only if the slot occurs in many traces (sampled transactions), so only such slots move.
+//! A slot that stores whole tables (their home) stays, because it may hold most of the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use crate::statistics::advice::SlotAdvice;
 
 /// A slot moves only if it occurs in at least this many traces. With fewer, its measured work is mostly sampling noise.
 const TRACES_MIN: u32 = 10;
-/// A move must relieve its set of this fraction of the mean work.
+/// A move must lower the work of the slot's set by at least this fraction of the mean work per set.
 const RELIEF_MIN: f64 = 0.05;
-/// All moves together must lower the busiest set's work to this fraction.
+/// All moves together must lower the busiest set's work to this fraction of its current work.
 const COST_RATIO_MAX: f64 = 0.9;
 /// The moves must also lower that work by this many standard errors of the sample.
 const STANDARD_ERRORS_MIN: f64 = 3.0;

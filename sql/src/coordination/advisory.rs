@@ -3,12 +3,12 @@
 //! A session registers the lock with its gateway before it inserts the lock's row, and unregisters it after it has
 //! deleted the row. A session that finds a conflicting row asks the holder's gateway. It deletes the row if the lock is
 //! not registered there, or if the gateway is presumed dead. That presumption can be wrong, so a writing transaction
-//! also reads the rows of its session's locks: nothing commits under a lock that was revoked.
+//! also reads the rows of its session's locks, and fails if one was deleted. Nothing thus commits under a revoked lock.
 //!
 //! The SQL lock and unlock functions change the session's hold count for a lock, and do not wait. If a lock is
-//! unavailable, the statement fails, and the session retries it after acquiring the lock. Locks whose count is zero are
-//! released between statements. So a retry never takes a lock twice. A routine that has committed cannot be retried,
-//! and waits inside the function instead.
+//! unavailable, the statement fails, and the session acquires the lock and retries the statement. The failed attempt's
+//! changes to the counts are undone, so a retry never takes a lock twice. Locks whose count is zero are released
+//! between statements. A routine that has committed cannot be retried, and waits inside the function instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -115,7 +115,7 @@ impl Coordination {
     /// Tries to take a lock, and returns whether it is held. If the caller `waits`, an unavailable lock fails with
     /// 55P03 instead, and becomes the [`Coordination::awaited_lock`].
     pub(super) async fn lock(&self, lock: AdvisoryLock, for_transaction: bool, waits: bool) -> Result<bool, Error> {
-        // Sets `is_used`, because from here on the session may have a lock to release.
+        // Calling `state()` sets `is_used`. That is needed because from here on the session may have a lock to release.
         drop(self.state());
         let is_held = self.registry_entry.shared().advisory_locks.get(&lock) == Some(&true);
         if !is_held && self.try_acquire(lock).await?.is_some() {

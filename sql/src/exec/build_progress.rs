@@ -14,7 +14,7 @@ pub struct Build {
     /// The id of the index, or the storage id of the shadow table.
     pub(crate) index: u32,
     /// The process id of the session that began the build. It is 0 once an instance has resumed the build in the
-    /// background, and negative if the build only remains to be rolled back.
+    /// background, and negative if the build was abandoned and awaits its rollback.
     pub(crate) process_id: i32,
     pub(crate) rows_done: u64,
     /// The key at which the scan of the table resumes.

@@ -1,4 +1,4 @@
-//! Change records in the database in memory.
+//! Stores the change feed's records in the in-memory database.
 
 use super::{MemoryTransaction, State};
 use crate::catalog::Catalog;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::table_statistics::{Purpose, Stored};
 
-/// A table stays in use for this long after a statement was planned with it, or a bulk write.
+/// A table stays in use for this long after a statement was planned with it, or after a bulk write to it.
 const IN_USE_PERIOD: Duration = Duration::from_secs(60);
 /// The interval is the minimum plus one second for each `ROWS_PER_SECOND` rows.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -107,7 +107,8 @@ impl Schedule {
         !self.tables.values().any(|table| table.is_wanted(now))
     }
 
-    /// The tables whose interval has passed: first samples, then tables in use, each by how long they have waited.
+    /// The tables whose interval has passed: first those in use, then those whose statistics were only displayed.
+    /// Within each group, tables that were never sampled come first, and then those that have waited longest.
     pub fn due(&self, now: Instant) -> Vec<(u32, SampleKind)> {
         let is_due = |table: &TableState| table.is_wanted(now) && table.due_at.is_none_or(|due_at| due_at <= now);
         let mut due: Vec<_> = self.tables.iter().filter(|(_, table)| is_due(table)).collect();

@@ -231,7 +231,8 @@ impl Session {
             DatabaseAction::Alter(options) => Some(options),
             DatabaseAction::Drop { .. } | DatabaseAction::Rename(_) => None,
         };
-        // A manager of an earlier release would ignore the option, and apply a command that the other managers refuse.
+        // Newer options need a higher feature level. A management instance of an earlier release would ignore such an
+        // option, and so could apply a command that the other management instances refuse.
         let (feature, needed) = match options {
             Some(it) if it.has_ordered_sequences.is_some() => {
                 ("the option SEQUENCES", Feature::OrderedSequences.level())
@@ -272,7 +273,7 @@ impl Session {
         let owner = rights.as_owner(create.owner.as_ref().unwrap_or(&RoleName::Current))?;
         let source = create.template.as_deref().unwrap_or("template1");
         let template = find(databases, source).ok_or_else(|| undefined_database("template database", source))?;
-        // A user-created template1 replaces the built-in one, which every role may copy.
+        // A user-created template1 replaces the built-in one, so every role may copy it too.
         let is_public = template.is_template || source == "template1";
         if !is_public && !owns(databases, &template, rights).await? {
             return Err(permission_denied(format!("permission denied to copy database \"{source}\"")));

@@ -38,7 +38,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// This many commits during one step show that other sessions are writing. The build then pauses for as long as the
 /// step took.
 const BUSY_WRITE_COUNT: u64 = 5;
-/// A failed bulk pass loses all its work, so after this many consecutive failures the build uses only row locks.
+/// A *bulk pass* sorts the entries of many rows and loads them without row locks. A failed pass loses all its work, so
+/// after this many consecutive failures the build only indexes small batches under row locks.
 const FAILED_PASSES_MAX: usize = 3;
 /// The pause before a step is retried after a conflict.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -50,7 +51,8 @@ impl Session {
         self.session_context().for_statement(&self.database.cached_catalog(), self.now())
     }
 
-    /// The index builds in progress in the database. A build that is unchanged some seconds later has lost its session.
+    /// The index builds in progress in the database. If a build's progress stays the same for several seconds, the
+    /// build has lost its session.
     ///
     /// # Errors
     /// The errors of the transactions that it runs.
@@ -94,7 +96,8 @@ impl Session {
     }
 
     /// Begins to rebuild an outdated index online, for [`Session::resume_build`] to complete. `None` if the grid's
-    /// feature level has no newer semantics for it, or another build conflicts with it.
+    /// feature level does not yet correct the results of the index's expressions, or if another build conflicts with
+    /// the rebuild.
     ///
     /// # Errors
     /// The errors of the transactions that it runs.

@@ -21,7 +21,8 @@ use crate::types::Type;
 
 /// The maximum number of cached simple queries, and of cached prepared statements.
 const TEXTS_MAX: usize = 256;
-/// A cache of this size is kept when memory is short: it fits into the memory that every session is guaranteed.
+/// A cache with at most this many texts is not cleared when memory is short, because it fits into the memory that every
+/// session is guaranteed.
 const TEXTS_KEPT_UNDER_PRESSURE: usize = 16;
 /// The maximum number of remembered hashes of query texts.
 const SEEN_MAX: usize = 4 * TEXTS_MAX;
@@ -167,7 +168,7 @@ impl Prepared {
     }
 
     /// Whether the cached plan is valid for `catalog` and returns the described columns. A plan that was made after the
-    /// description may return others.
+    /// columns were described to the client may return different ones.
     pub(super) fn is_valid_for(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let plan = self.compiled.as_ref().and_then(|compiled| compiled.valid_plan(catalog, path));
         plan.is_some_and(|plan| match (&plan.columns, &self.columns) {
@@ -203,7 +204,7 @@ impl Prepared {
 
 /// Whether results of these columns look the same to a client.
 fn same_wire_columns(described: &[Column], columns: &[Column]) -> bool {
-    // A user-defined type stays the same when it is renamed or gets a label.
+    // A user-defined type looks the same to a client after it is renamed or gets a new enum label.
     let wire_type = |column: &Column| (column.ty.oid(), column.ty.modifier());
     let alike = |(a, b): (&Column, &Column)| a.name == b.name && (a.ty == b.ty || wire_type(a) == wire_type(b));
     // Usually both are the columns of one plan.
@@ -216,8 +217,8 @@ type ParameterTypes = Vec<Option<Type>>;
 
 /// An LRU cache of parsed statements, by query text.
 ///
-/// A text is cached only when it is seen a second time. Otherwise texts with inline data would fill the cache, and the
-/// sessions that use the most memory are the first to get out-of-memory errors.
+/// A text is cached only when it is seen a second time. Otherwise texts with inline data would fill the cache. That
+/// matters because the sessions that use the most memory are the first to get out-of-memory errors.
 #[derive(Default)]
 pub(super) struct Cache {
     scripts: HashMap<Arc<str>, Entry<CompiledScript>>,

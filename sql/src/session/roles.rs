@@ -1,7 +1,7 @@
 //! A session's role and privileges, and the statements that change the grid's roles.
 //!
-//! Roles are stored by the management instances, not in a database. A block stores its changes of roles just before it
-//! commits.
+//! Roles are stored by the management instances, not in a database. A transaction block stores its role changes just
+//! before it commits.
 
 use std::sync::Arc;
 

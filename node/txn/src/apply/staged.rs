@@ -1,8 +1,9 @@
-//! Applies staged writes. They arrive in batches. When their transaction ends they join the backlog, which later
-//! commands install or drop in chunks (rule 24, staged write visibility).
+//! Applies staged writes, which a large transaction sends in batches before it commits. When the transaction ends, they
+//! join the *backlog*. Later commands then *install* them as row versions, or drop them, in chunks (rule 24, staged
+//! write visibility).
 //!
-//! Feature level 1 has no backlog. There the outcome itself installs or drops all chunks, without advancing the log
-//! position, so that a replay completes the work after a crash.
+//! Feature level 1 has no backlog. There the command that ends the transaction installs or drops all chunks. It
+//! advances the applied log position only with the last chunk, so that a replay completes the work after a crash.
 
 use std::ops::ControlFlow;
 
@@ -22,7 +23,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The writes per chunk when one command processes all chunks.
 pub(super) const CHUNK_WRITES: usize = 8192;
 
-/// The most transactions in the backlog, since every read searches the list. One is drained before another joins.
+/// The most transactions in the backlog, since every read searches it. If it is full, one transaction's writes are
+/// installed or dropped before another transaction joins.
 const BACKLOG_MAX: usize = 32;
 
 /// The fewest writes that are installed with an iterator. For fewer, point lookups are cheaper.
@@ -88,7 +90,7 @@ impl Applier<'_> {
         let span = Span::range(backlog_entry.start.clone(), backlog_entry.end.clone());
         let keys = self.install_all(writes, head)?;
         for key in keys.iter().filter(|key| span.contains(key)) {
-            // The final write replaces a staged write of the same key.
+            // A write sent with the commit or prepare replaces the transaction's staged write of the same key.
             if self.store.staged(key)?.is_some_and(|(owner, _)| owner == head.txn) {
                 self.batch.delete(Family::Staged, key);
             }
@@ -107,8 +109,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Returns the backlog entry for an ending transaction's staged writes, if it has any. Afterwards they are all in
-    /// the store, and the backlog has space for the entry.
+    /// Returns the backlog entry for an ending transaction's staged writes, if it has any. After this call, those
+    /// writes are all in the store, and the backlog has space for the entry.
     fn begin_backlog_entry(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<BacklogEntry>, FatalError> {
         let Some(StagedRecord { first, last, .. }) = self.replicated.staged.get(&txn).cloned() else {
             return Ok(None);

@@ -33,7 +33,8 @@ pub(crate) struct CoordinatorState {
     pub(crate) ids: Arc<TxnIdAllocator>,
     pub(crate) open_snapshots: OpenSnapshots,
     links: RwLock<BTreeMap<SetId, Arc<SetLink>>>,
-    /// Notified when a set gets its first lock holder, and so needs frequent heartbeats.
+    /// Notified when this gateway begins to hold locks in a set. The gateway must then send that set frequent
+    /// heartbeats.
     pub(crate) first_lock_holder: Arc<Notify>,
     tasks: Mutex<JoinSet<()>>,
     /// Commits whose outcome must be determined in the background.
@@ -153,7 +154,8 @@ impl CoordinatorState {
         });
     }
 
-    /// Ends all tasks at once. Their notifications stay undelivered, so the watermark stops too.
+    /// Ends all tasks at once. The outcomes and unlocks that they have queued stay undelivered, so the watermark (the
+    /// id below which all transactions are finished) must stop advancing too.
     pub(crate) fn stop(&self) {
         self.ids.freeze();
         self.tasks.lock().abort_all();
@@ -314,9 +316,10 @@ impl CoordinatorState {
 
     /// Delivers a request that is executed at most once. `sent` is the clock reading that it carries.
     ///
-    /// The request is addressed to the highest known term. If a leader of a higher term returns `WrongTerm`, it has no
-    /// record of the transaction, and no copy for a lower term can be executed any more. The request is then addressed
-    /// to the new term. A lost request is resent unchanged, because its leader recognizes duplicates.
+    /// The request is addressed to the highest known term. If a leader of a higher term returns `WrongTerm`, that
+    /// leader has no record of the transaction, and no copy for a lower term can be executed any more. The request is
+    /// then addressed to the new term. A lost request is resent unchanged, because the leader of its term recognizes
+    /// duplicates.
     pub(crate) async fn deliver_once(
         &self,
         link: &SetLink,

@@ -1,6 +1,6 @@
 //! Combines the snapshot requests of all sessions. Each batcher has at most one message in flight, and the next one
 //! serves all requests that arrived meanwhile. A request never joins a message that has already left, so its snapshot
-//! includes everything acknowledged before it.
+//! includes every commit that was acknowledged before the request was made.
 //!
 //! A session that finds the batcher idle sends the message itself, without a task switch. The batcher's task
 //! ([`SnapshotBatcher::serve`]) serves the others.
@@ -106,7 +106,7 @@ impl SnapshotBatcher {
                     }
                     std::mem::take(&mut state.waiting)
                 };
-                // Making the highest snapshot safe makes all lower ones safe too.
+                // Request only the highest timestamp: once it is safe to read at, all lower ones are too.
                 let at = waiting.iter().filter_map(|w| w.request.at).max();
                 let quorum_check = waiting.iter().any(|w| w.request.quorum_check);
                 let granted = shared.snapshot(link, SnapshotRequest { at, quorum_check }).await;

@@ -20,7 +20,7 @@ use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, ReclaimRequest};
 use crate::store::record;
 
-/// Installed or dropped staged writes are compacted away only above this size on disk.
+/// Staged writes leave garbage once they are installed or dropped. It is compacted only if its files exceed this size.
 const DEAD_STAGED_BYTES_MAX: u64 = 1 << 20;
 
 /// The garbage that a requested compaction removes.
@@ -165,8 +165,8 @@ impl ReplicaSet {
         }
     }
 
-    /// While disk space is low, a leader keeps history only for the last epochs, held epochs, and open snapshots. It
-    /// also installs only backlog entries that need no history.
+    /// While disk space is low, a leader keeps old row versions only for the last epochs, held epochs, and open
+    /// snapshots. It also delays installing staged writes until no reader can need the versions that they replace.
     pub fn set_low_on_disk(&self, is_low_on_disk: bool) {
         self.is_low_on_disk.store(is_low_on_disk, Ordering::Relaxed);
     }

@@ -1,5 +1,6 @@
-//! The leader's side of epochs (rule 20). It logs epoch marks and the holds that keep epochs readable, finds epochs,
-//! compares two of them, and keeps the GC threshold below the epochs within the retention.
+//! The leader's side of epochs (rule 20). The leader logs new epochs (*marks* them), and logs the *holds* that keep
+//! epochs readable. It also finds epochs, compares two of them, and keeps the GC threshold below all epochs within the
+//! retention limits. A *pinned* epoch stays readable although it is below the GC threshold.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -62,8 +63,8 @@ impl ReplicaSet {
             }
             EpochOperation::Mark(epoch) => {
                 check_timestamp(epoch.at)?;
-                // After this wait, the log up to the mark has the whole epoch, and reading it never involves other
-                // participants.
+                // After this wait, the log up to the mark has the outcome of every transaction in the epoch. A read at
+                // the epoch thus never has to ask other participants for an outcome.
                 self.await_outcomes(epoch.at).await?;
                 Command::MarkEpoch(epoch)
             }
@@ -100,8 +101,9 @@ impl ReplicaSet {
             }
             ControlFlow::Continue(())
         };
-        // Read the pinned epochs before and after the records, because an epoch may move from the records to the ledger
-        // meanwhile. The second read uses the store, since the copy in memory is updated later.
+        // An epoch may move from the store's epoch records to the ledger, which lists the pinned epochs, during the
+        // scan. So read the ledger both before and after the scan. The second read uses the store, since the ledger's
+        // copy in memory is updated later.
         let mut pinned: Vec<Epoch> = self.state.lock().ledger.complete().cloned().collect();
         self.store
             .scan_epoch_records(Timestamp(u64::MAX), true, |listed| visit(listed.epoch))

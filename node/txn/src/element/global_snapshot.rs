@@ -6,9 +6,9 @@
 //! sets are frozen. At that instant, a transaction either has all its timestamps, which are at or below the snapshot,
 //! or lacks one, which will be above it. The reader serializes at that instant.
 //!
-//! The set with the lowest id is frozen before the others. That set admits one global snapshot at a time. After each
-//! one, it admits no other for as long as the last one took, so that writers can run. If the snapshots cover the same
-//! sets, all those sets are therefore open to writers during that pause.
+//! The set with the lowest id is frozen before the others. That set admits one global snapshot at a time. Each is
+//! followed by a *cooldown* of the same duration, in which the set admits no other, so that writers can run. If the
+//! snapshots cover the same sets, all those sets are therefore open to writers during the cooldown.
 //!
 //! A freeze exists only in memory. It ends with its term, or expires if the gateway is too slow. The snapshot is then
 //! refused, and the gateway starts over. A gateway that dies delays writers by at most [`Options::freeze_max`].
@@ -41,8 +41,8 @@ impl ReplicaSet {
                 let leader = leader(&mut state);
                 leader.last_used = now;
                 match leader.freezes.begin(now, self.options.freeze_max, first) {
-                    // Stay within the horizon if possible. Otherwise the snapshot would have to wait for a higher
-                    // horizon.
+                    // If possible, stay at or below the horizon, the highest snapshot that a leader may issue.
+                    // Otherwise the snapshot would have to wait until a higher horizon is logged.
                     FreezeAttempt::Frozen(freeze_id) => {
                         let at = leader.last_timestamp.max(max_timestamp).max(self.clock.now().min(horizon));
                         break (leader.term, freeze_id, at);

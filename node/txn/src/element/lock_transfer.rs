@@ -8,7 +8,8 @@
 //! A lock session is an unbroken period in which a transaction holds its locks (rule 31, guards). The import continues
 //! these sessions, so the export must be the old leader's final state. Two checks ensure that. An old leader serves
 //! again only after it has logged a command, and the new leader ignores an export if the log has a later command. The
-//! new leader also ignores it in any term but the next, so that no third leader came between.
+//! new leader also ignores an export unless its own term directly follows the old leader's, because a third leader may
+//! have served in between.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::{InjectedFaults, ReplicaSet};
 use crate::command::{Command, Maintenance};
 use crate::protocol::Term;
 
-/// How long an export waits for proposals in flight. Their gateways might otherwise not learn the result.
+/// How long an export waits for proposals in flight. Without the wait, their gateways might not learn the results.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader that still leads this long after it stopped serving treats the transfer as abandoned.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -64,13 +65,13 @@ impl ReplicaSet {
         let locks = {
             let state = self.state.lock();
             let leader = state.leader.as_ref().filter(|leader| leader.term == term)?;
-            // The outcome of these transactions may be in flight. The new leader would then never release their locks.
+            // Leave out transactions whose outcome may be in flight: the new leader would never release their locks.
             let may_end = |txn| {
                 leader.in_flight_intents.contains(txn)
                     || state.prepared.get(&txn).is_some_and(|prepared| prepared.is_outcome_proposed)
             };
-            // A transaction in `lost_locks` has only its key shares here, and the new leader must not mistake them for
-            // its complete set of locks.
+            // Also leave out transactions that lost their locks with an earlier leader. Only their key share locks were
+            // restored here, and the new leader must not mistake those for all their locks.
             leader.locks.export(|txn| !may_end(txn) && !leader.lost_locks.contains(&txn))
         };
         (!locks.is_empty())

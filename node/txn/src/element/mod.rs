@@ -1,8 +1,8 @@
 //! One element of a replica set: its store, its in-memory state, and the leader's side of the transaction protocol.
 //!
-//! The consensus layer calls [`ReplicaSet::apply`], the network [`ReplicaSet::serve`], the gateway of the same instance
-//! [`LocalReads::read`](crate::traits::LocalReads::read), and a timer [`ReplicaSet::tick`]. Timestamps are assigned and
-//! commands proposed under one mutex, so timestamps increase in log order.
+//! The consensus layer calls [`ReplicaSet::apply`], and the network calls [`ReplicaSet::serve`]. The gateway of the
+//! same instance calls [`LocalReads::read`](crate::traits::LocalReads::read), and a timer calls [`ReplicaSet::tick`].
+//! Timestamps are assigned and commands proposed under one mutex, so timestamps increase in log order.
 //!
 //! A refused or lost request is a normal result ([`Failure`]). A store error is reported to [`Options::on_fatal`],
 //! because the process must end.
@@ -73,17 +73,17 @@ use read_index::QuorumCheck;
 pub use set_loss::SurvivorState;
 use state::{State, Wait, WaitResult};
 
-/// The number of checkpoints whose hashes are kept.
+/// The number of `Checkpoint` commands whose row hashes are kept. Such a command makes each replica hash its rows.
 const HASHES_MAX: usize = 16;
 
-/// The default of [`Options::lock_silence_max`]. It outlasts a stall of two seconds.
+/// The default of [`Options::lock_silence_max`]. A gateway that stalls for two seconds keeps its locks.
 pub const LOCK_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The limits and timeouts of an element. All times are measured by the local monotonic clock.
 #[derive(Clone)]
 pub struct Options {
-    /// How far ahead the horizon is moved. The horizon is the highest timestamp that a leader may promise to a reader.
-    /// It is renewed when half of this is left.
+    /// How far ahead of the clock a leader sets the horizon, which is the highest timestamp that it may promise to a
+    /// reader. The leader raises the horizon again when half of this time is left.
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
     pub in_doubt_timeout: Duration,
@@ -93,7 +93,7 @@ pub struct Options {
     pub lock_silence_max: Duration,
     /// How long a gateway may be silent before its staged writes are dropped.
     pub staged_silence_max: Duration,
-    /// How long the younger waiter in a possible deadlock waits without progress.
+    /// How long the younger transaction in a possible deadlock waits without progress before it gives up.
     pub deadlock_timeout: Duration,
     /// How long a freeze for a global snapshot lasts at most.
     pub freeze_max: Duration,
@@ -103,7 +103,7 @@ pub struct Options {
     pub retention: Retention,
     /// How often the garbage-collection threshold is raised.
     pub gc_interval: Duration,
-    /// How often gateways' watermarks are written to the log.
+    /// How often each gateway's watermark (the id below which all its transactions are finished) is written to the log.
     pub watermark_interval: Duration,
     /// The number of committed keys that are kept in memory for validation.
     pub recent_commits_max: usize,
@@ -400,8 +400,8 @@ impl ReplicaSet {
         self.state.lock().become_follower();
     }
 
-    /// The hash of a checkpoint, once it is computed here. `None` also when the checkpoint is old, or was applied by an
-    /// earlier process.
+    /// The row hash for the `Checkpoint` command with this nonce. `None` until it is computed here, and also if the
+    /// command is old or was applied by an earlier process.
     pub fn checkpoint_rows_hash(&self, nonce: u64) -> Option<RowsHash> {
         self.hashes.lock().get(&nonce).copied().flatten()
     }

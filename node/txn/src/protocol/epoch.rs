@@ -1,5 +1,5 @@
 //! The messages about epochs (rule 20), from feature level 2 on. An epoch is a global read snapshot that every set has
-//! marked in its log, and that can be read later.
+//! recorded (*marked*) in its log, and that can be read later. It is *complete* once all sets have marked it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub struct Epoch {
     pub number: u64,
     /// The timestamp of its global snapshot.
     pub at: Timestamp,
-    /// The creator's wall clock just after the snapshot, in milliseconds since 1970.
+    /// The wall clock of the instance that created the epoch, just after the snapshot, in milliseconds since 1970.
     pub time_ms: u64,
     /// The sets that it covers.
     pub sets: Vec<SetId>,

@@ -11,7 +11,7 @@ pub type SetId = u32;
 pub struct SetReplacement {
     /// The set that has ended.
     pub set: SetId,
-    /// The set that was bootstrapped from one of its replicas, and so has some of its records.
+    /// The set that was bootstrapped from a surviving replica of `set`, and so has some of that set's records.
     pub replacement: Option<SetId>,
 }
 
@@ -33,9 +33,9 @@ pub type Term = u64;
 /// Position of an entry in a replica set's log.
 pub type LogIndex = u64;
 
-/// Replaces the log index of a snapshot while entries at or below the snapshot are in flight, none of which touches the
-/// requested keys (rule 5, foreign snapshots). No replica ever reaches this index. Used from feature level 2 on, and
-/// only in responses to transactions that have an id.
+/// A leader returns this instead of a snapshot's log index if entries at or below the snapshot are still in flight, but
+/// none of them touches the requested keys (rule 5, foreign snapshots). No replica ever reaches this index, so none can
+/// use it for a local read. Used from feature level 2 on, and only in responses to transactions that have an id.
 pub const NO_INDEX: LogIndex = LogIndex::MAX;
 
 /// Bits of a transaction id that number the transactions within one incarnation of a gateway.

@@ -1,8 +1,8 @@
 //! Clients at the weaker isolation levels (rule 22, read views).
 //!
-//! A transaction's locks, checks and writes form one record of the history, and each of its read views another. All
-//! records together must be strictly serializable. So no update is lost, and every view is consistent and not stale. At
-//! REPEATABLE READ, the view's record also gets the locked rows.
+//! A transaction's locks, checks and writes form one record of the history, and each of its read views forms another
+//! record. All records together must be strictly serializable. So no update is lost, and every view is consistent and
+//! not stale. At REPEATABLE READ, the view's record also gets the locked rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -186,7 +186,8 @@ impl ViewRecorder {
         for (key, value) in seen {
             match own_write(session, key) {
                 None => self.record_read(&world, key, value),
-                // Staged writes may be lost if the gateway was silent for long. The transaction then must not commit.
+                // A leader may drop the staged writes of a gateway that was silent for too long. Record the read in the
+                // transaction, so that the check fails if it commits after missing its own write.
                 Some(_) => session.record_read(key, value),
             }
         }

@@ -86,13 +86,14 @@ fn random_grids_are_strictly_serializable() {
     assert!(committed > refused + unknown, "a simulation in which little happens proves little");
 }
 
-/// In this run, a leader grants a guard, and a deposed earlier leader grants the next lock.
+/// In this run, a leader grants a `LockMode::Guard` lock, and a deposed earlier leader grants the next lock.
 #[test]
 fn a_lock_from_a_deposed_leader_is_requested_again() {
     assert_eq!(run(6744, &SimFaults::default(), None).map(drop), Ok(()));
 }
 
-/// In this run, a new leader imports a lock for removal, and restores a prepared transaction's share of the same key.
+/// In this run, a new leader imports a `LockMode::Removal` lock, and restores a prepared transaction's key share lock
+/// on the same key.
 #[test]
 fn a_restored_key_share_may_overlap_an_imported_lock() {
     assert_eq!(run(1190, &SimFaults::default(), None).map(drop), Ok(()));

@@ -1,8 +1,8 @@
 //! The journal: the keys that were written while an epoch is held, so that an incremental backup reads only those.
 //!
-//! Each installed version adds an entry to `meta` in the same batch, under its commit timestamp and its key. The
-//! journal is complete above [`Journal::since`], except for staged writes that are still in the backlog. Changes that
-//! the journal does not cover are found by a scan of all rows.
+//! Each installed version adds an entry to the `meta` column family in the same write batch. The entry's key is the
+//! version's commit timestamp and row key. The journal is complete above [`Journal::since`], except for staged writes
+//! that are still in the backlog. Changes that the journal does not cover are found by a scan of all rows.
 //!
 //! The journal's state is stored at the end of the `position` record in `meta`. An older binary, which keeps no
 //! journal, rewrites that record without that state and thereby ends the journal.
@@ -24,7 +24,7 @@ const KEY_OFFSET: usize = 9;
 
 /// The journal restarts if it grows by more than this while the oldest held epoch stays the same.
 const BYTES_MAX: u64 = 256 << 20;
-/// Each trim leaves a range tombstone, so it waits until the journal has grown by this much.
+/// Each trim leaves a range tombstone, so the journal is trimmed only after it has grown by this much.
 const TRIM_BYTES: u64 = 1 << 20;
 /// The memory for the keys that one pass over the journal sorts, and the overhead of each key.
 const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
@@ -104,9 +104,9 @@ impl Window {
 }
 
 impl Store {
-    /// Returns a page of the changes between two epochs, or `None` if the journal does not reach back to the first. All
-    /// outcomes up to the second epoch must be applied. `compare` builds the page from the first changed keys and the
-    /// key at which to resume.
+    /// Returns a page of the changes between two epochs, or `None` if the journal does not reach back to the first
+    /// epoch. All outcomes up to the second epoch must be applied. `compare` builds the page from the first changed
+    /// keys and the key at which to resume.
     pub(crate) fn journaled_changes(
         &self,
         epochs: [Timestamp; 2],
@@ -166,7 +166,8 @@ impl Store {
             return Ok(None);
         }
         let mut window = Window { epochs: [since, until], range, keys: BTreeSet::new(), bytes: 0 };
-        // Read the backlog first, because a write moves from there to the journal.
+        // Read the backlog first, because a write that is installed meanwhile moves from the backlog to the journal.
+        // The opposite order could miss it.
         for backlog_entry in self.backlog().iter().flat_map(|backlog| backlog.values()) {
             let (start, end) = ((&backlog_entry.start).max(&window.range.start).clone(), &backlog_entry.end);
             if start < end && backlog_entry.committed.is_some_and(|[_, commit, _]| since < commit && commit <= until) {

@@ -58,7 +58,8 @@ impl Editor<'_> {
         let old = self.table(table.id);
         self.renew_storage(&mut table).await?;
         self.save(table.clone())?;
-        // All checks must bind, but NOT VALID ones are not applied to existing rows. The caller validates foreign keys.
+        // Bind all CHECK constraints to verify that they fit the new definition, but do not apply the NOT VALID ones to
+        // existing rows. The caller validates foreign keys.
         self.context.binder().target(Arc::new(table.clone()))?;
         table.checks.retain(|check| check.valid);
         table.foreign_keys.clear();

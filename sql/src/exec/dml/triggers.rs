@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! BEFORE STATEMENT → for each row: BEFORE ROW or INSTEAD OF, write, queue AFTER ROW → queue AFTER STATEMENT
-//!                  → referential actions, with their BEFORE triggers → constraint checks → the queue
+//!                  → referential actions, with their BEFORE triggers → constraint checks → queued triggers
 //! ```
 //!
-//! Triggers on the same occasion fire in the table's order, which is by name. WHEN is evaluated when an event is
-//! queued. The writer must flush its buffered rows before a trigger is called, because the trigger's statements have to
-//! see them.
+//! Triggers with the same timing and event fire in the order of their names, which is their order in the table. WHEN is
+//! evaluated when an event is queued. The writer must flush its buffered rows before a trigger is called, because the
+//! trigger's statements have to see them.
 
 mod deferred;
 mod queue;
@@ -29,7 +29,8 @@ use crate::physical::statement::Body;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// The triggers of one table, for one part of a statement or one round of referential actions.
+/// The triggers of one table, for one part of a statement (its main body or a data-modifying CTE), or for one round of
+/// referential actions.
 pub(crate) struct Triggers {
     target: Arc<Target>,
     /// The kinds of change that the statement can make, in the order of their BEFORE STATEMENT triggers.
@@ -200,7 +201,7 @@ impl Triggers {
             }
             if let (Some(_), Some(new)) = (old, &mut new) {
                 // Generated columns are computed after the last trigger, so an UPDATE's triggers see NULL. An INSERT's
-                // row is left as it is: one that moves in from another partition keeps its values.
+                // row is left as it is, so that a row moved from another partition keeps its generated values.
                 self.target.generated.iter().for_each(|(position, _)| new[*position] = Value::Null);
             }
             let given = new.as_deref().map(Vec::as_slice);
@@ -251,7 +252,8 @@ pub(super) fn is_replica(context: &StatementContext) -> bool {
     context.settings.get("session_replication_role").is_some_and(|role| role == "replica")
 }
 
-/// Fires the BEFORE STATEMENT triggers of a statement's main part, which precede the CTEs that it reads.
+/// Fires the BEFORE STATEMENT triggers of a statement's main part, which must fire before the CTEs that it reads are
+/// run.
 pub(crate) async fn begin_statement(
     body: &Body,
     queue: &mut TriggerQueue,

@@ -171,9 +171,8 @@ impl IndexReader {
         if paths.len() > 1 {
             spans.sort_by_key(|span| !span.single);
         }
-        // Rows that are likely to fail the filter are not locked before it is checked.
-        // At READ COMMITTED no row is locked before that check, because it must match both before and after a lock
-        // wait.
+        // Rows that are likely to fail the filter are not locked before it is checked. At READ COMMITTED that holds for
+        // all rows, because a row must match the filter both before and after a lock wait.
         let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
             && frame.context.settings.isolation() != Isolation::ReadCommitted;
         let is_single = matches!(spans[..], [Span { single: true, .. }]);

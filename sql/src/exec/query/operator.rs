@@ -1,8 +1,8 @@
 //! The executor's operators ([`crate::physical::operator`]).
 //!
-//! As with [`SelectStream`], an operator's state is kept apart from its plan, and both are pulled a batch at a time. A
-//! batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return more,
-//! but reads no further ahead than that where reading has side effects.
+//! As with [`SelectStream`], an operator's state is kept apart from its plan, and its rows are pulled a batch at a
+//! time. A batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return
+//! more, but reads no further ahead than that where reading has side effects.
 
 mod correlated;
 mod disk_table;

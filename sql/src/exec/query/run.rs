@@ -49,8 +49,8 @@ impl Run {
         }
     }
 
-    /// Sets the execution's read point, if it has none yet. The read point hides from this execution the writes that
-    /// routines make from now on.
+    /// Sets the execution's read point, if it has none yet. A read point marks the transaction's own writes so far, so
+    /// that this execution does not see what routines write later.
     pub(crate) fn ensure_read_point(&mut self, transaction: &mut dyn Transaction) {
         let nesting = &mut self.context.nesting;
         if nesting.read_point.is_none() && !nesting.has_no_tables {
@@ -58,8 +58,9 @@ impl Run {
         }
     }
 
-    /// Whether the plan must go through [`run_parts`](crate::exec::dml::parts::run_parts). That function checks
-    /// constraints only after it has dropped the write mark that hides the statement's own writes.
+    /// Whether the plan must go through [`run_parts`](crate::exec::dml::parts::run_parts). That function hides the
+    /// statement's own writes while its parts (the main statement and any data-modifying CTEs) run, and makes them
+    /// visible before it checks constraints.
     pub(crate) fn has_parts(&self) -> bool {
         let Plan { shared_storage, effects, body, .. } = &*self.plan;
         shared_storage.is_some() || (effects.calls_routines && effects.writers > 0 && !matches!(body, Body::CopyIn(_)))

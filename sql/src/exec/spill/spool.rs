@@ -4,8 +4,8 @@
 //! head: in memory, while the budget lasts → blocks: in a temporary file → tail: in memory, less than a block
 //! ```
 //!
-//! The spools of a statement share one [`SpoolSpace`], so their number multiplies neither the memory budget nor the
-//! open files. A file is deleted with the last spool that has blocks in it.
+//! The spools of a statement share one [`SpoolSpace`], so more spools need neither a larger memory budget nor more open
+//! files. A file is deleted with the last spool that has blocks in it.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +25,7 @@ use crate::value::{Row, row_memory};
 pub(super) const BLOCK_BYTES: usize = 64 << 10;
 const BLOCK_SHARE: usize = 16;
 /// A file of this size takes no further spools, so that it can be deleted once its spools are finished. The limit rises
-/// to `1 / SHARED_FILE_SHARE` of the size of all the instance's temporary files, which keeps their number small.
+/// to `1 / SHARED_FILE_SHARE` of the size of all the instance's temporary files, which keeps the number of files small.
 const SHARED_FILE_BYTES: u64 = 16 << 20;
 const SHARED_FILE_SHARE: u64 = 8;
 

@@ -1,7 +1,7 @@
 //! Requests locks, waits for them, and advances the snapshot to the rows that were read under them.
 //!
-//! Locks can be lost with their leader, so locked keys join the read set. They are validated whenever the snapshot
-//! advances, and at the commit. Locks that must also be held without interruption until the commit are in
+//! Locks can be lost with their leader, so locked keys join the read set. These keys are validated whenever the
+//! snapshot advances, and at the commit. Locks that must also be held without interruption until the commit are in
 //! [`super::key_shares`] and [`super::explicit_locks`].
 
 use std::sync::atomic::Ordering;
@@ -54,8 +54,8 @@ impl LockParams<'_> {
         }
     }
 
-    /// Whether the commit depends on this row's lock or value. False for a probe, and for an absent row with
-    /// `existing_only`.
+    /// Whether the commit depends on this row's lock or value. False for `LockMode::Probe`, which takes no lock, and
+    /// for an absent row with `existing_only`.
     fn is_relied_on(&self, row: &LockedRow) -> bool {
         self.mode != LockMode::Probe && (row.value.is_some() || !self.existing_only)
     }
@@ -359,8 +359,8 @@ impl Transaction {
         request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
         let (lock_timeout, began) = (self.shared.config.lock_timeout, Instant::now());
-        // A transaction can stay in doubt for as long as a set is down. A lock holder aborts instead of waiting for it,
-        // so that its own locks do not block others that long.
+        // A transaction can stay in doubt for as long as a set is down. A transaction that holds locks aborts instead
+        // of waiting for one in doubt. Otherwise its own locks would block others for that long too.
         let aborts_on_doubt = wait_policy.holds_locks && self.lock_wait_limit == LockWaitLimit::Configured;
         wait_policy.holds_locks &= !self.options.detects_deadlocks;
         loop {

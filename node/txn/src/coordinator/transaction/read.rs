@@ -73,7 +73,8 @@ pub(super) struct SetRequest<'a> {
     state: Option<FetchState>,
     /// The snapshot must advance to this timestamp (rule 3, uncertainty interval).
     uncertain: Option<Timestamp>,
-    /// If set, a write intent that lasts longer fails the read with [`RetryCause::Lock`], which names its key.
+    /// If set, the read waits at most this long for another transaction's write intent. It then fails with
+    /// [`RetryCause::Lock`], which names the intent's key.
     pub(super) intent_wait_ms: Option<u32>,
 }
 
@@ -93,7 +94,7 @@ impl<'a> SetRequest<'a> {
         wait_policy: WaitPolicy,
         index: Option<LogIndex>,
     ) -> Result<(), TxnError> {
-        // Only a reader with `holds_locks` learns the key of an intent that it has timed out on.
+        // Set `holds_locks`, because only then does a timeout report the key of the blocking intent.
         let wait_policy = self.intent_wait_ms.map_or(wait_policy, |limit_ms| WaitPolicy {
             holds_locks: true,
             limit_ms,
@@ -274,7 +275,7 @@ impl Transaction {
         Ok(request.results)
     }
 
-    /// Executes the requests, which name different sets, in parallel and at one snapshot. Records no spans.
+    /// Executes the requests, which name different sets, in parallel and at one snapshot. Adds nothing to the read set.
     pub(super) async fn read_sets(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         if self.options.shared_locks {
             Box::pin(self.lock_reads_shared(requests)).await?;
@@ -397,9 +398,10 @@ impl Transaction {
         try_join(after_batch, try_join_all(attempts)).await.map(drop)
     }
 
-    /// Whether the snapshot may miss a commit that this gateway has acknowledged. A snapshot stays below the proposals
-    /// in flight in its own set, while another set may have committed above it. Validation would detect that, but a
-    /// client must not conflict with its own previous transaction. System rows change too rarely to be worth a message.
+    /// Whether the snapshot may miss a commit that this gateway has acknowledged. The set that issues a snapshot keeps
+    /// it below that set's proposals in flight, so another set may already have committed above the snapshot.
+    /// Validation would detect the missed commit, but a client must not conflict with its own previous transaction.
+    /// Reads of system rows are exempt: those rows change too rarely to justify an extra message.
     fn would_miss_acknowledged(&self, part_id: usize, reads: &[ReadOp]) -> bool {
         self.snapshot.is_some_and(|snapshot| snapshot < self.last_acknowledged)
             && self.snapshot_origin.is_some_and(|origin| origin != self.parts[part_id].link.set)

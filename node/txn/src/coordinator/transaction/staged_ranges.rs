@@ -1,4 +1,5 @@
-//! The key ranges in which a transaction has staged writes in one set. Reads outside them need not wait for staging.
+//! The key ranges in which a transaction has staged writes (sent them ahead of its commit) in one set. A read outside
+//! these ranges need not wait for the staged batches to be acknowledged.
 //!
 //! Each table and index has a range of its own. With a single range, a large UPDATE would wait at every read: its
 //! staged index entries sort after the table rows that it has yet to read.

@@ -6,8 +6,9 @@ use crate::protocol::TxnId;
 impl LockTable {
     /// Panics if two transactions hold conflicting locks, or if the indexes by key and by owner disagree.
     ///
-    /// The key share of a prepared transaction may conflict. A leader drops it once the gateway has ended the
-    /// transaction, but the next leader restores it from the log until the outcome is logged too.
+    /// One conflict is allowed: with a prepared transaction's key share lock. A leader releases that lock once the
+    /// gateway has ended the transaction, and may then grant a conflicting one. If the outcome is not logged yet, the
+    /// next leader restores the key share lock from the log.
     pub(crate) fn check(&self, is_prepared: impl Fn(TxnId) -> bool) {
         let queued = self.keys.iter().filter(|(_, lock)| !lock.queue.is_empty()).map(|(key, _)| key);
         assert!(queued.eq(&self.queued), "`queued` lists exactly the keys with waiters");

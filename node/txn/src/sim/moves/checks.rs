@@ -1,8 +1,8 @@
 //! Checks the history of a run, leaving out the data that was declared lost.
 //!
-//! When a replica set is lost, the check ignores its slots until they are repaired, and all reads that it served. A
-//! transaction in which the set took part counts as having an unknown result if it ended after the failure or was
-//! resolved without the set. Even such a transaction must have the same outcome in all surviving sets.
+//! When a replica set is lost, the check ignores all reads that the set served, and ignores the set's slots until they
+//! are repaired. A transaction in which the set took part counts as having an unknown result if it ended after the
+//! failure or was resolved without the set. Even such a transaction must have the same outcome in all surviving sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +68,8 @@ impl Grid {
                 let command = LoggedCommand::decode(command).expect("the log holds commands").command;
                 let (Command::Resolve { txn, .. } | Command::ResolveOrphan { txn, .. }) = command else { continue };
                 let Ok(ApplyResult::Ended(outcome)) = ApplyResult::decode(applied) else { continue };
-                // A replacement set may inherit a refusal that its predecessor never committed.
+                // A replacement set starts from a copy of the lost set's log, which may hold an abort that was never
+                // committed. Inherited aborts are therefore not checked.
                 let is_checked = survives && (number >= inherited || outcome != Outcome::Aborted);
                 if is_checked
                     && (model.live_sets.contains(&set.set) || model.lost.is_empty())

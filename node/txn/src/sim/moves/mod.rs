@@ -242,7 +242,7 @@ impl Grid {
         }
         self.set_goal(model, model.slots.clone(), format!("lose {set} to {new_owner:?}, revived: {revives}"));
         // The lost set may come back. Its responses to a manager that has not learned of the loss are harmless only
-        // while outcomes are retained.
+        // while the sets retain transaction outcomes. So without retention it always stays stalled.
         self.set(set).stall(rng.chance(50) || self.retention.is_zero());
     }
 
@@ -286,7 +286,8 @@ impl Grid {
         }
     }
 
-    /// Repeatedly lets the sets forget old transaction outcomes, and flushes the leaders' stores, which drops them.
+    /// Repeatedly lets the sets forget old transaction outcomes, and flushes the leaders' stores, which drops those
+    /// outcomes.
     async fn release_outcomes(self: Arc<Self>) {
         loop {
             sleep(self.world.rng.ms(10, 100)).await;

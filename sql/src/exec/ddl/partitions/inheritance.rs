@@ -1,7 +1,8 @@
 //! Passes the indexes, checks, foreign keys and row triggers of a partitioned table on to its partitions.
 //!
-//! Each partition has its own copy of such a *part*, linked to the parent's. After every DDL statement the parts of
-//! the changed tables are compared with their earlier ones, so no statement needs its own code for partitions.
+//! These objects are called *parts*. Each partition has its own copy of every part, linked to the parent's. After every
+//! DDL statement, each changed table's parts are compared with those it had before the statement, so no statement needs
+//! its own code for partitions.
 
 use std::collections::BTreeSet;
 
@@ -218,7 +219,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Applies to one partition the changes of `parent` since `old`. Without `old`, all its parts count as new.
+    /// Applies to one partition the changes of `parent` since `old`. Without `old`, all the parent's parts count as
+    /// new.
     pub(super) async fn inherit(
         &mut self,
         old: Option<&Table>,
@@ -227,7 +229,7 @@ impl Editor<'_> {
         opts: Propagation,
     ) -> Result<(), Error> {
         let (before, parts) = (self.table(id), Inheritable::all_of(parent));
-        // A primary key has the same id when it is dropped and added again.
+        // A primary key keeps its id when it is dropped and added again, so compare the key columns too.
         let earlier = |part: &Inheritable| match (Inheritable::find(old?, part.id())?, part) {
             (Inheritable::Index(was), Inheritable::Index(new_index))
                 if !was.keys.iter().map(IndexKey::column).eq(new_index.keys.iter().map(IndexKey::column)) =>

@@ -85,7 +85,7 @@ impl State {
         while let Some(first) = self.inputs.iter_mut().min_by(|a, b| compare_rows(&a.rows[0], &b.rows[0], &scan.order))
         {
             merged.extend(first.rows.pop_front());
-            // The next row of that partition may come before those of all others.
+            // Stop when a partition's buffer is empty: its next unread row may sort before all buffered rows.
             if first.rows.is_empty() || merged.len() >= demand.min(BATCH_ROWS) {
                 break;
             }
