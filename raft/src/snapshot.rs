@@ -14,10 +14,11 @@
 //! After a transfer, openraft assumes that the follower has everything up to the log id that the state machine reported
 //! when the transfer began. This leads to three rules:
 //!
-//! - The checkpoint of an interrupted transfer is reused only if it reaches that log id.
+//! - The checkpoint of an interrupted transfer is reused only if it contains everything up to that log id.
 //! - While a checkpoint is retained, no later log id is reported to openraft ([`OutgoingSnapshots::oldest_state`]).
 //! - Replication resumes at that log id even if the snapshot reaches further. The later entries are kept until the
-//!   follower has caught up ([`OutgoingSnapshots::log_needed_from`]), or it would need another snapshot.
+//!   follower has caught up ([`OutgoingSnapshots::log_needed_from`]), because the follower would otherwise need another
+//!   snapshot.
 //!
 //! A snapshot is never sent if its last entry has a later term than the sender's vote. That can happen if the sender
 //! was deposed before it created the checkpoint.
@@ -155,7 +156,8 @@ impl OutgoingSnapshots {
     /// The index after which the receivers of snapshots still need the log. `last` is the end of the log, and `matched`
     /// returns the last index that an element is known to have.
     pub(crate) fn log_needed_from(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
-        // The target may have caught up under another leader.
+        // Discard a checkpoint whose target already has its entries. The target may have caught up under another
+        // leader.
         self.discard(|target, checkpoint| matched(target) >= Some(checkpoint.last_index()));
         let checkpoints = self.checkpoints.lock();
         // Every target resumes after the oldest checkpoint. Without those entries it would need another snapshot.

@@ -20,8 +20,8 @@ use crate::types::{ElementId, UP_TO_DATE_LAG_MAX};
 /// How long to wait for the next leader to take over.
 const NEXT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Replaces [`RESPONSE_TIMEOUT`] while `host_health` has found a problem here. The bulk connection may then have
-/// stalled, and the host's groups are blocked during the wait.
+/// Replaces [`RESPONSE_TIMEOUT`] while `host_health` has found a problem on this host. The timeout is shorter because
+/// the bulk connection may then have stalled, and the host's groups are blocked during the wait.
 const IMPAIRED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Whether a transfer still has to query the target's [`Readiness`].
@@ -45,8 +45,8 @@ impl Group {
     /// Once the transfer begins, this element accepts no more proposals in this term, even if the target never takes
     /// over. So the transfer is refused unless this element leads and the target is responsive, ready and up to date.
     ///
-    /// The error kind is [`ErrorKind::WouldBlock`] if an early retry may succeed, and [`ErrorKind::ResourceBusy`] if
-    /// the target is draining or unhealthy.
+    /// The error kind is [`ErrorKind::WouldBlock`] if retrying soon may succeed, and [`ErrorKind::ResourceBusy`] if the
+    /// target is draining or unhealthy.
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
         self.transfer_leader_if(to, std::future::ready(true).boxed()).await
     }

@@ -1,8 +1,9 @@
 //! A marker file that keeps read leases (see `lease`) safe across a restart. A lease relies on each voter's *promise*
 //! not to change its vote for a time.
 //!
-//! Promises are kept only in memory. So a process that finds the marker waits until every promise of the previous
-//! process has expired. The marker is synced, because a virtual machine can reboot within that time.
+//! Promises are kept only in memory, and the marker records that a process may have made some. So a process that finds
+//! the marker waits until every promise of the previous process has expired. The marker is synced, because a virtual
+//! machine can reboot within that time.
 
 use std::fs::File;
 use std::io;

@@ -20,8 +20,8 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// The pause after a refused snapshot. Each new checkpoint costs the leader's store a flush.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Sends `target` a snapshot of the local store that contains everything up to `min_log_id`. Returns the target's vote
-/// after it has installed the snapshot.
+/// Sends `target` a snapshot of the local store that contains everything up to `min_log_id`. Once the target has
+/// installed the snapshot, returns the target's vote.
 pub(super) async fn send(
     network: &Network,
     vote: &RaftVote,

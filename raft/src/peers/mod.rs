@@ -173,7 +173,8 @@ impl Shared {
         }
     }
 
-    /// Checks a peer's record of this instance, and drops all connections if this process runs on a stale copy.
+    /// Compares this process with a peer's record of this instance. Drops all connections if the record shows that this
+    /// process runs on a stale copy of the data directory.
     fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<LogMark>) {
         if !self.registry.check_own_start(newest, mark) {
             self.drop_refused_connections();
@@ -202,8 +203,9 @@ impl Peers {
         Self::with_starts(identity, BTreeMap::new())
     }
 
-    /// Like [`Peers::new`], but able to detect that the data directory is a stale copy. `starts` maps the directory's
-    /// incarnations, including the current one, to their random numbers.
+    /// Like [`Peers::new`], but able to detect that the data directory is a stale copy. Each start of an instance draws
+    /// a random number. `starts` has that number for each incarnation that has run on this directory, including the
+    /// current one.
     pub fn with_starts(identity: Identity, starts: BTreeMap<u32, u64>) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -229,8 +231,8 @@ impl Peers {
         }
     }
 
-    /// Makes all outbound connections use TLS. Call it before the first call. The listener decides whether inbound
-    /// connections need TLS.
+    /// Makes all outbound connections use TLS. Must precede the first call to a peer. The listener decides whether
+    /// inbound connections need TLS.
     pub fn use_tls(&self, credentials: Arc<Credentials>) {
         assert!(self.shared.credentials.set(credentials).is_ok(), "it is set only once");
     }
@@ -409,7 +411,7 @@ impl Peers {
     }
 
     /// A grid member that has recently connected to this instance, although this instance has not joined a grid yet. A
-    /// running member retries several times a second.
+    /// running member reconnects several times a second, so an older connection attempt is ignored.
     pub fn caller_before_join(&self) -> Option<Identity> {
         self.shared.caller_before_join.lock().filter(|(_, at)| at.elapsed() < SILENCE_MAX).map(|(caller, _)| caller)
     }
@@ -439,7 +441,7 @@ impl Peers {
     /// Asks the peer `from` whether it has a connection to `to`, which may be this instance. `None` if `from` is
     /// unreachable.
     pub(crate) async fn reaches(&self, from: InstanceId, to: InstanceId) -> Option<bool> {
-        // Leadership transfers wait for the answer, and the bulk connection may have stalled.
+        // Use the consensus connection: leadership transfers wait for the response, and the bulk one may have stalled.
         relay::reaches(self, (from, Class::Consensus), to).await
     }
 
@@ -501,7 +503,7 @@ impl Peers {
     }
 
     /// Sets the *bulk runtime*, which runs the calling side of the bulk connections. Choose the runtime of most
-    /// callers, so that requests and responses need not wake another thread. Call it before the first call.
+    /// callers, so that requests and responses need not wake another thread. Must precede the first call to a peer.
     ///
     /// If all threads of that runtime are blocked for [`SILENCE_MAX`], the bulk connections break, along with any
     /// snapshots and relayed calls. Consensus is not affected.

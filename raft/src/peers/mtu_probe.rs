@@ -4,8 +4,9 @@
 //! one too. No probes are sent while all connections make progress. After a stall, this instance probes that peer and a
 //! few others, and asks that peer to probe its own peers.
 //!
-//! - A peer is *lossy* if it keeps answering small probes while a large probe stays unanswered. Calls to it use a relay
-//!   if possible. A peer that answers nothing is not lossy, because elections and relays already handle that case.
+//! - A peer is *lossy* if it keeps answering small probes while a large probe stays unanswered. Calls to it go through
+//!   a *relay*, a third instance, if possible. A peer that answers nothing is not lossy, because elections and relays
+//!   already handle that case.
 //! - An instance is *impaired* if most of its responding peers are lossy.
 //! - An instance is *flapping* if its connections to several peers have recently stalled, although a relay reached
 //!   those peers. Dropping such a connection in favor of a relay is a *relay fallback*.
@@ -45,7 +46,8 @@ const PROBE_PAUSE: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause before resending a probe whose connection broke.
 const RESEND_PAUSE: Duration = Duration::from_millis(30);
-/// The number of unsuspected peers that each round also probes. Their results show which side has the fault.
+/// The number of unsuspected peers that each round also probes. Their results show whether the fault is at this
+/// instance or at the suspected peer.
 const CONTROL_PEERS: usize = 3;
 /// The pause between two rounds of probes while any peer is lossy.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -125,7 +127,8 @@ impl Peers {
         self.shared.mtu_probes.state.lock().is_impaired
     }
 
-    /// Whether there were recent relay fallbacks with several peers. With one, either side could be at fault.
+    /// Whether there were recent relay fallbacks with several peers. With only one peer, the fault could be on either
+    /// side.
     pub(crate) fn is_flapping(&self) -> bool {
         let relay_fallbacks = &mut self.shared.mtu_probes.state.lock().relay_fallbacks;
         relay_fallbacks.retain(|_, at| at.elapsed() < FLAPPING_WINDOW);

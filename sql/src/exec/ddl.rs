@@ -1,8 +1,8 @@
 //! Runs statements that change the catalog. Each edits a copy, which then replaces the transaction's catalog.
 //!
 //! A statement that must read a table's rows first [blocks its writers](crate::storage::TableLocks::block_writers). A
-//! statement that is its whole transaction avoids that where it can. It builds indexes and converts columns after its
-//! commit (see [`Build`]), and it validates and analyzes at a separate snapshot.
+//! statement that is alone in its transaction avoids blocking them where possible. Such a statement builds indexes and
+//! converts columns after its commit (see [`Build`]), and it validates and analyzes at a separate snapshot.
 //!
 //! After an error the transaction has to be rolled back, at least to a savepoint.
 
@@ -58,8 +58,8 @@ use crate::physical::access::Access;
 use crate::response::Notice;
 use crate::storage::{Declarations, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
-/// Runs a DDL statement, which is `single_statement` if it is its whole transaction. Returns the build that has to run
-/// after the commit, if any.
+/// Runs a DDL statement. `single_statement` means that it is alone in its transaction. Returns the build that has to
+/// run after the commit, if any.
 pub(crate) async fn run(
     ddl: &Ddl,
     single_statement: bool,
@@ -153,13 +153,13 @@ struct Editor<'a> {
     /// The statement's context. Its catalog includes the edits so far.
     context: StatementContext,
     rights: Arc<Rights>,
-    /// The semantics that new objects record.
+    /// The version of operator and function behavior that new objects record in the catalog.
     semantics: Semantics,
     transaction: &'a mut dyn Transaction,
     notices: &'a mut Vec<Notice>,
     /// The [`Catalog::stamp`] of the transaction's catalog. An edited catalog with another stamp must be published.
     published_stamp: u64,
-    /// The statement is its whole transaction.
+    /// The statement is alone in its transaction.
     single_statement: bool,
     /// The table that this statement creates, and that therefore has no rows.
     created: Option<u32>,
@@ -183,8 +183,8 @@ impl Editor<'_> {
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
         let old = self.context.catalog.table_by_id(table.id);
         if let Some(old) = old.filter(|old| self.cancels_move(old)) {
-            // Cancelling the table's automatic move waits for its writers, which a change of privileges or comments
-            // must not do.
+            // Cancel the table's automatic move, unless only privileges or comments change. Cancelling waits for the
+            // table's writers, and those two kinds of change must not wait.
             if **old != (Table { acl: old.acl.clone(), comments: old.comments.clone(), ..table.clone() }) {
                 table.shadow_table.take_if(|shadow_table| shadow_table.is_automatic());
             }
@@ -278,14 +278,14 @@ impl Editor<'_> {
     }
 
     async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
-        // The transaction needs the new catalog to name the constraint in a duplicate key error. Publishing also
-        // refuses early any definition that the grid cannot store.
+        // The transaction needs the new catalog to name the constraint in a duplicate key error. Publishing now also
+        // makes a definition that the grid cannot store fail before writers are blocked.
         self.publish().await?;
         self.transaction.table_locks().block_writers(table).await
     }
 
-    /// A read-only transaction that cannot conflict with writers. `None` unless the statement is its whole transaction,
-    /// because it sees only committed data.
+    /// A read-only transaction that cannot conflict with writers. `None` unless the statement is alone in its
+    /// transaction, because the snapshot would miss the uncommitted changes of earlier statements.
     fn snapshot(&self) -> Result<Option<Box<dyn Transaction>>, Error> {
         let mut snapshot =
             self.single_statement.then(|| self.context.database.begin(&TransactionOptions::default())).transpose()?;

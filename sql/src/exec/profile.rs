@@ -34,8 +34,8 @@ pub(crate) enum Part {
     Whole,
 }
 
-/// Runs while any loop of a plan is active. The loops of a batch wait for storage together, and that time must count
-/// only once.
+/// A clock that runs while any loop (execution) of a plan is active. Loops whose reads are batched wait for storage
+/// together, and that time must count only once.
 #[derive(Default)]
 struct Clock {
     timing: Timing,
@@ -77,7 +77,7 @@ impl Profile {
         Measurements { plans: plans.into_iter().map(actuals).collect(), reads, rows, spilled, time }
     }
 
-    /// Adds the reads of `transaction` since the last call to the totals, and returns their rows.
+    /// Adds the reads of `transaction` since the last call to the totals, and returns the number of rows read.
     fn collect_reads(&self, transaction: &mut dyn Transaction) -> u64 {
         let (new, reads) = (transaction.take_read_counters(), &mut self.state().reads);
         reads.rows += new.rows;
@@ -99,7 +99,7 @@ impl Meter {
         change(self.profile.state().plans.entry(self.id).or_default());
     }
 
-    /// Times a part of the plan until the result is dropped.
+    /// Times a part of the plan until the returned stopwatch is dropped.
     pub(super) fn time(&self, part: Part) -> Stopwatch {
         self.update(|plan| {
             let clock = &mut plan.clocks[part as usize];
@@ -125,7 +125,7 @@ impl Meter {
         self.update(|plan| plan.actuals.rows_read += rows);
     }
 
-    /// Adds the reads of `transaction` since the last call to the statement's totals, and returns their rows.
+    /// Adds the reads of `transaction` since the last call to the statement's totals. Returns the number of rows read.
     pub(super) fn collect_reads(&self, transaction: &mut dyn Transaction) -> u64 {
         self.profile.collect_reads(transaction)
     }

@@ -36,7 +36,8 @@ use crate::parse::privileges::Privileges;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// Up to this nesting depth, polling through all enclosing calls after each yield is cheap. Deeper calls yield less.
+/// After a yield, the executor resumes a routine by polling through all its enclosing calls. That is cheap up to this
+/// nesting depth. Deeper calls yield less often.
 const SHALLOW_DEPTH: u32 = 4;
 
 /// The interpreters of SQL and PL/pgSQL routines.

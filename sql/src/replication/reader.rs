@@ -1,7 +1,8 @@
-//! Reads the entries after a slot's restart position, together with the catalog that each was written under.
+//! Reads the change feed's entries after a replication slot's restart position, together with the catalog that each was
+//! written under.
 //!
-//! A reader holds at most a few megabytes plus one entry, and keeps no epoch's snapshot open between two reads. It can
-//! continue after an error.
+//! A reader holds at most a few megabytes plus one entry, and keeps no snapshot open between two reads. The reader
+//! remains usable after an error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,9 +42,9 @@ pub(super) struct Reader {
     feed: Feed,
     slot: String,
     history: u64,
-    /// The boundary after the last [`Event::Commit`].
+    /// The position in the feed just after the last [`Event::Commit`].
     pub position: Position,
-    /// The catalog of the last entry.
+    /// The catalog that the last returned entry was written under.
     pub catalog: Arc<Catalog>,
     /// The newest epoch that was read, and whether `records` has all its remaining records.
     epoch: (u64, bool),

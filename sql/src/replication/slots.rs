@@ -41,8 +41,8 @@ pub(super) enum Lifetime {
     Permanent,
     /// The slot is dropped when its holder's session ends.
     Temporary,
-    /// The slot has no start position yet, and is dropped when its holder's session ends. It keeps the capture running,
-    /// and holds back the floor.
+    /// The slot has no start position yet, and is dropped when its holder's session ends. Meanwhile the slot keeps
+    /// change capture on, and keeps the feed's records from being removed.
     Creating,
 }
 
@@ -130,7 +130,7 @@ impl Slot {
 }
 
 impl Feed {
-    /// Reads the head in `mode`, and then the slots, the history id and the size limit.
+    /// Reads the change feed's `Head` row in `mode`, and then the slots, the history id and the size limit.
     pub(super) async fn overview(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Overview, Error> {
         let head = Head::read(mode, transaction).await?;
         let history = self.database.history().history_id(&*current_catalog(transaction).await?)?;
@@ -331,7 +331,8 @@ impl Feed {
         }
     }
 
-    /// Drops a slot. Errors: 42704, and 55006 unless it `waits` for the session that uses the slot.
+    /// Drops a slot. Fails with 42704 if it does not exist. If another session uses the slot, waits for that session if
+    /// `waits` is set, and otherwise fails with 55006.
     pub(crate) async fn drop_slot(&self, name: &str, caller: Holder, waits: bool) -> Result<(), Error> {
         loop {
             match self.with_retries(|| self.available_slot(name, caller)).await {

@@ -5,9 +5,9 @@
 //! commit. If the disk is full (53100), the cursor stays as it was. After an error in its query, a cursor can only be
 //! closed.
 //!
-//! A VOLATILE routine has to see the changes that are made before its row is fetched. A query that calls one is
-//! therefore spooled only before DDL, and otherwise stays suspended. Its own reads use a write mark, which hides the
-//! transaction's later writes.
+//! A VOLATILE routine in a cursor's query has to see all changes made before the FETCH that calls the routine. Such a
+//! query is therefore spooled only before DDL, and otherwise stays suspended. The query itself reads as of a *write
+//! mark*, a point in the transaction's writes, so it does not see the later ones.
 //!
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.

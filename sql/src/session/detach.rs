@@ -1,6 +1,6 @@
 //! DETACH PARTITION CONCURRENTLY. The plain form waits for readers before it commits; this form commits first and waits
-//! afterwards. No query queues behind it. Once it returns, every transaction block that saw the partition as attached
-//! has ended.
+//! afterwards. No query therefore queues behind its wait. Once the statement returns, every transaction block that saw
+//! the partition as attached has ended.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
 //! Runs the placement advisor, and follows its advice in a database with `PLACEMENT auto`.
 //!
-//! Time is divided into periods. A table moves only if the database was busy in two successive periods, and after both
-//! the advisor proposed the same changes for the table's group (the tables that move together). The state is in memory:
-//! another instance starts afresh.
+//! Time is divided into periods. A table moves only if the database was busy in two successive periods, and the advisor
+//! proposed the same changes at the end of each for the table's group (the tables that move together). This state is
+//! only in memory, so an instance that takes over the task starts afresh.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -157,7 +157,7 @@ impl Session {
                 !moved.contains_key(&table.id) && may_move(table, estimates, free_disk)
             };
             // Do not place indexes automatically. An index with its own placement makes writes depend on one more
-            // replica set, and dumps would record the placement as a marker line in a comment.
+            // replica set, and dumps would record the placement as a `[quorate: …]` line in the index's COMMENT.
             let Policy { may_duplicate, .. } = policy;
             let constraints = Constraints { sets: None, may_duplicate, may_place_indexes: false, may_move: &may_move };
             let advice = self.advise(&constraints).await?;
@@ -165,11 +165,12 @@ impl Session {
         })
     }
 
-    /// Makes one move, in a session without a process id. Returns `false` if automatic moves were paused meanwhile.
+    /// Makes one move. The session must be an internal one, which has no process id. Returns `false` if automatic moves
+    /// were paused meanwhile.
     ///
     /// # Errors
-    /// The errors of ALTER TABLE; 55000 if a user's DDL has cancelled the move; 40003 if open writers have kept it from
-    /// ending, which [`Session::resume_build`] then tries again.
+    /// The errors of ALTER TABLE; 55000 if a user's DDL has cancelled the move; 40003 if open writers have kept the
+    /// move from finishing. [`Session::resume_build`] then tries again to finish it.
     pub fn apply_advice<'a>(
         &'a mut self,
         advice: &'a PlacementAdvice,

@@ -96,7 +96,8 @@ impl ReplicaSet {
         let stale = state.refusal_if_stale(txn);
         let is_prepared = state.prepared.contains_key(&txn);
         let leader = leader(&mut state);
-        // Check this first. A newer leader may execute a request although this one has refused an earlier copy.
+        // Check the term first. Even if this leader has refused an earlier copy of the request, a newer leader may
+        // execute it.
         if leader.term < term && !self.options.faults.skip_term_fencing {
             return Ok(Dedup::Finished { fallback: Failure::NotLeader { hint: None } });
         }
@@ -122,7 +123,8 @@ impl ReplicaSet {
         Ok(Dedup::New)
     }
 
-    /// The transaction's replicated state, if it is prepared, has ended, or is below its gateway's watermark.
+    /// The transaction's replicated state, if it is prepared, has ended, or is below its gateway's watermark (the id
+    /// below which all the gateway's transactions are finished).
     pub(super) fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, Failure> {
         {
             let state = self.state.lock();
@@ -133,7 +135,7 @@ impl ReplicaSet {
                 return Ok(Some(ApplyResult::Prepared(prepared.at)));
             }
         }
-        // Read the store second, because an outcome is stored before its prepare leaves memory.
+        // Read the store second, because a transaction's outcome is stored before the transaction leaves `prepared`.
         let outcome = self.store.outcome(txn).map_err(|error| self.fatal(error))?;
         Ok(outcome.map(ApplyResult::Ended))
     }
@@ -206,7 +208,8 @@ impl ReplicaSet {
             }
             Ok(Some((at, leader.propose(log, at, command, Some(txn)))))
         };
-        // A frozen set assigns no timestamps. After the freeze, the request is validated again.
+        // While a set is frozen for a global read snapshot, it assigns no timestamps. After the freeze, the request is
+        // validated again.
         let proposal = loop {
             match self.validate_awaiting_prepares(Some(term), &validation, propose).await {
                 Ok(None) => self.wait_until_unfrozen().await?,
@@ -231,7 +234,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Refuses a commit that has lost a lock which it relies on, and grants its key shares until its outcome.
+    /// Refuses a commit if its transaction has lost a lock that it relies on. Otherwise grants the key-share locks that
+    /// the commit requests, which last until the transaction's outcome.
     fn check_required_locks(
         &self,
         leader: &mut Leader,
@@ -254,8 +258,8 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Checks that all batches have arrived, and that no other transaction has a read intent or a shared lock on a
-    /// staged key. Other writers were excluded when the keys were staged.
+    /// Checks that all the transaction's staged batches have arrived, and that no other transaction has a read intent
+    /// or a shared lock on a staged key. Other writers were excluded when the keys were staged.
     fn check_staged(&self, state: &mut State, txn: TxnId, batches: u32) -> Result<(), Failure> {
         let staged = state.staged.get(&txn);
         if staged.map_or(0, |staged| staged.batches) != batches {
@@ -291,8 +295,8 @@ impl ReplicaSet {
         }
     }
 
-    /// [`ReplicaSet::await_proposal`] for a transaction's proposal with the timestamp `at`. If the log rejects it, its
-    /// intents are removed, so that the request can be retried.
+    /// [`ReplicaSet::await_proposal`] for a transaction's proposal with the timestamp `at`. If the log rejects the
+    /// proposal, the transaction's in-flight intents are removed, so that the request can be retried.
     pub(super) async fn await_txn_proposal(
         &self,
         term: Term,

@@ -24,7 +24,7 @@ use crate::traits::{Proposal, ReplicaLog};
 /// The most refusals that a leader remembers. Duplicates of older ones get an unknown result.
 const REFUSALS_MAX: usize = 10_000;
 
-/// The number of samples per GC age in `timestamp_history`.
+/// The number of samples that `timestamp_history` takes during each period of `Options::gc_age`.
 const HISTORY_SAMPLES: u32 = 8;
 
 /// A proposal that is in flight for longer than this may be lost.
@@ -46,8 +46,8 @@ pub(crate) struct Leader {
     /// Proposed prepares that have staged writes. These writes are not in an intent table, and are looked up in the
     /// store.
     pub(crate) in_flight_staged_prepares: BTreeMap<TxnId, Timestamp>,
-    /// Transactions with staged writes whose prepare is being validated. New commits that have read their keys are
-    /// refused.
+    /// Transactions with staged writes whose prepare is being validated. A new commit is refused if it has read one of
+    /// their staged keys.
     pub(crate) validating_staged: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
     /// Transactions that were prepared in an earlier term, and whose locks were not transferred to this leader.
@@ -68,7 +68,8 @@ pub(crate) struct Leader {
     pub(crate) since: Duration,
     /// When this leader last checked for silent gateways.
     pub(crate) silence_checked_at: Duration,
-    /// When that check last ran after a long gap, during which this leader may itself have been stalled.
+    /// The last time that the check for silent gateways ran after a long gap. This leader may itself have been stalled
+    /// during such a gap.
     pub(crate) stall_ended_at: Option<Duration>,
     /// The highest horizon proposed.
     pub(crate) horizon_proposed: Timestamp,
@@ -116,7 +117,7 @@ pub(crate) struct OutcomeTimestamps {
 pub(crate) struct TransferPause {
     /// The pause ends when a command above this timestamp is applied.
     pub(super) last_timestamp: Timestamp,
-    /// When such a command is proposed, by the monotonic clock.
+    /// The monotonic time at which this leader gives up on the transfer, and proposes a command to end the pause.
     pub(super) until: Duration,
 }
 
@@ -126,7 +127,8 @@ pub(crate) struct LockAdmission {
     /// From this monotonic time on, all transactions are admitted.
     pub(super) until: Duration,
     /// Each gateway's youngest transaction with a lock here. Before `until`, only that transaction and the gateway's
-    /// older ones are admitted, because the lock holders may be waiting for any of them in another set.
+    /// older ones are admitted. The older ones must be admitted because a lock holder may be waiting for one of them in
+    /// another set.
     pub(super) youngest: BTreeMap<GatewayId, TxnId>,
 }
 
@@ -223,7 +225,7 @@ impl Leader {
         self.in_flight.first_key_value().is_none_or(|(first, _)| *first > at)
     }
 
-    /// The timestamp of the next proposal: above all assigned or promised, and above `lower_bound`.
+    /// The timestamp of the next proposal. It is above `lower_bound`, and above all assigned or promised timestamps.
     pub(crate) fn assign_timestamp(&mut self, clock: &Clock, lower_bound: Timestamp) -> Timestamp {
         let at = clock.now().max(self.last_timestamp.next()).max(lower_bound.next());
         clock.merge(at);
@@ -287,7 +289,8 @@ impl Leader {
         let horizon = at.max(needed).plus(options.horizon_ahead);
         (self.horizon_proposed, self.horizon_proposal) = (horizon, at);
         let maintenance = Maintenance { horizon, ..Maintenance::default() };
-        // Requests wait for the horizon itself, not for the reply. `may_have_lost_proposal` detects a loss.
+        // Drop the proposal's reply, because requests wait for the horizon to rise. `may_have_lost_proposal` detects a
+        // loss.
         drop(self.propose(log, at, Command::Maintenance(maintenance), None));
     }
 

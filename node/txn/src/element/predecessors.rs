@@ -1,9 +1,10 @@
-//! Lets a writer wait for the outcomes of its *predecessors*: conflicting transactions that were prepared before it
-//! began to commit, or whose outcome is already proposed (rule 13, bounded waiting).
+//! Lets a writer wait for the outcomes of its *predecessors*: conflicting transactions that were prepared before the
+//! writer began to commit, or whose outcome is already proposed (rule 13, bounded waiting).
 //!
-//! A client gets its response before the sets learn the outcome, so it could otherwise conflict with its own previous
-//! transaction. All prepares of a transaction carry the same clock reading and get timestamps above it, so these waits
-//! form no cycle. Validation follows in any case, so correctness does not depend on them.
+//! A client gets its response before the sets learn the outcome. Without this wait, its next transaction could conflict
+//! with its previous one. All prepare requests of a transaction carry the same clock reading, and get timestamps above
+//! that reading. A writer waits for an undecided transaction only if that one was prepared at or below the writer's
+//! reading, so the waits form no cycle. Validation follows in any case, so correctness does not depend on the waits.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
-//! Validates predicate reads at the leader (rule 25), one page at a time. Also sets the fences that let a transaction
-//! with predicate reads commit in a range that others write constantly.
+//! Validates predicate reads at the leader (rule 25), one page at a time. Also sets *fences*: key ranges in which the
+//! leader briefly refuses other transactions' commits. A fence lets a transaction with predicate reads commit even if
+//! others write the range constantly.
 //!
-//! Commits and prepares do not handle predicates. The gateway first advances its snapshot past the changes that do not
-//! match, and then has the ranges validated as plain spans. A fence makes a change between these steps unlikely.
-//! Correctness does not depend on it.
+//! Commits and prepares do not handle predicates. The gateway first advances the transaction's snapshot past the
+//! changes that do not match the predicate, and then has the ranges validated as plain spans. A fence makes a change
+//! between these steps unlikely. Correctness does not depend on fences.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, TxnId, ValidatePredicate, WaitPolicy};
 use crate::store::predicates::{CHANGED_MAX, ChangedKeys};
 
-/// How long a fence lasts at most. Its transaction needs three rounds of messages.
+/// How long a fence lasts at most. This must cover the three rounds of messages that its transaction needs to commit.
 const FENCE_MAX: Duration = Duration::from_millis(500);
 
 impl ReplicaSet {
@@ -70,8 +71,8 @@ impl ReplicaSet {
             .map(|(key, txn)| KeyConflict { key, txn })
     }
 
-    /// Fails if a changed row matches the predicate, or has matched it. If the plan cannot run, every row counts as
-    /// matching.
+    /// Fails if a changed row matches the predicate, or has matched it. If the predicate's pushdown plan cannot run,
+    /// every row counts as matching.
     fn check_changed_rows(&self, request: &ValidatePredicate, changed: &ChangedKeys) -> Result<(), Failure> {
         if changed.keys.is_empty() {
             return Ok(());

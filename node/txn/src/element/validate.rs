@@ -1,9 +1,9 @@
-//! Validates a transaction at the leader. Its read set must be unchanged, and no other transaction may hold an intent
-//! or a lock on its write set.
+//! Validates a transaction at the leader. The transaction's read set must be unchanged, and no other transaction may
+//! hold an intent or a lock on its write set.
 //!
 //! Validation uses the in-memory state (intents, locks and recent commits), and the store for anything older. The store
-//! is read first, without the mutex. That result holds up to the timestamp that was applied when the read began, and
-//! the recent commits cover the time since.
+//! is read first, without the mutex. The result of this *prefetch* holds up to the timestamp that was applied when the
+//! read began, and the recent commits cover the time since.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +18,12 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
 use crate::store::StoreError;
 
-/// The most attempts at a validation. Its prefetch (the read of the store) is retried when the in-memory state has
-/// changed too much meanwhile.
+/// The most attempts at a validation. Another attempt is needed when the in-memory state has changed too much since the
+/// prefetch.
 const ROUNDS_MAX: usize = 16;
-/// While other transactions stage constantly, a prefetch is always stale. Newly staged keys are then looked up under
-/// the mutex: at once for few writes, and for more writes after some failed rounds.
+/// While other transactions keep staging writes, a prefetch is always stale. The written keys are then looked up among
+/// the staged keys under the mutex. The first attempts do so for up to `LOOKUP_WRITES` writes. After
+/// `ROUNDS_BEFORE_LARGE_LOOKUP` failed attempts, the limit is `LOOKUP_WRITES_MAX`.
 const LOOKUP_WRITES: usize = 64;
 const LOOKUP_WRITES_MAX: usize = 16_384;
 const ROUNDS_BEFORE_LARGE_LOOKUP: usize = 3;
@@ -116,8 +117,8 @@ impl ReplicaSet {
                     if let Some((key, writer)) = self.store.find_staged_in_span(span, &is_other).map_err(failed)? {
                         return Err(Ok(conflict(key, writer)));
                     }
-                    // A transaction that is being installed leaves `staged` key by key, and reaches the recent commits
-                    // only at the end.
+                    // Check the rows too. While a transaction is installed, its writes move from `staged` to the rows
+                    // key by key, and the transaction appears in the recent commits only at the end.
                     if let Some((key, writer)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
                         && !self.options.faults.skip_read_validation
                     {
@@ -204,8 +205,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Validates, and on success calls `then` under the same mutex. With a `term`, fails unless this element leads in
-    /// it.
+    /// Validates, and on success calls `then` under the same mutex. If `term` is given, fails unless this element is
+    /// the leader in that term.
     pub(super) fn validate_then<T>(
         &self,
         term: Option<Term>,
@@ -260,7 +261,7 @@ impl ReplicaSet {
                 let promised = leader(state).last_timestamp >= advance_to
                     && (horizon >= advance_to || self.options.faults.ignore_horizon);
                 if !promised && !self.options.faults.any() {
-                    // The call above reached `advance_to` in an earlier term, so its guarantee no longer holds.
+                    // `safe_snapshot_for_spans` above ran in an earlier term, so its guarantee no longer holds.
                     return Err(Failure::NotLeader { hint: None });
                 }
             }
@@ -293,8 +294,8 @@ impl ReplicaSet {
         wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
         let since = self.now();
-        // Staged writes were awaited before the locks were taken, so any found here were staged in between. Their
-        // transaction may need these locks, so the wait for it is short.
+        // Staged writes were awaited before the locks were taken, so any found here were staged in between. The
+        // transaction that staged them may need these locks, so wait for that transaction only briefly.
         let brief_wait = WaitPolicy { holds_locks: true, ..*wait_policy };
         loop {
             let (intent, in_flight) = {

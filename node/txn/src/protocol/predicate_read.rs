@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::{Span, WaitPolicy};
 use crate::clock::Timestamp;
 
-/// A read of the rows in `[start, end)` that match a predicate. A change to a row that matches neither before nor
-/// afterwards is no conflict.
+/// A read of the rows in `[start, end)` that match a predicate. A change to a row is no conflict if the row matches
+/// neither before nor after the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PredicateRead {
     /// First key.

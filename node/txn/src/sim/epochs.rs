@@ -1,9 +1,10 @@
 //! A simulated client that creates epochs and reads them later, and the checker for them (rule 20, epochs).
 //!
-//! However and whenever an epoch is read, it must have exactly the commits at or below its timestamp. These include all
-//! that were acknowledged before it was requested. The last two epochs and the held ones must stay readable. Each
-//! writer also inserts a stamped row, whose key contains its commit timestamp. A scan at any consistent snapshot must
-//! find exactly the stamped rows committed by then (rule 32, stamped writes).
+//! Every read of an epoch must show exactly the commits at or below the epoch's timestamp. These include all commits
+//! that were acknowledged before the epoch was requested. The last two epochs must stay readable, and so must those
+//! that the client *holds*, as a backup would. Each writer also inserts a stamped row, whose key contains its commit
+//! timestamp. A scan at any consistent snapshot must find exactly the stamped rows committed by then (rule 32, stamped
+//! writes).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,7 +116,8 @@ async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result
 async fn scan_stamped(world: &World, reader: &mut Transaction, at: Timestamp) -> Result<(), TxnError> {
     let mut found = BTreeSet::new();
     for set in sets_of(world) {
-        // Skip the keys whose commit timestamp is not filled in yet, like a reader that has already passed them.
+        // Start after the keys whose commit timestamp is not filled in yet (still 0), like a reader that has already
+        // passed them.
         let mut next = Some(Bytes::from([&STAMPED_PREFIX[..], &1u64.to_be_bytes()].concat()));
         while let Some(start) = next {
             let end = Bytes::from_static(b"k");

@@ -1,8 +1,8 @@
 //! Clients that rely on locks instead of validation (rule 31, guards), and leadership transfers that pass the locks on.
 //!
 //! Two keys act as the parent row and the child row of a foreign key. The history records even unvalidated reads as
-//! reads of their transaction. It is therefore serializable only if every guard and key-share lock was held until its
-//! transaction ended, or the transaction detected that it had lost the lock.
+//! reads of their transaction. The history is therefore serializable only if every guard and key-share lock was held
+//! until its transaction ended, or the transaction detected that it had lost the lock.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,7 +49,8 @@ async fn lock_parent(session: &mut Session, mode: LockMode) -> Result<(), TxnErr
 
 async fn change_parent(session: &mut Session) -> Result<(), TxnError> {
     let ((parents, parent), (children, child)) = (locate(PARENT), locate(CHILD));
-    // Take the guard first, so that the row's lock belongs to the same lock session.
+    // Take the guard first, so that the row's lock belongs to the guard's lock session (an unbroken period of holding
+    // locks in one set).
     session.txn.guard(&[(parents, vec![parent])]).await?;
     lock_parent(session, LockMode::Removal).await?;
     let mut view = session.txn.read_view();

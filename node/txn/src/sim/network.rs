@@ -241,7 +241,7 @@ pub(crate) struct SimRouter {
     /// An injected fault: a follower serves reads before it has applied the leader's log index.
     pub(crate) skip_index_wait: bool,
     pub(crate) false_leases: bool,
-    /// An injected fault: each request carries the vote that was read for the previous one.
+    /// An injected fault: each request carries the sender's vote (rule 7, ReadIndex) as it was at the previous request.
     pub(crate) stale_votes: Option<Mutex<BTreeMap<SetId, SenderVote>>>,
     /// The number of set replacements that this router knows from the start, and the delay before it learns of later
     /// ones.
@@ -279,7 +279,7 @@ impl SetRouter for SimRouter {
         Some(1)
     }
 
-    /// Each request can fail on its own, which covers more cases than a real batch.
+    /// Sends each request separately. Each can then fail on its own, which covers more cases than a real batch.
     async fn call_batch(&self, _: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
         let calls = requests.into_iter().map(|(set, request)| self.call(set, request));
         futures::future::join_all(calls).await.into_iter().map(Result::ok).collect()
@@ -360,7 +360,7 @@ impl SetRouter for SimRouter {
 struct SimLocalElement {
     process: Process,
     skip_index_wait: bool,
-    /// The commit index that a lease would guarantee.
+    /// The commit index that this element would have applied if it held a valid read lease.
     committed: LogIndex,
 }
 

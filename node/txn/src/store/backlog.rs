@@ -1,12 +1,12 @@
 //! The backlog: staged writes of ended transactions that are not yet installed or dropped (rule 24, staged write
 //! visibility).
 //!
-//! A staged write of a committed transaction *is* the newest version of its key, and `rows` has the previous one. It is
-//! installed before any other write to the key. Installing moves it to `rows` in one batch, so a reader that checks
-//! `staged` first and `rows` second misses nothing.
+//! A staged write of a committed transaction *is* the newest version of its key, and the column family `rows` has the
+//! previous version. The staged write is *installed* before any other write to the key. Installing moves it from the
+//! family `staged` to `rows` in one batch, so a reader that checks `staged` first and `rows` second misses nothing.
 //!
-//! A transaction enters the [`Backlog`] before its outcome is published, and leaves it after its last write has left
-//! `staged`. A reader therefore fetches the backlog before it reads `staged`. A staged write whose transaction is not
+//! A transaction is added to the [`Backlog`] before its outcome is published, and is removed once `staged` has none of
+//! its writes. A reader therefore fetches the backlog before it reads `staged`. A staged write whose transaction is not
 //! in that backlog was not committed when the backlog was fetched.
 
 use std::collections::BTreeMap;
@@ -27,8 +27,8 @@ use crate::protocol::TxnId;
 
 pub(super) const PREFIX_BACKLOG: u8 = b'B';
 
-/// The first and the largest number of staged writes that a scan prefetches. It starts small because most scans need
-/// few rows, and doubles each time.
+/// The initial and the maximum number of staged writes that a scan prefetches at a time. The number starts small
+/// because most scans need few rows, and doubles with each prefetch.
 const PREFETCH_WRITES: (usize, usize) = (16, 2048);
 const PREFETCH_BYTES: usize = 1 << 20;
 

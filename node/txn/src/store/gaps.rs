@@ -1,10 +1,11 @@
-//! Lets scans skip *gaps*: ranges of `rows` that contain almost only deletions. Examples are the head of a queue table,
-//! or a table that was emptied. Compaction drops a deletion only once the row's history is unreadable.
+//! Lets scans skip *gaps*: ranges of the column family `rows` that contain almost only deletions. Examples are the head
+//! of a queue table, or a table that was emptied. Compaction drops a deletion only once the row's history is
+//! unreadable.
 //!
-//! A gap lists its *exceptions*: its live rows, and the keys written since it was created. A write adds its key before
-//! it becomes visible, and a scan looks up only the exceptions. A scan that has met mostly deletions reserves their
-//! range and reads it again. The range becomes a gap if no write was in progress at the start, and none has hit the
-//! reservation.
+//! A gap lists its *exceptions*: its live rows, and the keys written since it was created. A write adds its key to the
+//! exceptions before the write becomes visible. Inside a gap, a scan looks up only the exceptions. A scan that has met
+//! mostly deletions reserves their range, and *verifies* it by reading it again. The range becomes a gap if no write
+//! was in progress when that read began, and no key in the range was written while it was reserved.
 //!
 //! Gaps exist only in memory, and forgetting one is always safe.
 
@@ -25,7 +26,8 @@ use crate::protocol::next_key;
 
 /// Walking fewer deletions than this is as fast as skipping them.
 const DELETIONS_MIN: usize = 64;
-/// A row lookup costs about as much as walking this many deletions. A new gap needs twice as many per live row.
+/// A row lookup costs about as much as walking this many deletions. A new gap needs twice this many deletions per live
+/// row.
 const LOOKUP_COST: usize = 8;
 /// The most deletions that one scan verifies. The next scan continues from there.
 const VERIFIED_MAX: usize = 1 << 16;
@@ -79,7 +81,8 @@ enum Access {
     LookUp(Vec<Bytes>),
 }
 
-/// A candidate for a gap: consecutive entries whose score rises with each deletion and falls with any other entry.
+/// A candidate for a gap: a run of consecutive entries. Its score rises with each deletion and falls with any other
+/// entry.
 #[derive(Default)]
 struct TombstoneRun {
     first: Vec<u8>,
@@ -120,7 +123,7 @@ impl Gaps {
         written
     }
 
-    /// [`Kv::scan`] in [`Family::Rows`], perhaps without deletions that are visible at the snapshot.
+    /// Like [`Kv::scan`] in [`Family::Rows`], but may skip deletions that are visible at the snapshot.
     pub(super) fn scan(
         &self,
         kv: &dyn Kv,
@@ -210,7 +213,7 @@ impl Gaps {
 }
 
 fn look_up(kv: &dyn Kv, keys: &[Bytes], visit: Visitor<'_>) -> Result<ControlFlow<()>, StoreError> {
-    // The visitor may use the store, so it gets a copy.
+    // The visitor may use the store, which the callback of `get` must not. So copy the version and visit it afterwards.
     let mut version = Vec::new();
     for key in keys {
         if kv.get(Family::Rows, key, &mut |found| found.clone_into(&mut version))? && visit(key, &version)?.is_break() {
@@ -252,8 +255,8 @@ fn walk(
     let (Some(start), Some(end), copy) = (range.start, range.end, Bytes::copy_from_slice) else {
         return Ok((flow, None));
     };
-    // Turn a range with few live rows between two gaps into a gap too, however short it is. Otherwise it would cost
-    // every later scan an iterator.
+    // Turn a range with few live rows between two gaps into a gap too, however short it is. Otherwise every later scan
+    // would have to open an iterator just for this range.
     if is_between_gaps && flow.is_continue() && visited - deletions <= 1 + deletions / (2 * LOOKUP_COST) {
         return Ok((flow, Some(copy(start)..copy(end))));
     }

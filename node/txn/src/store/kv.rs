@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use super::StoreError;
 use super::thresholds::DurableThresholds;
 
-/// A column family. The order is the one on disk and never changes.
+/// A column family. The order of the variants is part of the on-disk format, and never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Family {
     /// Newest version by row key.
@@ -199,7 +199,8 @@ pub(crate) trait Kv: Send + Sync {
     }
 
     /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen. In
-    /// [`Family::History`], a scan with a start key is only guaranteed to find the versions of that key's row.
+    /// [`Family::History`], a scan with a start key finds the versions of that key's row, but may miss those of other
+    /// rows.
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
 
     /// A cursor for many short scans.
@@ -227,8 +228,9 @@ pub(crate) trait Kv: Send + Sync {
         self.compact()
     }
 
-    /// Merges small files, and compacts some ranges that are mostly garbage. Asks `may_write` before each compaction,
-    /// with the most bytes that it writes. Returns whether this call has completed a round over all keys.
+    /// Merges small files, and compacts some ranges that are mostly garbage. Before each compaction, calls `may_write`
+    /// with the most bytes that the compaction may write. Returns whether this call has completed a round over all
+    /// keys.
     fn sweep(&self, _may_write: &dyn Fn(u64) -> bool) -> Result<bool, StoreError> {
         Ok(true)
     }

@@ -210,7 +210,8 @@ impl Grid {
             }
         })
         .await;
-        // Give half of the hosts a bulk runtime, so that both kinds of quorum check rounds are tested.
+        // Give half of the hosts a bulk runtime, so that quorum checks are tested over both the bulk and the consensus
+        // connections.
         if peers.identity().instance % 2 == 1 {
             peers.set_bulk_runtime(tokio::runtime::Handle::current());
         }
@@ -237,8 +238,8 @@ impl Grid {
         group
     }
 
-    /// Stops a host as a kill would, losing the unflushed state of its state machines. Drop all handles of its groups
-    /// before restarting it, or its log stays open.
+    /// Stops a host as a kill would, losing the unflushed state of its state machines. Drop all handles of the host's
+    /// groups before restarting the host, or its log stays open.
     pub async fn kill(&mut self, instance: InstanceId) {
         for ((_, to), link) in &self.links {
             if *to == instance {
@@ -313,8 +314,8 @@ impl Grid {
         }
     }
 
-    /// Waits until all running elements of a group have applied the same commands, and returns them. This adds one
-    /// command.
+    /// Waits until all running elements of a group have applied the same commands, and returns them. To detect that
+    /// point, it proposes a command of its own, which is part of the result.
     pub async fn converged_commands(&self, id: GroupId) -> Vec<u64> {
         // Use a new number for each attempt, because a command whose reply was lost may still have been applied.
         let number = eventually("a last command is applied", async || {

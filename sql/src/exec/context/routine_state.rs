@@ -47,11 +47,12 @@ pub(crate) struct Nesting {
     pub is_historical: bool,
     /// An enclosing DDL statement is still in progress.
     pub within_ddl: bool,
-    /// A handler may catch the statement's errors, so it must not leave duplicate keys for the commit to find.
+    /// An exception handler may catch the statement's errors, so duplicate keys must be detected by the statement, and
+    /// not by the commit.
     pub in_subtransaction: bool,
     /// The client has a savepoint with which it can recover from the statement's errors.
     pub has_client_savepoint: bool,
-    /// Set if the statement may end the transaction.
+    /// Set if the statement is a CALL or DO, or runs inside one, that may COMMIT or ROLLBACK.
     pub chain: Option<Arc<TransactionChain>>,
     /// The statement runs synchronously, without a transaction.
     pub has_no_tables: bool,
@@ -87,7 +88,7 @@ pub(crate) struct RoutineState {
     is_used: AtomicBool,
     state: Mutex<State>,
     compiled: Mutex<CompiledRoutines>,
-    /// The number of savepoints that the session has made. Each statement counts as one, since it may need one.
+    /// The number of savepoints that the session has made. Each statement also counts, because it may need a savepoint.
     savepoints: AtomicU64,
 }
 
@@ -136,7 +137,7 @@ impl RoutineState {
         self.savepoints.load(Ordering::Relaxed)
     }
 
-    /// The number for a new savepoint. A session runs on one thread at a time.
+    /// The number for a new savepoint. The increment need not be atomic, since a session runs on one thread at a time.
     pub(crate) fn next_savepoint(&self) -> u64 {
         let number = self.savepoint_count() + 1;
         self.savepoints.store(number, Ordering::Relaxed);
@@ -165,7 +166,7 @@ impl RoutineState {
         }
     }
 
-    /// Drops the cursors, and the write marks of read points, that were created after a savepoint.
+    /// Drops the cursors that were opened after a savepoint, and the write marks that read points have made since then.
     pub(crate) fn roll_back_to(&self, savepoint: u64, transaction: &mut dyn Transaction) {
         if let Some(mut state) = self.state_if_used() {
             state.points.roll_back_to(savepoint, transaction);

@@ -1,7 +1,7 @@
 //! Runs the functions in a table's stored expressions as the table's owner during maintenance.
 //!
-//! The owner has chosen that code. It must not get the privileges of a superuser who rebuilds an index, nor those of
-//! the instance's own sessions.
+//! The owner has chosen those functions, so they must not get the privileges of a superuser who rebuilds an index, nor
+//! those of the instance's own sessions.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Lets built-in functions and system tables wait for other instances without holding a thread.
 //!
-//! Both are synchronous code, which requests a value from other instances through [`StatementContext::awaited`]. The
-//! executor runs that code as an *attempt*, which must have no other effects:
+//! Functions and system tables are synchronous code. That code requests a value from other instances through
+//! [`StatementContext::awaited`]. The executor may run the code several times. Each run is an *attempt*, and must have
+//! no effects besides its requests:
 //!
 //! ```text
 //! attempt → it needs no wait, as with a cached sequence value? → done

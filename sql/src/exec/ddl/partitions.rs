@@ -1,8 +1,8 @@
 //! PARTITION OF, ATTACH PARTITION and DETACH PARTITION.
 //!
 //! A change of bounds rewrites the catalog row of the parent, and of every table whose partition constraint changes:
-//! the partition, the default partition, and all below them. A writer that planned with the old bounds, through any
-//! table of the tree, therefore fails catalog validation. Rows are checked while the writers of their table are
+//! the partition, the default partition, and all below them. A writer that planned with the old bounds therefore fails
+//! catalog validation, whichever table of the tree it names. Rows are checked while the writers of their table are
 //! blocked.
 
 mod bounds;

@@ -1,4 +1,4 @@
-//! The statements that change the grid's roles. They edit a copy, and the differences are stored later.
+//! The statements that change the grid's roles. Each edits a copy of the roles. `store` saves the differences later.
 
 use quorate_levels::Feature;
 
@@ -64,7 +64,8 @@ pub(crate) async fn stage(
         return Err(Error::read_only(tag));
     }
     let level = context.database.feature_level();
-    // Roles belong to the grid, so they can be changed from a built-in database, whose `require_feature` always fails.
+    // Compare the level first, because `require_feature` always fails in a built-in database. Roles belong to the grid,
+    // so they can be changed from such a database too.
     if level < Feature::Roles.level() {
         context.database.require_feature("a role")?;
     }

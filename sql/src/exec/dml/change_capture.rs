@@ -1,8 +1,8 @@
-//! Logs a statement's changes of one table in its transaction's change record.
+//! Logs a statement's changes to one table in the transaction's change record, for logical replication.
 //!
-//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. So from the
-//! first change that gives a row a new unique key, changes are buffered. They are then logged in an [`order`] that is
-//! valid for the consumer.
+//! A consumer checks unique keys after each change that it applies, whereas Quorate checks them at the statement's end.
+//! So from the first change that gives a row a new unique key, changes are buffered. They are then logged in an
+//! [`order`] that is valid for the consumer.
 
 mod order;
 
@@ -136,7 +136,7 @@ impl ChangeCapture {
 /// Refuses an update or a delete that a subscriber of one of the table's publications could not apply.
 ///
 /// # Errors
-/// 55000 without a replica identity, and 42P10 if a row filter or column list does not fit it.
+/// 55000 without a replica identity, and 42P10 if a row filter or column list does not fit the replica identity.
 pub(super) fn check_publications(catalog: &Catalog, table: &Arc<Table>, deletes: bool) -> Result<(), Error> {
     let (verb, noun, gerund) =
         if deletes { ("delete from", "deletes", "deleting from") } else { ("update", "updates", "updating") };

@@ -3,9 +3,10 @@
 //! The keys of the arbiter indexes are locked, whether or not they exist, and their newest versions are read.
 //! Concurrent upserts of a key therefore take turns, and each sees the result of the previous one.
 //!
-//! Below SERIALIZABLE the keys are read first, so that no more is locked than in PostgreSQL, and rows are locked before
-//! their index entries. A statement that finds a row only after locking its entry releases the entries before it waits
-//! for that row. An optimistic statement needs no lock order, because it waits for no lock.
+//! Below SERIALIZABLE the keys are first read without locks. This lets a statement lock no more than PostgreSQL does,
+//! and lock rows before their index entries. If the statement finds a row only after locking the row's entry, it
+//! releases its locks on entries before it waits for that row. An *optimistic* statement is retried instead of waiting
+//! for a lock, so it needs no lock order.
 
 use std::collections::HashSet;
 
@@ -62,8 +63,8 @@ impl<'a> Upserter<'a> {
         Ok(keys)
     }
 
-    /// Inserts whole rows, or applies the conflict action to the existing ones. Errors: 21000, and those of changing
-    /// rows.
+    /// Inserts whole rows, or applies the conflict action to the existing ones. Fails with 21000 if DO UPDATE would
+    /// affect a row twice, and with the errors of any INSERT or UPDATE.
     pub(crate) async fn rows(
         &mut self,
         mut rows: Vec<Row>,
@@ -173,7 +174,8 @@ impl<'a> Upserter<'a> {
         Ok(false)
     }
 
-    /// The row after DO UPDATE, from the old row followed by `excluded`; `None` if its condition does not hold.
+    /// Computes the new row of DO UPDATE from the old row's columns followed by those of `excluded`. `None` if the
+    /// WHERE condition does not hold.
     async fn updated(
         &self,
         new_row: &[Expr],

@@ -112,8 +112,8 @@ fn add_to_reports(link: Link<'_>, orphans: &[FoundRow], reports: &mut Vec<Orphan
     reports[position].rows += orphans.len() as u64;
 }
 
-/// Deletes orphans, and applies ON DELETE to their own children. If that fails, the children are left as orphans for
-/// the next round.
+/// Deletes orphans, and applies the ON DELETE actions to their own children. If that violates a constraint, deletes
+/// only the orphans. Their children then become orphans, which the next round of `find` deletes.
 async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
     let attempt = |with_actions: bool| async move {
         context.session_state.reset_transaction_state();

@@ -31,7 +31,7 @@ use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
-/// The limit on the keys that the product of IN lists may yield.
+/// The most keys that a lookup may form by combining the values of its IN lists.
 pub(crate) const KEYS_MAX: usize = 100_000;
 
 /// A row found in a table, decoded, with its key.
@@ -63,7 +63,7 @@ impl FoundRow {
         FoundRow::of_stored(access, Placement::of_key(&access.table, &stored.key)?, stored.key, &stored.value)
     }
 
-    /// The row's columns, followed by its key or row address if the access requests it.
+    /// The row's columns, followed by its key or row address if `access` requests one.
     pub(super) fn into_row(mut self, access: &Access) -> Row {
         if access.with_key {
             self.row.push(if access.with_xmin {
@@ -301,8 +301,8 @@ impl TableReader {
             TableCounters { scans: is_full_scan.into(), lookups: (!is_full_scan).into(), ..TableCounters::default() };
         frame.context.count(&access.table, used);
         super::tracing::trace_read(access, frame);
-        // Reads by primary key are not counted per index. They are the table's lookups that no other index accounts
-        // for.
+        // Reads by primary key are not counted per index. Their count is the table's lookups minus the scans of its
+        // other indexes.
         for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
             frame.context.count_index_scan(&access.table, path.bound.index.id);
         }
@@ -350,7 +350,8 @@ impl TableReader {
         }
     }
 
-    /// Whether the next rows are read without a pushdown plan, together with those of other runs.
+    /// Whether the next rows are read without a pushdown plan, in one batch with the reads of other executions of the
+    /// plan.
     pub(super) fn is_batched(&self, storage: &Reader<'_>) -> bool {
         matches!(self, TableReader::Scan(range) if range.is_batched(storage))
     }
@@ -400,7 +401,7 @@ impl TableReader {
                     found.push(FoundRow::of_stored(access, placement, stored.key, &stored.value)?);
                 }
                 if frame.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
-                    // Pages may come from memory without a wait; let interrupts be seen.
+                    // Pages may come from memory without any wait, so yield to notice interrupts.
                     crate::cancel::yield_now().await;
                 }
                 Ok(Some(found))

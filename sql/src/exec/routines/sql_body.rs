@@ -29,7 +29,7 @@ impl Compiled {
     }
 }
 
-/// Returns one value, or one for each row of a set.
+/// Returns one value, or one value per row if the routine is set-returning.
 pub(super) async fn run(
     call: &RoutineCall,
     arguments: Row,
@@ -54,7 +54,7 @@ pub(super) async fn run(
         let limit = if result.is_none() { Some(0) } else { (!routine.returns_set).then_some(1) };
         rows = match invocation.execute(statement, scope, limit).await {
             Ok(executed) => executed.rows,
-            // Only errors of binding have a position.
+            // Only errors from the binder have a position, and they are reported as startup errors.
             Err(error) if error.position.is_some() => return Err(at_startup(error.within_query(text, 0))),
             Err(error) => {
                 return Err(error.with_context(format!("SQL function \"{}\" statement {number}", routine.name)));

@@ -14,7 +14,7 @@ use crate::value::{Row, Value};
 
 const COUNT_MIN: usize = 8;
 const COUNT_MAX: usize = 64;
-/// The unwritten blocks of all partitions take at most this fraction of the operator's memory.
+/// The write buffers of all partitions together take at most `1 / BUFFER_SHARE` of the operator's memory.
 const BUFFER_SHARE: usize = 4;
 
 pub(crate) fn hash_key(key: &[Value], depth: u32) -> u64 {

@@ -1,7 +1,7 @@
 //! Decides how long a bulk index build pauses, so that other writers keep most of their throughput.
 //!
-//! While it works, a build keeps all replicas of the table busy at once. It therefore pauses in proportion to the
-//! commit rate of other sessions. That rate is averaged over work and pauses, because the work itself lowers it.
+//! A running build keeps all replicas of the table busy at once. The build therefore pauses in proportion to the commit
+//! rate of other sessions. That rate is averaged over work and pauses, because the build's own work lowers the rate.
 
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,8 @@
 //!
 //! A read view is a separate reader, with the transaction's writes overlaid on its results. Like a read-only
 //! transaction, it shows one consistent state: through a quorum check, a global snapshot, or validation. The commit
-//! does not validate it, so it blocks no other transaction, and its failure leaves the transaction intact.
+//! does not validate the view's reads, so they block no other transaction. If the view fails, its transaction stays
+//! intact.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -46,7 +47,7 @@ impl ReadView {
         self.0.snapshot
     }
 
-    /// Whether the view sees, or may see, an older version of the row than this one.
+    /// Whether the view sees, or may see, an older version of the row than the locked `row`.
     pub(super) fn is_older_than(&self, row: &LockedRow) -> bool {
         let visible_from = if self.0.global_snapshot.is_some() { row.committed_at } else { row.changed_at };
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.faults.lock_newer_rows
@@ -54,12 +55,13 @@ impl ReadView {
 
     /// Must be called after locking rows in `set` for which [`Self::is_older_than`] is false. Does nothing if the view
     /// has read in that set at a safe snapshot, or its global snapshot covers the set. Otherwise the set may have
-    /// committed below the view's snapshot after it was taken. The locked rows are then consistent with the view only
-    /// if all the view's reads are still valid, so this validates them.
+    /// committed a transaction below the view's snapshot after the snapshot was taken. The locked rows are then
+    /// consistent with the view only if all the view's reads are still valid, so this validates them.
     pub(super) async fn validate_for_locks_in(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.read_set.is_empty());
-        // Without an index, commits below the snapshot may have been in flight there (rule 5, foreign snapshots).
+        // A read that returned no log index does not cover the set, because commits below the snapshot may still have
+        // been in flight there (rule 5, foreign snapshots).
         let is_covered =
             reader.global_snapshot.as_ref().is_some_and(|global_snapshot| global_snapshot.indexes.contains_key(&set))
                 || read().any(|part| part.link.set == set && part.index.is_some());
@@ -87,7 +89,8 @@ impl Transaction {
         ReadView(Box::new(Transaction::new(self.shared.clone(), options)))
     }
 
-    /// The snapshot of a view, or else of the transaction, if it is a global read snapshot, which never moves.
+    /// The global read snapshot of `view`, or of the transaction if `view` is `None`. Such a snapshot never advances.
+    /// Returns `None` for any other kind of snapshot.
     pub fn global_snapshot(&self, view: Option<&ReadView>) -> Option<Timestamp> {
         let reader = view.map_or(self, |view| &view.0);
         reader.snapshot.filter(|_| reader.global_snapshot.is_some())
@@ -118,7 +121,8 @@ impl Transaction {
         Some(self.parts.iter().find(|part| part.link.set == set)?.system_index?.1)
     }
 
-    /// [`Transaction::system_index`], if that response shows all changes up to the transaction's snapshot.
+    /// [`Transaction::system_index`], but only if the set's last lock response reflects all changes up to the
+    /// transaction's snapshot.
     pub fn system_index_at_snapshot(&self, set: SetId) -> Option<LogIndex> {
         let (up_to, index) = self.parts.iter().find(|part| part.link.set == set)?.system_index?;
         (self.snapshot? <= up_to && !self.options.shared_locks).then_some(index)
@@ -132,9 +136,9 @@ impl Transaction {
         self.validated = false;
     }
 
-    /// A view for system rows only, which checks no leadership until it is validated. If `locked_in` names a set, the
-    /// view reads at the snapshot of that set's last lock response. That takes no message if this instance has an
-    /// element of the set.
+    /// A view for system rows only, which makes no quorum check until the view is validated. If `locked_in` names a
+    /// set, the view reads at the snapshot of that set's last lock response. That takes no message if this instance has
+    /// an element of the set.
     pub fn system_read_view(&mut self, locked_in: Option<SetId>) -> ReadView {
         let ReadView(mut reader) = self.read_view();
         reader.has_unconfirmed_reads = true;

@@ -340,7 +340,8 @@ async fn rule_8_a_commit_message_is_executed_once_and_only_in_its_term() {
     assert!(is_conflict(&refused));
     set.call(Operation::Resolve { txn: id(2), outcome: Outcome::Aborted }).await.unwrap();
     assert_eq!(set.call(commit(1, 3, Timestamp::ZERO, &[], &[("p", Some("v"))])).await, refused);
-    // A request for another term is refused. A leader of an older term learns from it that it is deposed.
+    // A request for another term is refused. If the request's term is newer, the leader responds that it no longer
+    // leads.
     let other = set.call(commit(2, 4, Timestamp::ZERO, &[], &[("k", Some("v"))])).await;
     assert_eq!(other, Err(Failure::NotLeader { hint: None }));
     let other = set.call(commit(2, 3, Timestamp::ZERO, &[], &[("p", Some("v"))])).await;

@@ -1,5 +1,5 @@
 //! An index is built in bulk (rule 29, bulk backfill) while writers change its rows, slots move, leaders change and
-//! messages are lost or duplicated. In the end, its entries must equal the rows.
+//! messages are lost or duplicated. In the end, the index entries must match the table's rows.
 //!
 //! The builder and the writers follow the SQL engine's protocol. `QUORATE_BACKFILL_SEED` runs one seed.
 
@@ -27,12 +27,12 @@ const UNRELATED: Bytes = Bytes::from_static(&[0, 0, 0, 2, 0]);
 const ROW: u8 = 0;
 const ENTRY: u8 = 1;
 
-/// A part of the protocol that is disabled, to show that the check detects it.
+/// A part of the protocol that is disabled, to show that `check_index` detects the resulting damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BackfillFault {
-    /// Writers delete only entries that exist.
+    /// Writers delete only entries that exist, so no tombstone keeps the backfill from loading an outdated entry.
     Tombstones,
-    /// The backfill is guarded by a catalog row that does not change when slots move.
+    /// The backfill checks a catalog row that does not change when slots move, so it misses a move.
     Guard,
     /// The builder does not reread the rows whose entries the backfill has skipped.
     Rereading,
@@ -45,7 +45,7 @@ struct Counts {
     loaded: AtomicUsize,
     skipped: AtomicUsize,
     failed_passes: AtomicUsize,
-    /// Failed passes during which the map changed.
+    /// Failed passes of the builder during which the distribution map changed.
     map_changes: AtomicUsize,
     verified: AtomicUsize,
 }
@@ -58,7 +58,7 @@ struct Table {
     counts: Arc<Counts>,
 }
 
-/// A transaction, and the cached catalog that routes it.
+/// A transaction, and the cached catalog whose distribution map routes its requests.
 struct Session {
     txn: Transaction,
     catalog: Arc<CatalogSnapshot>,

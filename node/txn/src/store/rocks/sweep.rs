@@ -1,9 +1,9 @@
 //! Compactions that RocksDB does not start by itself, although the store degrades without them.
 //!
 //! RocksDB moves a file that overlaps no other to the next level unchanged, so ascending keys leave one file per flush.
-//! It also cannot know that a deleted row or an old version has expired. A sweep therefore merges neighboring small
-//! files, and compacts the ranges in which sampling finds mostly garbage. It keeps no state on disk, and needs no help
-//! from writers.
+//! RocksDB also cannot know that a deleted row or an old version has expired. A sweep therefore merges neighboring
+//! small files, and compacts the ranges in which sampling finds mostly garbage. A sweep keeps no state on disk, and
+//! needs no help from writers.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -110,8 +110,8 @@ impl RocksKv {
         for _ in 0..RANGES_PER_CALL {
             let mut files = self.files(family)?;
             files.sort_unstable_by(|a, b| (a.level, &a.first).cmp(&(b.level, &b.first)));
-            // Consider only the lowest level. Files of higher levels would pull in everything below them, and RocksDB
-            // merges them eventually.
+            // Consider only the lowest level. Compacting a file of a higher level would also rewrite all overlapping
+            // files below it, and RocksDB merges such files eventually.
             let lowest = files.partition_point(|file| Some(file.level) < files.last().map(|last| last.level));
             let Some([first, .., last]) = mergeable_files(&files[lowest..], self.memory.file_bytes) else { break };
             if !may_write(disk_space_needed(&files, (&first.first, &last.last), None)) {
@@ -122,7 +122,8 @@ impl RocksKv {
         Ok(())
     }
 
-    /// Examines the range from `start` to the end of the next file of the lowest level. Returns the key after it.
+    /// Examines the range from `start` to the end of the next file of the lowest level. Returns the first key after
+    /// that range.
     fn remove_garbage(
         &self,
         family: Family,
@@ -149,8 +150,8 @@ impl RocksKv {
         self.db.get_approximate_sizes_cf(self.family(family), &[rocksdb::Range::new(&keys.start, &keys.end)])[0]
     }
 
-    /// Estimates the garbage in a range. Samples are spread evenly over the bytes on disk, so a small deletion counts
-    /// with the size of the row that it hides.
+    /// Estimates the garbage in a range. Samples are spread evenly over the bytes on disk, so a deletion, although
+    /// small, is weighted by the size of the row that it hides.
     fn estimate_dead(&self, family: Family, keys: Range<Vec<u8>>, bytes: u64) -> Result<u64, StoreError> {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);

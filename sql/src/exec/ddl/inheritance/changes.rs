@@ -49,7 +49,8 @@ impl Editor<'_> {
         let (catalog, leaves_children) = (self.catalog(), only && table.has_children());
         let child_tables = catalog.child_tables_of(table);
         let in_subtree = |id: u32| id == table.id || child_tables.iter().any(|child_table| child_table.id == id);
-        // The change does not reach a parent outside the subtree.
+        // Whether the column or check is also inherited from a parent outside the subtree, which this change would not
+        // reach.
         let has_other_source = |has: &dyn Fn(&Table) -> bool| {
             let parents = child_tables
                 .iter()

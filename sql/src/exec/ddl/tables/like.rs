@@ -1,4 +1,5 @@
-//! CREATE TABLE (LIKE …). Turns the source table's parts into definitions, as if the statement had listed them.
+//! CREATE TABLE (LIKE …). Turns the source's columns, constraints and indexes into definitions, as if the statement had
+//! listed them.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Triggers of changes that involve several tables at once, which share one queue.
+//! Lets the triggers of several tables share one queue, for a change that involves all those tables at once.
 //!
 //! Row triggers are those of the table that stores the row. Statement triggers and transition tables are those of the
-//! table that the statement names, or that a foreign key was declared on. That may be the same table, so queueing a
-//! row's triggers and capturing the row are separate steps, and each happens once.
+//! table that the statement names, or that a foreign key was declared on. The two tables may differ or be the same. So
+//! queueing a row's triggers and capturing the row for a transition table are separate steps, and each happens once.
 
 use super::{TriggerQueue, Triggers, event_of};
 use crate::error::Error;
@@ -11,7 +11,7 @@ use crate::storage::Transaction;
 use crate::value::Value;
 
 impl Triggers {
-    /// As [`Triggers::begin`].
+    /// As [`Triggers::begin`], but with the shared `queue`.
     pub(crate) async fn begin_in(
         &mut self,
         queue: &mut TriggerQueue,
@@ -52,7 +52,7 @@ impl Triggers {
         self.enabled().any(|(_, it)| it.for_each_row && (it.old_table.is_some() || it.new_table.is_some()))
     }
 
-    /// As [`Triggers::end`].
+    /// As [`Triggers::end`], but with the shared `queue`.
     pub(crate) async fn end_in(
         &mut self,
         queue: &mut TriggerQueue,

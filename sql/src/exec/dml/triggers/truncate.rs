@@ -1,4 +1,5 @@
-//! The triggers of TRUNCATE. They fire around the DDL, so that their statements never see a half-edited catalog.
+//! The triggers of TRUNCATE. They fire before and after TRUNCATE edits the catalog, so that their statements never see
+//! a half-edited catalog.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::parse::ddl::{Change, TriggerEvent};
 use crate::parse::privileges::Privileges;
 use crate::storage::Transaction;
 
-/// The tables with TRUNCATE triggers that a statement empties, in its order. `None` if the DDL will fail.
+/// The tables with TRUNCATE triggers that a statement empties, in the order in which their triggers fire. `None` if the
+/// TRUNCATE itself will fail.
 fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option<Vec<Arc<Table>>> {
     let Change::Truncate { names, only, cascade, .. } = change else { return None };
     let (rights, mut tables) = (run.context.rights().ok()?, Vec::<Arc<Table>>::new());

@@ -29,7 +29,7 @@ const ENTRIES_PER_ROW: usize = 8;
 const MERGED_TERMS_MAX: usize = 64;
 /// A cursor that has collected this many entries gives up, and no longer restricts the search.
 const COLLECTED_MAX: usize = 200_000;
-/// Divided by the number of cursors, this gives the search steps between two checks for an interrupt.
+/// The search checks for an interrupt every `STEPS_PER_YIELD / cursors.len()` steps.
 const STEPS_PER_YIELD: usize = 20_000;
 /// With more cursors than this, scanning the table costs less than merging them.
 const CURSORS_MAX: usize = 2000;
@@ -71,7 +71,7 @@ impl Cursor {
         Cursor { rows: VecDeque::new(), unread, page_entries: 0, read_step: 0, passed_step: 0 }
     }
 
-    /// Whether the cursor cannot tell if the row at the search's position has the cursor's term.
+    /// Whether it is still unknown if the row at the search's position has this cursor's term.
     fn is_undecided(&self) -> bool {
         self.rows.is_empty() && !matches!(self.unread, Unread::Exhausted)
     }
@@ -265,8 +265,8 @@ impl TermSearch {
         crate::cancel::check_interrupt()?;
         let ranges_by_cursor: Vec<_> = wanted.iter().map(|number| self.cursors[*number].ranges(position)).collect();
         let ranges = ranges_by_cursor.iter().flatten().map(|range| (self.placement, range.clone())).collect();
-        // The number of matches is unknown, so the scan is not `short`: it takes a snapshot instead of risking a failed
-        // validation.
+        // The number of matches is unknown, so the scan is not marked `short`. It therefore reads at a global snapshot,
+        // and needs no validation, which could fail.
         let scan = RangeScan { ranges, reverse: false, rows_max: self.page_rows, short: false, client: true };
         self.page_rows = (self.page_rows * 2).min(PAGE_MAX);
         let mut pages = storage.scan_ranges(scan).await?.into_iter();

@@ -1,4 +1,4 @@
-//! Compiles a body: parses it, resolves the types of its variables, and refuses statements that cannot run in it.
+//! Compiles a PL/pgSQL body: parses it, resolves its variables' types, and refuses statements that PL/pgSQL cannot run.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) const TRIGGER_VARIABLES: [&str; 12] = [
     "tg_argv",
 ];
 
-/// The type of a variable or of a part of it, and the id of its domain.
+/// The type of a variable, field or array element. If that type is a domain, also the domain's id.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct DeclaredType {
     pub ty: Type,
@@ -65,7 +65,7 @@ pub(super) struct Embedded {
 /// A planned conversion from one type to another.
 pub(super) type Conversion = (Type, DeclaredType, Arc<NestedStatement>);
 
-/// A body that is ready to run, for one combination of argument types or for one table.
+/// A body that is ready to run, for one combination of argument types or, in a trigger function, for one table.
 pub(super) struct Compiled {
     /// The routine's name in CONTEXT lines.
     pub name: String,
@@ -77,7 +77,7 @@ pub(super) struct Compiled {
     /// The slots that the caller fills. For a trigger: only those whose names occur in the body.
     pub inputs: Vec<Slot>,
     pub outputs: Vec<Slot>,
-    /// Whether the result is a record of the outputs, and not the only output itself.
+    /// Whether the output parameters are returned as a record. False for a function with a single output parameter.
     pub returns_outputs_as_record: bool,
     /// The row type of a trigger's table.
     pub row_type: Type,
@@ -360,7 +360,7 @@ fn relation_type(parts: &[String], context: &StatementContext) -> Result<Type, E
     }
 }
 
-/// Variables compare in the default collation, so no other can be declared.
+/// Refuses a variable with any collation but the default one, because variables are always compared in the default.
 fn check_collation(variable: &Variable, declared: &DeclaredType, has_icu_default: bool) -> Result<(), Error> {
     let Some(name) = variable.collation.last() else { return Ok(()) };
     if !declared.ty.element().unwrap_or(&declared.ty).is_string() {
