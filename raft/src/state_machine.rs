@@ -57,8 +57,8 @@ pub trait StateMachine: Send + Sync + 'static {
     fn is_witness(&self) -> bool {
         false
     }
-    /// Whether the state machine has failed without harming the rest of the process. Its owner then shuts down only
-    /// this group.
+    /// Whether the state machine has failed without harming the rest of the process. Only this group is then shut down,
+    /// by the code that started it.
     fn is_abandoned(&self) -> bool {
         false
     }

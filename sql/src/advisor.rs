@@ -28,10 +28,11 @@ use crate::statistics::traces::{ACCESSES_MAX, Trace};
 use crate::storage::Database;
 use crate::table_statistics::{Purpose, TableStatistics};
 
-/// The minimum number of traces for any advice. Fewer would not represent the database's workload.
+/// The minimum number of traces (sampled transactions) for any advice. Fewer would not represent the database's
+/// workload.
 const TRACES_MIN: usize = 100;
-/// The limit on sampled accesses for advice on slot moves. It is higher, because that advice replays each trace only
-/// once, and needs many traces for each slot.
+/// The limit on sampled accesses for advice on slot moves. It is higher than `ACCESSES_MAX`, because that advice
+/// replays each trace only once, and needs many traces for each slot.
 const SLOT_ACCESSES_MAX: usize = 8 * ACCESSES_MAX;
 
 /// Restricts what the advisor may propose.

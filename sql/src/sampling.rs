@@ -115,9 +115,9 @@ pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) ->
     Ok(Arc::new(estimates))
 }
 
-/// Caches a session's sample. Other sessions see the cache, so column values are cached only if the sampled rows, the
-/// table's storage id and its column ids are all committed. The ids matter because other tables and columns can reuse
-/// them after a rollback.
+/// Caches a session's sample. Other sessions see the cache, so the parts of the sample that contain column values are
+/// cached only if the sampled rows, the table's storage id and its column ids are all committed. The ids matter because
+/// other tables and columns can reuse them after a rollback.
 pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStatistics, origin: Origin) {
     let is_same = |other: &Arc<Table>| other.storage_id == table.storage_id && other.layout == table.layout;
     let is_committed = origin != Origin::Manual { uncommitted: true }
@@ -126,7 +126,7 @@ pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStat
     database.gateways().session_registry().table_statistics.store(table.storage_id, estimates, origin);
 }
 
-/// Samples an index. `None` if it has too few entries to predict later ones.
+/// Samples an index. `None` if it is inverted, or has too few entries to be representative once it has grown.
 pub(crate) async fn index_statistics(index: &Index, source: &mut dyn Source) -> Result<Option<Statistics>, Error> {
     if index.is_inverted() {
         return Ok(None);

@@ -387,7 +387,7 @@ impl Session {
         })
     }
 
-    /// [`Session::statement`] for Bind. A FETCH is described again, with the columns that its cursor has now.
+    /// [`Session::statement`] for Bind. For a FETCH, the result columns are looked up again from its cursor.
     ///
     /// # Errors
     /// 26000.

@@ -88,7 +88,8 @@ pub(crate) enum Effect {
     },
     /// Staged writes were added or removed.
     Staged,
-    /// Watermarks, incarnations, set replacements, released outcomes or the feature level have changed.
+    /// One of these has changed: the gateways' watermarks or incarnations, the set replacements, the timestamp up to
+    /// which outcomes may be forgotten, or the feature level.
     Thresholds,
     LedgerChanged,
     /// This many writes of the backlog (staged writes whose transaction has ended) were installed or dropped.
@@ -260,7 +261,8 @@ impl<'a> Applier<'a> {
         Ok(applied)
     }
 
-    /// The final result for a transaction that is already forgotten, ended or prepared, or whose gateway is dead.
+    /// The result of a command whose transaction is already prepared, ended, or forgotten (below its gateway's
+    /// watermark), or whose gateway is dead. `None` for any other transaction.
     fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, FatalError> {
         if self.replicated.is_forgotten(txn) {
             return Ok(Some(ApplyResult::Forgotten));
@@ -322,8 +324,8 @@ impl<'a> Applier<'a> {
         any_ended(&self.replicated.set_replacements, &record.participants) && !self.faults.ignore_orphans
     }
 
-    /// `replacement_count` is set if the outcome was decided without a lost participant. It is the number of set
-    /// replacements that were known then.
+    /// Applies a transaction's outcome. `replacement_count` is set if a participating set was lost, and the surviving
+    /// sets decided the outcome. It is the number of set replacements that they knew of then.
     fn resolve(
         &mut self,
         txn: TxnId,
@@ -350,8 +352,8 @@ impl<'a> Applier<'a> {
             Some(replacement_count) if replacement_count == self.replicated.set_replacements.len() => {
                 OutcomeKind::Orphan
             }
-            // The other survivors rely on the state that this set had when it learned of the loss (rule 18, lost
-            // participants).
+            // Leave the transaction prepared. The other surviving sets decide its outcome from the state that it had
+            // here when this set learned that a participant was lost (rule 18, lost participants).
             _ if replacement_count.is_some() || self.is_orphan(&record) => return Ok(ApplyResult::Prepared(record.at)),
             _ if record.participants.len() > 1
                 && self.replicated.level >= Feature::ReplicaSetLoss.level()
@@ -532,7 +534,7 @@ impl<'a> Applier<'a> {
         if self.replicated.ledger.readable_from(self.replicated.gc_threshold) < since && !self.faults.discard_early {
             return Ok(ApplyResult::Declined);
         }
-        // Publish the thresholds first, so that old readers are refused before the rows disappear.
+        // Publish the GC threshold first, so that reads at old snapshots are refused before the rows disappear.
         self.write_batch(publish)?;
         for family in [Family::Rows, Family::Staged] {
             ranges.iter().for_each(|range| self.batch.delete_range(family, &range.start, &range.end));

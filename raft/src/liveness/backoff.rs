@@ -25,8 +25,8 @@ const DELAY_AFTER_STALL: u32 = 3;
 const DELAY_MAX: u32 = 4;
 /// The delay on an impaired host.
 const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
-/// Election attempts this close together share one delay. It is longer than one cycle of a leader without a quorum,
-/// which pauses for two timeouts and then sends for two (see `quorum_loss`).
+/// Election attempts this close together share one delay. The gap is longer than one cycle of a leader without a
+/// quorum, which stops its heartbeats for two timeouts and then sends them for two (see `quorum_loss`).
 const SERIES_GAP: u32 = 6;
 
 impl ElectionBackoff {

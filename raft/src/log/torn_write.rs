@@ -12,9 +12,10 @@
 //! of zeros, and rejects a log whose last write lacks a sector. One ambiguity remains here too: corruption looks like a
 //! torn write if the last record contains a sector of zeros, or ends with zeros.
 //!
-//! If groups were relaxed (see `unsynced`), any number of final writes may be torn. The log then ends at the first
-//! record with an unwritten part. If that was really corruption and synced writes are lost, the loss is detected
-//! through the write counts that peers record for this log (see `peers::log_marks`).
+//! If some groups were *relaxed*, that is, their writes skipped the fsync (see `unsynced`), any number of final writes
+//! may be torn. The log then ends at the first record with an unwritten part. If that was really corruption and synced
+//! writes are lost, the loss is detected through the write counts that peers record for this log (see
+//! `peers::log_marks`).
 
 use std::io;
 use std::path::{Path, PathBuf};

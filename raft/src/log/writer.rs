@@ -24,7 +24,7 @@ use super::store::{LogOptions, synced};
 use crate::fatal::AbortOnPanic;
 use crate::types::GroupId;
 
-/// A batch is closed at this size, which bounds the wait for the next one.
+/// A batch takes no more operations once it has this size. That bounds how long the next batch has to wait.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 
 /// Extra capacity for the headers of a typical batch, which would otherwise be reallocated as it grows.
@@ -43,7 +43,7 @@ pub(super) type Callback = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 #[derive(Clone, Copy)]
 pub(super) enum Priority {
     Fast,
-    /// Like `Fast`, but skips the fsync if the group is relaxed.
+    /// Like `Fast`, but skips the fsync if the group is *relaxed*: allowed to acknowledge unsynced entries.
     Relaxable(GroupId),
     Slow,
 }
@@ -286,8 +286,8 @@ impl BatchWriter {
         if let Some(hook) = self.before_sync {
             hook();
         }
-        // Check before the write too, because the write could extend a truncated file past its old length and hide the
-        // gap.
+        // Check the WAL file before the write too. If the file was truncated from outside, the write could extend it
+        // past its old length and hide the gap.
         self.check_wal();
         let bytes = batch.size_in_bytes();
         self.preallocation.reserve(bytes, needs_sync, self.db.path());

@@ -166,7 +166,7 @@ struct LinkTask {
 }
 
 /// The pause before the next attempt to connect. It grows while attempts keep failing in the same way. It resets when
-/// refusals begin or end, so a refused peer is found quickly after its restart.
+/// handshake refusals begin or end, so the link reconnects quickly once a refused peer restarts.
 struct ReconnectBackoff {
     next: Duration,
     refused: bool,
@@ -291,7 +291,8 @@ impl LinkTask {
         let mut has_sent_since_tick = false;
         // When the oldest unanswered ping was sent.
         let mut ping_sent_at: Option<Instant> = None;
-        // Checks whether the peer responds through a relay. Runs only while the oldest unanswered ping is overdue.
+        // Checks whether the peer responds through a third instance (a relay). Runs only while the oldest unanswered
+        // ping is overdue.
         let mut relay_probe: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut long_message_sent_at: Option<Instant> = None;
@@ -363,7 +364,7 @@ impl LinkTask {
                             relay_probe = Some(relay::responds_via_relay(Peers { shared }, self.to).boxed());
                         }
                     }
-                    // Ping even if the peer is responsive, because it drops a connection on which it receives nothing.
+                    // Ping an idle connection even if the peer is responsive: the peer closes silent connections.
                     let needs_ping = !std::mem::take(&mut has_sent_since_tick) || last_activity.elapsed() > PING_INTERVAL / 2;
                     if needs_ping {
                         ping_sent_at.get_or_insert_with(Instant::now);

@@ -340,8 +340,8 @@ fn leadership_is_not_transferred_to_a_draining_instance_that_responds_late() {
 #[test]
 fn a_restarted_leader_does_not_lead_in_its_old_term() {
     simulate(async || {
-        // A sole voter is always re-elected. One of three may be, so the second half checks it immediately after its
-        // restart.
+        // The first half of the test restarts a sole voter, which is always re-elected. The second half restarts the
+        // leader of three voters. It may be re-elected too, so the test checks it immediately after the restart.
         let mut grid = Grid::start(1).await;
         grid.start_element(1, SET, 5).await.initialize([(5, Member { instance: 1 })].into()).await.unwrap();
         let mut last = 0;
@@ -449,7 +449,8 @@ fn a_leader_accepts_proposals_although_every_fsync_outlasts_its_lease() {
     });
 }
 
-/// openraft sends a follower no further heartbeat while one is pending, and here the connection stays open.
+/// openraft sends a follower no further heartbeat while one is unanswered. Here a response is lost while the connection
+/// stays open, so no connection error ends the wait.
 #[test]
 fn heartbeats_continue_after_a_lost_response() {
     simulate(async || {

@@ -1,8 +1,8 @@
 //! LISTEN and NOTIFY. The sending transaction locks a counter, and writes its notifications into a ring buffer of rows.
 //! They are therefore delivered if and only if it commits, and in commit order.
 //!
-//! Each listener reads the ring from its own position: when a sender wakes it, and every second in case that message
-//! was lost. A listener whose position has been overwritten gets an error, and never skips notifications.
+//! Each listener reads the ring from its own position: when a sender wakes it, and every second in case the wake-up was
+//! lost. A listener whose position has been overwritten gets an error, and never skips notifications.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! The transaction of routines that are evaluated synchronously. It has no data, and refuses all access.
+//! A stub transaction for routines that must be evaluated synchronously, such as those in an index expression. It has
+//! no data, and refuses all table access.
 
 use std::any::Any;
 use std::ops::Range;

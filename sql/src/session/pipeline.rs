@@ -1,9 +1,9 @@
 //! Locks the rows of pipelined statements together, before the first of them runs.
 //!
 //! Statements qualify only if they are consecutive, and each locks one row by primary key and can wait for nothing
-//! else. The transaction then never queues for a lock while it holds one that it would not hold anyway. An error must
-//! end the transaction, to release the locks of statements that never ran, so a block with savepoints locks nothing
-//! ahead.
+//! else. Whenever the transaction waits for a lock, it then holds only locks that it would also hold without
+//! pipelining. After an error, only the end of the transaction releases the locks of statements that never ran. A block
+//! with savepoints can survive an error, so it locks nothing in advance.
 
 use std::sync::Arc;
 

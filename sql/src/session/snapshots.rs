@@ -26,7 +26,7 @@ fn parse_identifier(identifier: &str) -> Option<(u64, u64)> {
 }
 
 impl Session {
-    /// Distinguishes the snapshot identifiers of different databases, whose epochs have the same numbers.
+    /// A hash of the database's name. Snapshot identifiers include it, because epoch numbers repeat across databases.
     pub(super) fn database_tag(&self) -> u64 {
         xxh3_64(self.identity.database.as_bytes()) >> 32
     }
@@ -68,7 +68,7 @@ impl Session {
         Ok(())
     }
 
-    /// Holds an epoch for importers, and returns its identifier.
+    /// Keeps the snapshot's epoch readable for importers, and returns the snapshot's identifier.
     pub(super) fn export(&mut self, snapshot: Arc<dyn HistoricalSnapshot>) -> String {
         let identifier = format!("{:08X}-{:08X}-1", self.database_tag(), snapshot.epoch());
         self.exported_snapshots.push(snapshot);

@@ -341,8 +341,8 @@ impl Session {
                 Err((error, retry)) => {
                     let has_conflict =
                         error.is_retryable() || (error.code == SqlState::DEADLOCK_DETECTED && !error.is_raised);
-                    // No retry after a wait for an advisory lock: a session holds it, so a new transaction would wait
-                    // for it again.
+                    // Do not retry after a failed wait for an advisory lock. Another session holds the lock, so a new
+                    // transaction would wait for it again.
                     let has_conflict = has_conflict
                         && self.state.coordination.awaited_lock().is_none()
                         && !session_context.has_committed();
@@ -359,8 +359,8 @@ impl Session {
         }
     }
 
-    /// One attempt, including the commit. If the client has seen nothing of the transaction, an error comes with the
-    /// transaction's age and start time, which a retry inherits.
+    /// One attempt, including the commit. If the client has seen no result of the transaction, an error is returned
+    /// together with the transaction's age and start time, which a retry inherits.
     async fn attempt(
         &mut self,
         compiled: &CompiledStatement,
@@ -552,8 +552,9 @@ pub(super) async fn plan(
                 allows_partial: Some(may_be_partial(&plan, settings)),
                 ..Declarations::default()
             });
-            // `Run::commits` lets a statement leave its duplicate key checks to the commit. That is ruled out with
-            // nested statements: a routine must not see such a duplicate, or catch its error.
+            // `Run::commits` lets a statement leave its duplicate key checks to the commit. A statement that runs
+            // nested statements must check at once, because its routines must not see a duplicate row, or catch the
+            // delayed error.
             let commits = session_context.commits && !is_retry && !plan.effects.nests_statements();
             return Ok(Box::new(Run {
                 plan,

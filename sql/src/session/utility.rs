@@ -84,7 +84,8 @@ impl Session {
     }
 
     fn set(&mut self, scope: SetScope, name: &str, value: &SetValue) -> Result<(), Error> {
-        // A session whose role was dropped has no rights to look up, and must still be able to RESET ROLE.
+        // Look up the rights only if needed. The lookup fails if the session's role was dropped, but RESET ROLE must
+        // still work then.
         if needs_superuser(name) {
             check_privilege(name, self.rights()?.is_superuser)?;
         }
@@ -196,7 +197,7 @@ impl Session {
             return Ok(super::explain::prepare(explain, &parsed, types));
         }
         if let Statement::Fetch(fetch) = &*parsed.statement {
-            // These are the cursor's columns now. `statement_to_bind` describes each portal again.
+            // The cursor may have other columns by the time of Bind, so `statement_to_bind` looks them up again.
             let columns = self.fetched_columns(fetch);
             let compiled = Some(Arc::new(CompiledStatement::new(parsed, types)));
             return Ok(Prepared { compiled, parameters: Vec::new(), columns });

@@ -22,13 +22,14 @@ pub(super) const BULK_KEYS_MIN: usize = 32;
 const KEYS_PER_PASS: usize = 64;
 
 impl ReplicaSet {
-    /// See [`crate::protocol::Operation::LockScanned`] and rule 30 (locks on scanned rows). The whole range of the keys
-    /// is checked, so a change between them also gives `false`.
+    /// See [`crate::protocol::Operation::LockScanned`] and rule 30 (locks on scanned rows). Returns whether all keys
+    /// are now locked and unchanged. The check covers the range from the first key to the last, so a change to any
+    /// other key in that range also gives `false`.
     pub(super) async fn lock_scanned(&self, request: &LockScanned, mode: LockMode) -> Result<bool, Failure> {
         let LockScanned { txn, age, ref keys, since, snapshot } = *request;
         let Some(range) = Span::covering(keys).filter(|_| keys.is_sorted_by(|a, b| a < b)) else { return Ok(false) };
-        // The order matters: the locks keep new writers out, and an earlier writer is either still pending or found by
-        // validation.
+        // Lock first, then check for pending writers, then validate. The locks keep new writers out, and an earlier
+        // writer is either still pending or found by validation.
         if self.lock_leading_keys(txn, age, keys, mode)? < keys.len()
             || has_writers(&mut *self.lock_leader_state()?, txn, &range)
         {
@@ -41,8 +42,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Locks ascending keys up to the first one that is not free, under one acquisition of the mutex. Returns their
-    /// number.
+    /// Locks ascending keys up to the first one that is not free, under one acquisition of the mutex. Returns how many
+    /// keys it has locked.
     pub(super) fn lock_leading_keys(
         &self,
         txn: TxnId,
@@ -108,8 +109,9 @@ impl ReplicaSet {
         if is_malformed { Err(self.fatal(self.store.malformed(Family::Rows))) } else { Ok(Some(rows)) }
     }
 
-    /// Whether one of the ascending keys may have a write of `txn`, or a committed one, in `staged`. Must be called
-    /// before `rows` is read (rule 24, staged write visibility).
+    /// Whether the `staged` column family may hold a write to one of the ascending keys, either by `txn` or by a
+    /// committed transaction. Must be called before the `rows` column family is read (rule 24, staged write
+    /// visibility).
     fn may_be_staged(&self, txn: Option<TxnId>, keys: &[&[u8]]) -> Result<bool, Failure> {
         let (first, end) = (keys[0], next_key(keys[keys.len() - 1]));
         if self.store.backlog().is_some_and(|backlog| backlog.values().any(|entry| entry.overlaps(first, &end))) {

@@ -1,9 +1,10 @@
 //! Early lock release (rule 28). A commit releases the locks on its writes as soon as its outcome is proposed, so that
 //! the next holder's client can work while the entry is replicated.
 //!
-//! The intents stay. A next holder that has waited since before the prepare gets the intent's value, at a promised
-//! snapshot at or above the outcome. It is validated only once the outcome is no longer in flight. If the proposal was
-//! lost, the outcome is logged again above that snapshot, and validation fails.
+//! The commit's intents (its prepared writes) stay. If the next holder has waited since before the prepare, it reads
+//! the intent's value, at a snapshot at or above the outcome's timestamp. The leader promises that later proposals get
+//! timestamps above that snapshot. The next holder is validated only once the outcome is no longer in flight. If the
+//! proposal was lost, the outcome is logged again above that snapshot, and the validation fails.
 //!
 //! The loss of a participant can even turn the commit into an abort, which leaves no version for validation to find.
 //! Such an abort therefore invalidates all older snapshots ([`State::last_orphan_abort`]).
@@ -50,8 +51,9 @@ impl State {
 }
 
 impl ReplicaSet {
-    /// Must be called under the same mutex as the proposal of the commit's outcome. Keys that were locked but not
-    /// written stay locked, because nothing would advance their next holder's snapshot past this commit.
+    /// Releases the locks on the keys that `txn` has written. Must be called under the same mutex as the proposal of
+    /// the commit's outcome. Keys that were locked but not written stay locked, because nothing would advance their
+    /// next holder's snapshot past this commit.
     pub(super) fn release_locks_early(&self, state: &mut State, txn: TxnId, timestamps: OutcomeTimestamps) {
         if state.prepared.get(&txn).is_some_and(|prepared| prepared.may_release_early)
             && state.early_release(txn).is_none()
@@ -86,8 +88,8 @@ impl ReplicaSet {
                 return Ok(None);
             };
             let snapshot = timestamps.outcome.max(request.at.unwrap_or_default());
-            // The snapshot must be promised and within the horizon, so that any other outcome of this intent gets a
-            // higher timestamp.
+            // `adopt_snapshot` must have promised, within the horizon, that later proposals get timestamps above the
+            // snapshot. If the outcome is logged again, even by another leader, it then lies above the snapshot.
             if !self.have_no_pending_writes(&state, &[])
                 || self.adopt_snapshot(&mut state, snapshot)? != Err(Wait::ProposalsDone(snapshot))
             {
@@ -127,8 +129,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Called before a transaction in doubt is refused. If its prepare is waiting only for earlier proposals, this
-    /// waits for the prepare to finish, as if it were already proposed.
+    /// Called before a transaction in doubt is refused. If its prepare request is waiting only for earlier proposals,
+    /// this function treats the prepare as already proposed, and waits for it to finish.
     pub(super) async fn wait_for_queued_prepare(&self, txn: TxnId) {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         {

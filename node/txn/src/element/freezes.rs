@@ -1,4 +1,5 @@
-//! Tracks the freezes of one leader for global read snapshots (rule 17). `global_snapshot` describes the protocol.
+//! Tracks the *freezes* of one leader: short periods in which writers wait while a snapshot of several sets is taken
+//! (rule 17, global read snapshots). `global_snapshot` describes the protocol.
 //!
 //! Freezes can overlap. When the last one ends, a cooldown gives writers time before the next snapshot starts here.
 
@@ -15,7 +16,7 @@ pub(crate) struct Freezes {
     active: BTreeMap<u64, Duration>,
     /// When the set became frozen.
     since: Duration,
-    /// Until this time, no global snapshot starts with this set.
+    /// Until this time, no global snapshot may freeze this set as its first set.
     cooldown_until: Duration,
 }
 
@@ -56,7 +57,8 @@ impl Freezes {
 
     /// Ends a freeze, and returns whether it has lasted until now.
     pub(super) fn end(&mut self, freeze_id: u64, now: Duration) -> bool {
-        // An expired freeze that is still listed counts as unbroken, because any writer would have removed it.
+        // An expired freeze that is still listed has let no writer through, because a writer's call of `is_frozen`
+        // would have removed it.
         let held = self.active.remove(&freeze_id).is_some();
         if held {
             self.start_cooldown(now);

@@ -12,10 +12,10 @@ use super::leader::LockAdmission;
 use super::read::leader;
 
 impl ReplicaSet {
-    /// Denies locks to new transactions for `time`. Returns true if no transaction has locks or staged writes, which
-    /// then stays so for that time. False unless this element leads.
+    /// Denies locks to new transactions for `time`. Returns true if no transaction has locks or staged writes. None can
+    /// then get any during `time`. Returns false if this element does not lead.
     ///
-    /// The caller polls this until it is true, or passes zero to give up.
+    /// The caller repeats the call until it returns true, or passes a `time` of zero to cancel the drain.
     pub fn drain_locks(&self, time: Duration) -> bool {
         let Ok(mut state) = self.lock_leader_state() else { return false };
         let has_staged = !state.staged.is_empty();

@@ -1,10 +1,11 @@
 //! Snapshots and reads, at the leader or at any replica that has applied the leader's log index.
 //!
 //! A snapshot S is *safe* when every entry at or below it is applied, and no later entry can get a timestamp at or
-//! below it (rule 1, safe snapshots). S stays at or below the replicated horizon, so this also holds under later
-//! leaders (rule 4, timestamp horizon). A replica that has applied the leader's index therefore has everything at or
-//! below S. Reads wait for the intents among these entries, and an uncertain version advances S (rule 3, uncertainty
-//! interval).
+//! below it (rule 1, safe snapshots). S stays at or below the *horizon*, a replicated timestamp above which every new
+//! leader starts, so S also stays safe under later leaders (rule 4, timestamp horizon). A replica that has applied the
+//! leader's index therefore has everything at or below S. Reads wait for the intents (writes of prepared transactions)
+//! at or below S. A version above S that may have committed before the read began is *uncertain*, and advances S (rule
+//! 3, uncertainty interval).
 
 use std::time::Duration;
 
@@ -62,7 +63,8 @@ impl ReplicaSet {
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
         let mut wanted = at;
-        // A reader without locks needs a log index other than `NO_INDEX`, so that it can continue at its local element.
+        // Only a reader that holds locks may get a snapshot that is safe just for its spans. Such a snapshot can come
+        // with `NO_INDEX`, and other readers need a real log index to continue at their local element.
         let spans: Option<Vec<Span>> = wait_policy.holds_locks.then(|| reads.iter().map(span_of).collect());
         loop {
             let safe = self.safe_snapshot_for_spans(wanted, spans.as_deref()).await?;
@@ -274,8 +276,8 @@ impl ReplicaSet {
             (pending, own_staged)
         };
         let (mut pending, own_staged) = pending;
-        // Collect the staged writes before reading too. One that is installed during the read would otherwise be found
-        // in neither place.
+        // Collect the staged writes before reading too. Otherwise a write that moves from `staged` to `rows` during the
+        // read could be missed in both column families.
         for (pending, read) in pending.iter_mut().zip(reads) {
             pending.staged = self.first_staged(&pending.staged_writers, &span_of(read))?;
         }
@@ -308,8 +310,9 @@ impl ReplicaSet {
         Ok(staged.map(|(key, txn)| KeyConflict { key, txn }))
     }
 
-    /// How long a request waits for another transaction's writes. The rule is the same as for locks (rule 13, bounded
-    /// waiting), with the writer counting as older. A committing writer cannot be in a deadlock.
+    /// How long a request waits for another transaction's writes. The limit is the same as for a lock that an older
+    /// transaction holds (rule 13, bounded waiting). It may be longer if the writer is committing, because that writer
+    /// cannot be in a deadlock.
     pub(super) fn wait_limit(&self, wait_policy: &WaitPolicy, is_committing: bool) -> Duration {
         let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
         match (wait_policy.holds_locks, is_committing) {
@@ -365,7 +368,7 @@ struct PendingWrites {
     intents: Vec<KeyConflict>,
     /// Prepared transactions whose staged writes may lie in the range.
     staged_writers: Vec<TxnId>,
-    /// The first of these writes.
+    /// The staged write with the lowest key in the range, among those of `staged_writers`.
     staged: Option<KeyConflict>,
     /// A write whose final key is not known yet, and may lie anywhere in the range (rule 32, stamped writes).
     unstamped: Option<KeyConflict>,

@@ -1,11 +1,11 @@
-//! Staged writes of large transactions at the leader.
+//! The leader's handling of *staged writes*, which a large transaction sends in batches ahead of its commit.
 //!
 //! A staged key is exclusive to its transaction once its batch is validated. Other writers are refused as if it were
-//! locked. Readers are not, because the transaction gets its timestamp only when it prepares. The prepare therefore has
-//! to check only whether other transactions have read the staged keys meanwhile.
+//! locked. Readers are not refused, because the staging transaction gets its timestamp only when it prepares. The
+//! prepare therefore has to check only whether other transactions have read the staged keys meanwhile.
 //!
-//! Staging releases the key's lock. Otherwise the end of the transaction would block the leader while it drops all its
-//! locks.
+//! Staging releases the key's lock. Otherwise the leader would stall at the end of the transaction, while it releases
+//! all those locks at once.
 
 use std::sync::Arc;
 

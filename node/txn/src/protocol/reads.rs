@@ -79,6 +79,7 @@ pub enum ReadResponse {
     /// One result for each read, up to [`RESPONSE_BYTES_MAX`], and at least one.
     Rows(Vec<ReadResult>),
     /// A version is uncertain at the snapshot (rule 3, uncertainty interval). The reader must validate its earlier
-    /// reads, advance to this timestamp, have the leader make it safe ([`Operation::Snapshot`]), and read again.
+    /// reads, advance to this timestamp, have the leader promise that no later entry gets a timestamp at or below it
+    /// ([`Operation::Snapshot`]), and read again.
     Uncertain(Timestamp),
 }

@@ -1,7 +1,8 @@
 //! Asserts the exact numbers of round trips and messages of typical statements, without contention.
 //!
-//! The gateway has a follower of every set, and three other instances lead them. The counts cover the gateway's own
-//! requests up to its response. A commit takes one more round trip for replication, and its outcomes follow later.
+//! The gateway's instance has a follower of every set, and three other instances have the leaders. The counts cover the
+//! requests that the gateway sends before it responds to the client. They exclude a commit's round trip for
+//! replication, and the later delivery of its outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

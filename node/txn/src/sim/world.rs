@@ -61,7 +61,7 @@ pub(crate) enum Feature {
     Epochs,
     /// Transactions queue for their locks, and some use read views.
     IsolationLevels,
-    /// Scans filter for the rows of odd-numbered transactions.
+    /// Scans have a predicate, which matches the rows that odd-numbered transactions have written.
     PredicateReads,
     /// Transactions begin at a local replica, with or without a lease.
     Local,
@@ -108,7 +108,7 @@ impl Feature {
     ];
 }
 
-/// Disabled rules, to prove that the simulation detects the anomaly.
+/// Protocol rules to disable, to prove that the simulation detects the anomaly that each rule prevents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SimFaults {
     pub(crate) element: element::InjectedFaults,
@@ -249,7 +249,7 @@ impl World {
     /// Like [`World::new`], with this many spare sets.
     pub(crate) fn with_spares(seed: u64, faults: SimFaults, features: Option<&[Feature]>, spares: usize) -> Arc<World> {
         let rng = Arc::new(Rng::new(seed));
-        // Guards are rare, because their clients replace all others.
+        // `Feature::Guards` is enabled rarely, because its workload replaces all other workloads.
         let chance = |feature| if feature == Feature::Guards { 15 } else { 40 };
         let periodic = [(Feature::PartialSnapshots, 2, 1), (Feature::Mutexes, 8, 4), (Feature::SilentGateways, 16, 4)];
         let periodic = periodic.into_iter().filter_map(|(feature, every, n)| (seed % every == n).then_some(feature));
@@ -484,8 +484,8 @@ impl World {
             // This is far longer than all of a client's timeouts together.
             let timeout = Duration::from_secs(600);
             let mut ended = tokio::time::timeout(timeout, &mut client).await;
-            // A transaction in doubt keeps its locks until a leader lasts for `in_doubt_timeout`. Any other wait must
-            // end under faults too.
+            // A transaction in doubt keeps its locks until a leader lasts for `in_doubt_timeout`. If constant elections
+            // prevent that, turn the faults off. Any other wait must end even while the faults continue.
             if ended.is_err() {
                 if self.elections_keep_a_transaction_in_doubt().await {
                     self.healed_early.store(true, Ordering::Relaxed);

@@ -14,7 +14,8 @@ use crate::types::Type;
 
 /// The deepest nesting of composite types.
 const MAX_DEPTH: usize = 16;
-/// The limit on the attributes of a composite type, including nested ones. Every use of the type stores a copy.
+/// The limit on the attributes of a composite type, including nested ones. The limit is needed because every use of the
+/// type stores a copy of its definition.
 const MAX_ATTRIBUTES: usize = 10_000;
 
 /// The nesting depth of a type and the number of its attributes, including nested ones.
@@ -24,7 +25,7 @@ pub(super) struct Size {
     attributes: usize,
 }
 
-/// Measures a type. `changed` gives the OID and the new size of a type that it may contain.
+/// Measures a type. `changed` gives the OID and the new size of a type that is being altered, which `ty` may contain.
 pub(super) fn size(ty: &Type, changed: Option<(u32, Size)>) -> Size {
     let ty = ty.element().unwrap_or(ty);
     if let Some((_, new)) = changed.filter(|(oid, _)| *oid == ty.oid()) {

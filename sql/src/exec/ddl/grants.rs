@@ -44,7 +44,7 @@ impl Editor<'_> {
                     return Err(invalid_grant("grant options can only be granted to roles"));
                 }
                 RoleName::Public => None,
-                // Superusers have every privilege anyway, but dumps name them.
+                // Skip the grid's first superuser. Dumps grant privileges to it, but it has all of them anyway.
                 role if self.rights.name(role) == self.rights.first_superuser() => continue,
                 // REVOKE accepts a dropped role, which may have left privileges behind.
                 role if !grant.is_grant => Some(self.rights.name(role).to_owned()),
@@ -87,7 +87,8 @@ impl Editor<'_> {
         let count = |role: &&String| -> usize {
             changes.iter().map(|it| acl.grantable_by(role, it.column).intersection(wanted(it)).names().count()).sum()
         };
-        // The grantor is the role with the most matching grant options. In a tie the last wins, so the user comes last.
+        // The grantor is the role with the most matching grant options. A tie should go to the user, who is listed last
+        // because `max_by_key` returns the last maximum.
         let grantor = rights.inherited.iter().chain([&rights.user]).max_by_key(count).unwrap_or(&rights.user).clone();
         let mut is_partial = false;
         for change in changes.iter_mut() {
@@ -191,8 +192,8 @@ impl Editor<'_> {
         owners: &[RoleName],
         schemas: &[String],
     ) -> Result<(), Error> {
-        // Until the upgrade is finalized, ignore the statement. Earlier releases accept it too, and have no schemas to
-        // which it could apply.
+        // Until the upgrade is finalized, ignore the statement. Earlier releases also accept it, and have no schemas or
+        // routines to which it could apply.
         if matches!(kind, ObjectKind::Schema | ObjectKind::Function) && !self.has_descriptors() {
             return Ok(());
         }

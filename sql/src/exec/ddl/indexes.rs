@@ -18,7 +18,7 @@ use crate::virtual_tables::operator_class_name;
 /// change of an online build would.
 const SMALL_TABLE: usize = 500;
 
-/// The notice for an index that is not stored as its access method implies.
+/// The notice to send if an index is stored differently than in PostgreSQL, for example a GiST index as a B-tree.
 fn substitute_method_notice(index: &Index) -> Option<String> {
     let served = match index.method.kind {
         method if method.is_for_vectors() => "stores nothing: searches are exact, and scan the table",
@@ -256,7 +256,7 @@ impl Editor<'_> {
         let id = named.as_ref().map_or_else(|| self.find_stored_table(name), |(table, _)| Ok(table.id))?;
         for (position, old) in self.table(id).indexes.into_iter().enumerate() {
             let is_named = |named: &Index| named.id == old.id || (named.is_row_index() && old.role == Role::Anchor);
-            // Skip an index that is being built to replace another, because its online build removes it from the table.
+            // Skip a replacement index that is being built online. It is listed in the table only until its build ends.
             if old.replaces.is_none() && named.as_ref().is_none_or(|(_, named)| is_named(named)) {
                 let mut index = Index { building: false, ..old };
                 index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);

@@ -1,5 +1,5 @@
 //! The entry point of DDL. It determines whether a statement concerns temporary objects. If so, the transaction takes
-//! ids from the session and leaves the stored catalog unchanged.
+//! new object ids from the session's temporary range, and leaves the stored catalog unchanged.
 
 use super::create_as;
 use super::views::is_promoted_to_temporary;

@@ -1,4 +1,4 @@
-//! Writes through a partitioned table: one [`RowWriter`] for each leaf that the statement touches.
+//! Writes through a partitioned table: one [`RowWriter`] for each leaf partition that the statement touches.
 //!
 //! One leaf is *current* at a time, and the rows passed to it are in its own column order. Row triggers are those of
 //! the leaves. Statement triggers and transition tables are those of the table that the statement names.
@@ -71,7 +71,8 @@ impl PartitionWriter {
             leaf_triggers.extend(Triggers::of(&bind_leaf(&routing, index, run)?.target, &events, &run.context));
         }
         let all = || leaf_triggers.iter().chain(&statement_triggers);
-        // A moved row must not overwrite one that the statement has yet to change.
+        // An update checks its keys, so that a row which moves to another partition cannot overwrite a row there that
+        // the statement has yet to change.
         let checks_keys = updates || all().any(|triggers| triggers.need_changed_rows());
         Ok(Some(Box::new(PartitionWriter {
             runs_between_rows: leaf_triggers.iter().any(|triggers| triggers.may_run_between_rows()),

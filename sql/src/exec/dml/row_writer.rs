@@ -42,7 +42,7 @@ use crate::value::{Row, Value};
 const CHUNK_ROWS: u64 = 500;
 /// The number of a statement's rows that are looked up before they are written.
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
-/// Changed unique entries are buffered until the end of their statement, or until they take this many bytes.
+/// Changed entries of unique indexes are buffered until the end of their statement, or until they take this many bytes.
 const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
 
 /// The component that detects a duplicate key of an inserted row.
@@ -106,7 +106,7 @@ enum ChangeKind {
 /// Changes the rows of one table for one statement, which is complete only after [`RowWriter::finish`].
 pub(crate) struct RowWriter {
     target: Arc<Target>,
-    /// The number of further inserted rows whose keys are looked up.
+    /// How many more inserted rows will have their keys looked up before they are written.
     lookups_left: u64,
     /// Whether `lookups_left` starts over when it runs out.
     checks_all: bool,
@@ -272,14 +272,15 @@ impl RowWriter {
             if self.lookups_left.is_multiple_of(CHUNK_ROWS) {
                 self.inserted.write(table, transaction).await?;
             }
-            // A savepoint or a handler can recover only from an error that the statement itself reports.
+            // Keep looking up keys under a savepoint or an exception handler. They can recover from a duplicate key
+            // only if the statement reports it, not the commit.
             let may_recover = context.nesting.in_subtransaction || context.nesting.has_client_savepoint;
             if self.lookups_left == 0 && (self.checks_all || may_recover) {
                 self.lookups_left = CHECKED_ROWS;
             }
         }
-        // Pruning the pending checks reads the table and cannot see buffered rows. So inserted rows are written first,
-        // and nothing is pruned while moved rows are buffered.
+        // Pruning the pending constraint checks, to limit their memory, reads the table and cannot see buffered rows.
+        // So inserted rows are written first, and nothing is pruned while moved rows are buffered.
         if self.pending_checks.needs_pruning() && self.moved.bytes == 0 {
             self.inserted.write(table, transaction).await?;
             Box::pin(self.pending_checks.prune(table.id, context, transaction)).await?;
@@ -401,7 +402,8 @@ impl RowWriter {
             {
                 self.pending_checks.note_values(index.id, values);
             }
-            // An anchor entry only repeats the row's key, which is already checked for duplicates.
+            // An anchor index is a hidden copy of the rows' keys for foreign keys to refer to. The row's key is already
+            // checked for duplicates.
             after.exclusive &= index.role != Role::Anchor;
             self.put(after, change_kind, transaction).await?;
         }
@@ -565,7 +567,8 @@ async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut d
     transaction.put(entry.placement, entry.key, None, false).await
 }
 
-/// The shadow row of a row, both encoded and decoded. `xmin` is the row's version, unless this transaction wrote it.
+/// Converts a row into its copy in the shadow table, and returns the copy both encoded and decoded. `xmin` is the row's
+/// version, or `None` if this transaction wrote the row.
 pub(crate) fn shadow_row(
     shadow: &ShadowTarget,
     (key, old): KeyedRow<'_>,

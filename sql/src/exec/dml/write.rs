@@ -1,11 +1,11 @@
 //! INSERT, UPDATE and DELETE: finds the rows to change, and computes their new values. [`RowWriter`] writes them.
 //!
-//! A statement never reads its own writes. Where it could, it first reads its whole input into an [`InputSpool`]. The
-//! rows of RETURNING count against `work_memory` (53200).
+//! A statement never reads its own writes. If its input could include them, it first reads the whole input into an
+//! [`InputSpool`]. The rows of RETURNING count against `work_memory` (53200).
 //!
 //! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
-//! those writes. The statement's own reads are then isolated by its write mark. The same holds for BEFORE triggers; see
-//! [`super::triggers`].
+//! those writes. A write mark, taken when the statement begins, then hides those writes from the statement's own reads.
+//! The same holds for BEFORE triggers; see [`super::triggers`].
 
 mod partitions;
 mod row_checks;
@@ -45,8 +45,8 @@ use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource};
 use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
-/// A scanning statement locks at least this many rows before it may continue without locks. In a large change, locking
-/// would cost more than all other work.
+/// A statement that scans for its rows locks at least this many, and may then continue without locks. In a large
+/// change, locking every row would cost more than all other work.
 const LOCKED_ROWS_MIN: u64 = 4096;
 
 /// The result of an INSERT, UPDATE, DELETE or MERGE.
@@ -72,7 +72,8 @@ pub(crate) struct Changes<'a> {
     /// Whether a routine or a trigger may change a row before the statement does.
     may_be_self_modified: bool,
     triggers: Option<Box<Triggers>>,
-    /// Taken from [`StatementEnd::changed_keys`] if the table has triggers and the statement has several parts.
+    /// Taken from [`StatementEnd::changed_keys`] if the table has triggers and the statement has several parts that
+    /// write, such as data-modifying CTEs.
     changed_keys: Option<HashSet<u128>>,
     /// Replaces `writer` and `triggers` if the table is partitioned.
     partitions: Option<Box<PartitionWriter>>,
@@ -344,7 +345,8 @@ impl<'a> Changes<'a> {
         self.insert(filled, upserter, transaction).await
     }
 
-    /// Completes the changes. A part of a statement leaves its constraint checks and AFTER triggers in `end`.
+    /// Completes the changes. If `end` is given, they are only one part of the statement, and their constraint checks
+    /// and AFTER triggers are left in `end` to run later.
     pub(crate) async fn finish(
         &mut self,
         transaction: &mut dyn Transaction,
@@ -460,7 +462,7 @@ pub async fn insert(
 }
 
 /// Whether a query may still read `table` after it has returned its first row. Init plans do not count, because they
-/// run before.
+/// run before the first row is returned.
 fn reads_after_first_row(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
         Source::Table(access) => access.table.id == table || !access.table.is_outside_partitioning(),
@@ -511,7 +513,7 @@ async fn change_locked(
     let time = || meter.as_ref().map(|meter| meter.time(Part::Source));
     let mut stopwatch = time();
     let mut reader = TableReader::new(&plan.access, run, None, None)?;
-    // All entries are read first, because an update may move a row's entry into the part not yet scanned.
+    // All index entries are read first, because an update may move a row's entry into the part not yet scanned.
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
         reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::of(transaction, meter.as_ref()))).await? {
@@ -526,7 +528,8 @@ async fn change_locked(
         range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
     let mut search = plan.candidate_scan.as_ref().filter(|_| reader.needs_locking(&plan.access));
-    // Rows that are written between two reads could be read again, so in that case all are read first.
+    // If routines or triggers run between rows, each row is written at once, and the scan could read it again. So in
+    // that case all rows are spooled first.
     let (mut spool, mut count) = (changes.has_effects.then(InputSpool::default), 0);
     loop {
         if changes.may_be_self_modified

@@ -32,7 +32,7 @@ enum Progress {
     /// A batch is being computed, or was when the statement was interrupted.
     Running,
     Done,
-    /// Only a reference that reads past the spooled rows gets the error.
+    /// The CTE's query has failed. A reference to the CTE gets the error only if it reads past the spooled rows.
     Failed(Error),
 }
 

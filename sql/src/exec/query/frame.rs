@@ -18,7 +18,7 @@ pub struct Frame<'a> {
     pub arguments: &'a [ExecParam],
     /// The local CTEs of the innermost query around the plan that has any.
     pub(super) ctes: Option<&'a LocalCtes<'a>>,
-    /// The innermost work table.
+    /// The innermost `WorkTable`, such as the input rows of a recursive query's current step.
     work_table: Option<&'a WorkTable<'a>>,
     /// Whether operators may spill to disk. False if the input is small and the groups must be returned in order,
     /// because spilling reorders them.

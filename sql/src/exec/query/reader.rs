@@ -28,7 +28,7 @@ use crate::value::{Row, Value};
 pub(crate) const KEYS_AT_ONCE: usize = 1000;
 /// The most rows that a batched request reads from one range. The rest of a longer range is read by a separate scan.
 pub(super) const RANGE_ROWS: u32 = 128;
-/// Runs that keep yielding are polled this many times before other tasks get their turn.
+/// If the runs keep yielding, the batcher polls them this many times before it lets other tasks run.
 const POLLS_MAX: usize = 8;
 
 type Keys = Vec<(Placement, Bytes)>;
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Runs a call in the transaction.
+    /// Calls a routine in the transaction.
     pub(crate) fn call<'f>(
         &'f mut self,
         callee: &'f Arc<Callee>,
@@ -147,8 +147,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Awaits the request of a built-in function. The request may hold a lock that other runs need, so a batched run
-    /// must not be suspended during it. The batcher therefore awaits the request on the run's behalf.
+    /// Awaits an asynchronous request that a built-in function has made. The request may hold a lock that other runs
+    /// need, so it must not stall when its own run is no longer polled. For a batched run, the batcher therefore awaits
+    /// it.
     pub(super) fn wait(&mut self, wait: Wait) -> BoxFuture<'_, Result<Response, Error>> {
         match self {
             Reader::Direct(_) => wait,
@@ -157,8 +158,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Computes further rows of one of the statement's CTEs. That always reads the transaction directly, so no batched
-    /// run is ever suspended or dropped in the middle of it.
+    /// Computes further rows of one of the statement's CTEs. The CTE's query always reads the transaction directly,
+    /// outside any batched run, so suspending or dropping a run cannot interrupt it.
     pub(super) fn advance_cte<'f>(
         &'f mut self,
         index: usize,
@@ -386,7 +387,7 @@ impl RangeReader {
         self.done |= self.scan.range.is_empty();
     }
 
-    /// A further page is requested only if the last one was too small, so pages grow.
+    /// Raises the row limit of the next page, which is requested only if the last page had too few rows.
     fn grow_page_size(&mut self) {
         self.scan.limit = self.scan.limit.map(|limit| limit.saturating_mul(4));
     }
@@ -406,7 +407,7 @@ impl RangeReader {
             return Ok(Some(ScanPage { rows: first.rows, output: None, next: None }));
         }
         if self.from.is_some() {
-            // Pages may come from memory without a wait, and interrupts must be seen.
+            // Yield to check for interrupts, because a scan whose pages come from memory would never wait.
             crate::cancel::yield_now().await;
         }
         let mut page = reader.scan(&self.scan, self.from.take(), None).await?;

@@ -58,7 +58,8 @@ pub struct SelectStream {
     buffered: Option<Box<BlockingStage>>,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,
-    /// Rows that have yet to be checked against a volatile WHERE, and the number of its trailing conditions to check.
+    /// Rows that have yet to be checked against a volatile WHERE, and how many of its conditions remain to be checked,
+    /// counted from the end.
     unfiltered: (Vec<Row>, usize),
     /// Rows that have passed WHERE and are to be locked, but were not needed yet.
     unlocked: std::vec::IntoIter<FoundRow>,
@@ -97,7 +98,8 @@ impl SelectStream {
             && matches!(&plan.source, Source::Table(access)
                 if matches!(access.path, Path::Range(_)) && access.as_of.is_none());
         let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, frame, limit) };
-        // A table source gets the limit even if the plan does not stream, to decide when to lock its rows.
+        // A table source gets the limit even if a later stage needs all rows, because the limit determines when it
+        // locks them.
         let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
             source: SourceState::new(plan, frame, limit, pushdown.as_ref())?,
@@ -146,7 +148,7 @@ impl SelectStream {
             let mut batch = if plan.is_streaming() || self.sorts_before_locking(plan) {
                 if self.unprojected.len() == 0 {
                     let Some(mut rows) = self.next_filtered(plan, frame, storage, demand).await? else { break };
-                    // Functions may lock or notify: none is called for a row that LIMIT leaves out.
+                    // Apply LIMIT before evaluating the output, whose functions may take locks or send notifications.
                     rows.truncate(self.wanted());
                     self.unprojected = rows.into_iter();
                 } else if demand == usize::MAX {
@@ -308,7 +310,7 @@ impl SelectStream {
             (SourceState::Table(reader), Source::Table(access), Some(pushdown)) => {
                 let page = Box::pin(reader.next_page(access, frame, storage)).await?;
                 if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
-                    // The hint was too low, and the replicas must not stop at it again.
+                    // The hint was too low. Raise it, so that the replicas return more rows with the next page.
                     *hint = hint.saturating_mul(4);
                     reader.set_pushdown(ScanPushdown::new(plan, frame, Some(*hint)).map(|pushdown| pushdown.encoded));
                 }

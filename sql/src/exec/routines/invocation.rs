@@ -21,13 +21,15 @@ use crate::types::Type;
 /// The number of routines that may be in progress at once.
 const DEPTH_MAX: u32 = 1024;
 
-/// A routine in progress. Dropping it restores the caller's write mark and settings, also after an error or a
-/// cancellation.
+/// A routine in progress. Dropping it restores the caller's settings, and the write mark that determines which of the
+/// transaction's writes the caller sees. That also happens after an error or a cancellation.
 pub(crate) struct Invocation<'a> {
     pub(super) transaction: &'a mut dyn Transaction,
-    /// The routine's context. Its read point is that of the calling statement.
+    /// The routine's context. Its read point, which determines the transaction's own writes that are visible, is that
+    /// of the calling statement.
     pub(super) context: StatementContext,
-    /// The transaction's read mark when the routine was called. Reads do not see the transaction's writes after it.
+    /// The write mark that was in effect for reads when the routine was called. It hides the transaction's later
+    /// writes.
     outer_mark: Option<WriteMark>,
     pub(super) was_read_only: bool,
     /// Whether a loop over a query reads all rows up front, because the routine may end the transaction inside the
@@ -207,7 +209,8 @@ impl<'a> Invocation<'a> {
         (error.is_raised || !is_fatal) && self.context.session_state.coordination.awaited_lock().is_none()
     }
 
-    /// Undoes the work of a block before its handler runs. The statement that failed has validated its reads.
+    /// Undoes the work of a block before its handler runs. The reads that led to the error need no validation here,
+    /// because the failed statement has already validated them.
     pub(crate) async fn roll_back(&mut self, subtransaction: Subtransaction, caught: &mut Error) -> Result<(), Error> {
         redact_error(caught, &self.context.catalog, self.context.rights().ok().as_deref());
         let (context, number) = (&self.context, subtransaction.number);
@@ -250,7 +253,8 @@ impl<'a> Invocation<'a> {
         if catalog.stamp() == self.context.catalog.stamp() {
             return Ok(());
         }
-        // Inside a DDL statement the check is skipped: the statement's changes are checked when it completes.
+        // Fail if a table in use has changed. Inside a DDL statement, that is checked only when the statement
+        // completes.
         if !self.context.nesting.within_ddl
             && let Some(name) =
                 self.routines().changed_table_in_use(&self.context.catalog, &catalog, self.refreshed_read_view())

@@ -29,8 +29,8 @@ use crate::storage::{DetachedReadView, TableAccess};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
-/// A loop prefetches this many bytes of its query's rows. If that is the whole result, the query is finished: it needs
-/// no write mark to hide the loop's writes, and its tables no longer count as in use.
+/// A loop prefetches this many bytes of its query's rows. If that is the whole result, the query is finished: the
+/// loop's writes need not be hidden from the query, and the query's tables no longer count as in use.
 const PREFETCH_BYTES: usize = 4 << 20;
 /// The row counts of a loop's first and later fetches if its query locks rows or has side effects, as in PostgreSQL.
 const FIRST_FETCH_ROWS: usize = 10;
@@ -41,7 +41,8 @@ const LATER_FETCH_ROWS: usize = 50;
 pub(crate) struct NestedStatement {
     pub parsed: Parsed,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
-    /// Whether the statement is the query of a cursor. If so, its rows carry the keys of their stored rows.
+    /// Whether the statement is the query of a cursor. If so, each result row carries the storage keys of the table
+    /// rows that it came from.
     is_of_cursor: AtomicBool,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct NestedRows {
 pub(crate) struct Suspended {
     pub run: Run,
     pub stream: Box<SelectStream>,
-    /// Its read view, if it has its own.
+    /// The query's own read view; `None` if it shares the caller's.
     pub read_view: Option<DetachedReadView>,
 }
 
@@ -135,7 +136,8 @@ fn nested_plan(plan: &Plan) -> Result<&NestedPlan, Error> {
 }
 
 impl Invocation<'_> {
-    /// Plans and authorizes a statement. Plans again until the transaction confirms the catalog that the plan used.
+    /// Plans and authorizes a statement. Plans again until the transaction confirms that the plan used the current
+    /// catalog.
     pub(crate) async fn plan(
         &mut self,
         statement: &NestedStatement,
@@ -334,7 +336,7 @@ impl Invocation<'_> {
         Ok(Run::within(plan.clone(), context, nested.parameters(variables)))
     }
 
-    /// Validates the reads that an error depends on, unless the top-level statement will.
+    /// If `result` is an error, validates the reads that led to it, unless the top-level statement will do so.
     async fn validated<T>(&mut self, result: Result<T, Error>, has_own_view: bool) -> Result<T, Error> {
         let is_due = (has_own_view || self.context.nesting.in_subtransaction)
             && self.context.session_state.coordination.awaited_lock().is_none();
@@ -407,7 +409,7 @@ impl Invocation<'_> {
         notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
         let outcome = outcome?;
         if let Some(Statement::Ddl(ddl)) = utility {
-            // The statement's own use of a table must not count as a conflict.
+            // Drop the read point, so that the check below does not count this statement as a user of its tables.
             run.context.nesting.read_point = None;
             let catalog = self.transaction.catalog().read().await?;
             if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog, None) {

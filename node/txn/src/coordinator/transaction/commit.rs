@@ -104,8 +104,8 @@ impl Transaction {
             self.release_all_locks().await;
             return Ok(None);
         }
-        // No savepoint is needed any more, so all writes can be staged. Unstaged writes would block other commits while
-        // they are validated and installed.
+        // No savepoint is needed any more, so all writes can be staged (sent to the leaders ahead of the commit). In
+        // the commit message itself, large writes would block other commits while they are validated and installed.
         (self.marks, self.read_mark) = (Vec::new(), None);
         self.make_savepoints_irreversible();
         if self.parts.iter().any(|part| part.staged > 0 || part.writes.stageable_bytes() > UNSTAGED_MAX) {
@@ -118,8 +118,8 @@ impl Transaction {
         let id = Arc::clone(self.id_guard());
         // Unlock the sets where a lock was requested but nothing was read or written.
         self.unlock(|part| !part.is_participant());
-        // From here on, the outcome releases locks and staged writes. They are unlocked explicitly only if the commit
-        // has definitely failed.
+        // From here on, the leaders release locks and staged writes when they apply the outcome. The gateway sends an
+        // unlock request only if the commit has definitely failed.
         self.committing = true;
         let (result, counter) = match self.parts.iter().filter(|part| part.is_participant()).count() {
             1 if self.parts.iter().all(|part| part.staged == 0) => {
@@ -246,8 +246,7 @@ impl Transaction {
                 };
                 votes[position] = vote;
                 failpoint::hit("gateway.after_first_prepare");
-                // Any other error takes precedence, because a duplicate key may be reported only if all reads were
-                // valid.
+                // Prefer any other error to a duplicate key error, which may be reported only if all reads were valid.
                 let is_duplicate = |e: &TxnError| matches!(e, TxnError::Duplicate { .. });
                 sets_with_duplicates.extend(error.as_ref().is_some_and(is_duplicate).then_some(links[position].set));
                 failed = match (failed.take(), error) {
@@ -306,8 +305,8 @@ impl Transaction {
             }
         }
         // Only the last duplicate is reported. The sets that found earlier duplicates have not prepared, so nothing
-        // protects their reads. They may have validated them before the reported key existed, so validate them again
-        // (rule 11, validation before results).
+        // protects their reads. Those reads may have been validated before the reported key existed, so validate them
+        // again (rule 11, validation before results).
         if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &sets_with_duplicates[..]) {
             // The outcome is known, so a session that goes away during the validation must release its locks.
             self.committing = false;

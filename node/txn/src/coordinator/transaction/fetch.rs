@@ -1,9 +1,10 @@
 //! One attempt to read in one replica set: at this instance's own element if it has the rows, otherwise at the leader.
 //!
-//! A transaction without writes or locks (a *reader*) asks the leader which log index covers its snapshot, in a request
-//! shared with other sessions. It then reads at the local element. A writer never waits for the local element. If that
-//! element may lack the rows, the writer reads at the leader, and skips the leadership check because the commit
-//! validates.
+//! A transaction without writes or locks (a *reader*) asks the leader for the log index that *covers* its snapshot: a
+//! replica that has applied this index has every write at or below the snapshot. The request is shared with other
+//! sessions. The reader then reads at the local element. A writer never waits for the local element. If that element
+//! may lack the rows, the writer reads at the leader, and skips the quorum check because the commit validates the
+//! reads.
 //!
 //! A [`Fetch`] only borrows the transaction, so that several sets can be read concurrently. The caller must hand its
 //! [`FetchState`] to [`Transaction::finish_fetch`] before it uses the rows.
@@ -119,8 +120,8 @@ impl Fetch<'_> {
         self.part.system_index.filter(|(up_to, _)| is_enough(*up_to)).map(|(_, index)| index).or(self.state.index)
     }
 
-    /// Whether the local element has applied `index`, after a short wait. After a timeout it is not waited for again
-    /// for a while, since it may be cut off from its leader or far behind.
+    /// Whether the local element has applied `index`, after a short wait. After a timeout, reads skip this wait for a
+    /// while, since the element may be cut off from its leader or far behind.
     async fn wait_applied(&self, local: &dyn LocalReads, index: LogIndex) -> bool {
         if local.applied() >= index {
             return true;
@@ -156,7 +157,8 @@ impl Fetch<'_> {
     async fn read_at_epoch(&mut self, reads: &[ReadOp]) -> Result<ReadResponse, TxnError> {
         let index = match self.state.index {
             Some(index) => index,
-            // Even a deposed leader's index covers an epoch that it has passed, so no quorum check is needed.
+            // No quorum check is needed: even a deposed leader's index covers the epoch, if its log has passed the
+            // epoch.
             None => self.covering_index(false).await?,
         };
         self.state.index = Some(index);
@@ -193,7 +195,8 @@ impl Fetch<'_> {
     }
 
     /// Whether this request needs a quorum check. The check is useful only while the transaction can still end without
-    /// validation: it is not writing, and all its reads had a check in the set that issued the snapshot.
+    /// validation: it is not writing, and all its reads went to the set that issued the snapshot and had a quorum
+    /// check.
     fn needs_quorum_check(&mut self, writing: bool) -> bool {
         self.state.has_unconfirmed_reads |= writing || !self.is_snapshot_origin();
         !self.state.has_unconfirmed_reads

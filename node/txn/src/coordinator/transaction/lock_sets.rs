@@ -1,8 +1,10 @@
-//! Locks keys of several replica sets in one round trip, and remembers locked rows so that a second lock needs none.
+//! Locks keys of several replica sets in one round trip, and remembers locked rows so that locking them again needs no
+//! round trip.
 //!
-//! A transaction waits for locks only in the caller's order, and while it waits it holds no lock of this call that
-//! comes later in that order. The parallel round therefore takes only free keys. If a key is not free, the new locks in
-//! its set and in all later sets are released again, and then awaited in order.
+//! To avoid deadlocks, a call waits for locks only in the order in which the caller lists the keys. While it waits for
+//! a key, it holds no new lock on a later key. The first round, which goes to all sets in parallel, therefore takes
+//! only free keys. If a key is not free, the new locks in its set and in all later sets are released again, and then
+//! awaited in order.
 //!
 //! A remembered row is in the read set, so it is validated whenever the snapshot moves, and at the commit.
 
@@ -77,7 +79,8 @@ impl TxnPart {
         self.held_rows.rows.push(HeldRow { key: key.clone(), value: value.cloned(), mode, lock_session });
     }
 
-    /// Forgets the remembered rows unless `rows` more fit, so that the new ones are not evicted halfway.
+    /// Makes space to remember `rows` more rows, by forgetting all rows now if necessary. Otherwise the list could be
+    /// cleared when only some of the new rows have been added.
     pub(super) fn reserve_held_rows(&mut self, rows: usize) {
         if self.held_rows.rows.len() + rows > HELD_ROWS_MAX {
             self.held_rows.rows.clear();
@@ -104,7 +107,8 @@ impl TxnPart {
         row.filter(|row| is_current && (!wanted.is_explicit || is_relied_on(row))).map(|row| &row.value)
     }
 
-    /// Whether each key is known to be locked, or known not to be. Every locked key is in the read set.
+    /// Whether it is known for each key if this transaction has locked it. A remembered key is locked. A key outside
+    /// the read set is not, because every locked key is in the read set.
     fn is_lock_state_known(&self, keys: &[Bytes]) -> bool {
         self.lock_registration.is_none()
             || !self.read_set.may_contain_any(keys.iter().filter(|key| self.held_value(key).is_none()))
@@ -166,7 +170,8 @@ impl Transaction {
                 response.filter(|it| it.rows.iter().flatten().count() == keys.len()).map(|it| (it, position))
             });
             let mut responses: Vec<(LockResponse, usize)> = responses.collect();
-            // Sort by snapshot, so that recording one response never advances the transaction past the next.
+            // Recording a response can advance the transaction's snapshot. Record the oldest first, so that the
+            // snapshot never passes that of a response which is still to be recorded.
             responses.sort_unstable_by_key(|(response, position)| (response.snapshot, *position));
             for (response, position) in responses {
                 let (part_id, mut locked) = (self.part(sets[position]), Vec::new());
@@ -208,8 +213,8 @@ impl Transaction {
         is_possible && self.may_try_locks()
     }
 
-    /// Whether [`Self::try_locks`] may run before the lock requests that wait. Not with a fixed wait limit, which
-    /// `try_locks` would ignore.
+    /// Whether [`Self::try_locks`] may run before the lock requests that wait. False if the transaction has a fixed
+    /// wait limit, which `try_locks` would ignore.
     pub(super) fn may_try_locks(&self) -> bool {
         self.options.detects_deadlocks
             && !matches!(self.lock_wait_limit, LockWaitLimit::Fixed(_))
@@ -225,7 +230,8 @@ impl Transaction {
     ) -> Result<Vec<Option<LockResponse>>, TxnError> {
         self.await_staging().await?;
         let (txn, params) = (self.id(), LockParams { skip_locked: params.mode != LockMode::Unlocked, ..params });
-        // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
+        // With `holds_locks`, a request waits only briefly for write intents, so this round needs no deadlock
+        // detection.
         let wait_policy = WaitPolicy { holds_locks: true, ..self.wait_policy(self.shared.config.lock_timeout) };
         for (part_id, keys) in requests {
             self.register_locks(*part_id);
@@ -250,13 +256,14 @@ impl Transaction {
         self.last_release += 1;
         self.round_trips += u64::from(!surplus.is_empty());
         let (txn, number) = (self.id(), self.last_release);
-        // Number the release if possible. Otherwise a late duplicate of it could release a lock that was taken again,
-        // while the lock session stays intact.
+        // Give the release a sequence number if the leaders support that. Without one, a late duplicate of the request
+        // could release a lock that was taken again, and the unchanged lock session id would hide the loss.
         let release = |keys| match self.options.lock_sessions {
             true => Operation::ReleaseLocks(txn, Box::new(LockRelease { number, keys, ..LockRelease::default() })),
             false => Operation::UnlockKeys { txn, keys },
         };
-        // A part may be listed several times, and its leader ignores a second release with the same number.
+        // Merge the entries of each part into one request, because its leader ignores a second release with the same
+        // number.
         let mut by_part: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
         surplus.into_iter().for_each(|(part_id, keys)| by_part.entry(part_id).or_default().extend(keys));
         let calls =
@@ -309,7 +316,8 @@ impl Transaction {
             self.unlock_surplus(releases).await?;
         }
 
-        // Sort by snapshot, so that recording one response never advances the transaction past the next.
+        // Recording a response can advance the transaction's snapshot. Record the oldest first, so that the snapshot
+        // never passes that of a response which is still to be recorded.
         let mut responses: Vec<(LockResponse, usize)> = responses.into_iter().take(kept).flatten().zip(0..).collect();
         responses.sort_unstable_by_key(|(response, number)| (response.snapshot, *number));
         for (response, number) in responses {

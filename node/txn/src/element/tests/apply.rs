@@ -173,7 +173,8 @@ fn a_replay_completes_an_outcome_that_was_half_installed() {
     assert_eq!(second.checkpoint_rows_hash(7), whole.checkpoint_rows_hash(7));
 }
 
-/// Readers may be sent to any replica that has applied the covering index, so it must cover everything published.
+/// A reader may use any replica that has applied the log up to `covering_index`. That index must therefore include
+/// every command whose effects are visible, even if the rest of the command's entry is not applied yet.
 #[test]
 fn covering_index_includes_a_partly_applied_entry() {
     let history = history();
@@ -264,7 +265,8 @@ fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
     assert_eq!(changed(35, 55), Some(Vec::from_iter(100..900)));
     assert_eq!(changed(5, 35), None);
 
-    // An older binary writes the position without the journal's state, and adds no entries.
+    // Imitate an older binary, which writes the log position without the state of the journal of changed keys, and adds
+    // no journal entries.
     let OpenedStore { store, replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
     let mut batch = Batch::default();
     batch.put_position(&ReplicatedState { journal: None, ..replicated.clone() });

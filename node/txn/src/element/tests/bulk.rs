@@ -113,7 +113,7 @@ async fn lock_scanned_detects_committed_and_pending_writes() {
     let set = TestSet::new();
     let since = set.put(1, "a1", "seen").await;
     let snapshot = set.put(2, "b2", "changed").await;
-    // Extend the horizon now, because that is impossible while proposals are held.
+    // Take a snapshot now to extend the timestamp horizon. That needs a log entry, and proposals are held back below.
     set.snapshot().await;
     set.call(lock(3, vec![b("c2")])).await.unwrap();
     set.call(prepare(1, 4, snapshot, &[], &[("d2", None)])).await.unwrap();

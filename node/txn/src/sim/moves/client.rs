@@ -1,4 +1,5 @@
-//! Clients that route by a cached map, like SQL sessions. They validate their table's catalog row in one participant.
+//! Clients that route by a cached distribution map, like SQL sessions. Before a commit, they check in one of the sets
+//! that they have used that their table's catalog row is unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,7 +52,7 @@ pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
         tokio::time::sleep(rng.ms(0, pause)).await;
         let mut session = Session::begin(&grid, gateway).await;
         let done = session.run_random_transaction().await;
-        // A snapshot is most likely to miss a commit before the sets have learned its outcome.
+        // Scan right after the commit: a snapshot is most likely to miss it while the sets do not know its outcome yet.
         if session.end(done).await && grid.world.has(Feature::GlobalSnapshots) && rng.chance(40) {
             let mut session = Session::begin(&grid, gateway).await;
             let done = session.run_read_only_scan().await;

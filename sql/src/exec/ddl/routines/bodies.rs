@@ -1,8 +1,8 @@
-//! Preserves the meaning of SQL-standard routine bodies when DDL changes the names that they could resolve to.
+//! Preserves the meaning of SQL-standard routine bodies when DDL could make their names resolve to other objects.
 //!
-//! *Pinned names* record the object that each name in a body resolves to. A body that was stored without them gets them
-//! from the catalog as it was before the first such change. Below feature level 4, pinned names cannot be stored, so a
-//! change that needs them is refused.
+//! *Pinned names* record the object that each name in a body resolves to. If a body was stored without pinned names,
+//! the first such DDL change computes them from the catalog as it was before that change. Below feature level 4, pinned
+//! names cannot be stored, so a change that needs them is refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +73,8 @@ impl Editor<'_> {
         Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
     }
 
-    /// Pins the names in bodies whose meaning the edits since `before` could change. Fails with 0A000 if it cannot.
+    /// Pins the names in bodies whose meaning the edits since `before` could change. Fails with 0A000 if a body's
+    /// meaning cannot be preserved.
     pub(in crate::exec::ddl) fn keep_routine_bodies(&mut self, before: &Arc<Catalog>) -> Result<(), Error> {
         if !before.has_routines() {
             return Ok(());

@@ -7,7 +7,7 @@ use crate::exec::ddl::Editor;
 
 impl Editor<'_> {
     /// SET UNLOGGED or SET LOGGED, which also applies to the table's sequences. A logged table may not reference an
-    /// unlogged one, because PostgreSQL would refuse its dump.
+    /// unlogged one, because PostgreSQL could not restore a dump of such a table.
     pub(super) fn set_unlogged(&mut self, id: u32, is_unlogged: bool) -> Result<(), Error> {
         let table = self.table(id);
         if !self.has_descriptors() || table.is_temporary() || table.is_unlogged == is_unlogged {
@@ -51,7 +51,8 @@ impl Editor<'_> {
         self.edit(id, |table| change_options(&mut table.columns[position].options, changes))
     }
 
-    /// Sets and resets storage parameters. A partitioned table has none, because PostgreSQL would refuse its dump.
+    /// Sets and resets storage parameters. A partitioned table has none, because PostgreSQL could not restore a dump of
+    /// such a table.
     pub(super) fn set_options(&mut self, id: u32, changes: &[(String, Option<String>)]) -> Result<(), Error> {
         if !self.has_descriptors() || self.table(id).is_partitioned() {
             return Ok(());

@@ -1,9 +1,9 @@
 //! Repairs the sequences whose counters were in a replica set that was lost.
 //!
-//! A sequence continues after its stored *bound*, a limit on the values that it has issued, and after the values in
-//! its columns. Only the bound of an intact replica set proves that no value repeats: rows may have been lost or
-//! deleted, and other systems may still hold their ids. Without such a bound, the repair reports the sequence to the
-//! operator.
+//! A sequence's stored *bound* is a limit on the values that it has issued. A repaired sequence continues beyond both
+//! that bound and the values in the columns that use it. Only a bound stored in an intact replica set proves that no
+//! value repeats. The columns cannot prove that: rows may have been lost or deleted, and other systems may still hold
+//! their ids. Without such a bound, the repair reports the sequence to the operator.
 //!
 //! The repair writes no bound, so that a retry reports the same sequences.
 
@@ -39,7 +39,7 @@ pub(crate) async fn sequences(
         let stored = stored.map(|stored| Bound::decode(stored, steps));
         let bound = stored.filter(|bound| !bound.is_past_the_end(steps));
         let (beginning, end) = if increment > 0 { (min, max) } else { (max, min) };
-        // ALTER SEQUENCE may have moved the range beyond the bound.
+        // After ALTER SEQUENCE, the bound may lie outside MINVALUE and MAXVALUE.
         let from = bound.map_or(beginning, |bound| bound.value.clamp(min, max));
         let value = furthest_in_columns(database, sequence, from).await?;
         restore(database, sequence, Some(Bound { epoch: stored.map_or(0, |bound| bound.epoch), value })).await?;

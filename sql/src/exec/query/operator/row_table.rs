@@ -90,7 +90,7 @@ impl RowTable {
         self.index.find_after(index, key)
     }
 
-    /// Loads the first match of each of the `probes` into the CPU's cache.
+    /// For each row in `probes`, loads the first matching row into the CPU's cache.
     pub(super) fn prefetch(&self, probes: &[Row], keys: &[Expr]) {
         for index in self.index.prefetch(probes, keys) {
             black_box(self.rows[index].first().is_some_and(Value::is_null));

@@ -33,7 +33,8 @@ enum Input {
 }
 
 struct Counts {
-    /// How often each row of the right side can still be matched. EXCEPT adds the rows that it has returned.
+    /// How often each row of the right side can still be matched. EXCEPT without ALL also records here the left rows
+    /// that it has returned, so that it skips their duplicates.
     rows: HashMap<Row, u64, RandomState>,
     held: usize,
     reservation: Reservation,

@@ -91,7 +91,8 @@ impl Prober {
             || (table.rows.is_empty() && !plan.join_type.keeps_outer())
     }
 
-    /// Joins pending rows. The flag is true if the call stopped early, at a full batch or at `PAIRS_MAX`.
+    /// Joins the pending outer rows. The returned flag is true if the call stopped early, at a full batch or at
+    /// `PAIRS_MAX`.
     pub(super) async fn next_rows(
         &mut self,
         plan: &HashJoin,
@@ -101,7 +102,7 @@ impl Prober {
     ) -> Result<(Vec<Row>, bool), Error> {
         let (scope, outer_width, mut output) = (frame.scope(), plan.outer.columns.len(), Output::default());
         let is_semi_or_anti = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
-        // Only a full join can have a condition that must be awaited here. Other joins use another join method for it.
+        // Only a full join can have an asynchronous condition here. Other joins with one are not planned as hash joins.
         let must_await = plan.condition.as_ref().is_some_and(Expr::must_await);
         for _ in 0..PAIRS_MAX {
             if output.is_full() {

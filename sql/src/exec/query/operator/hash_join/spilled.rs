@@ -4,8 +4,8 @@
 //! still too large, the pair is split again, or the partition is joined a chunk at a time with all its outer rows.
 //! Splitting cannot help with a single frequent key or a join without keys, so those need chunks.
 //!
-//! A join that may not be read to its end takes the outer rows in *rounds* of growing size. If the plan relies on their
-//! order, they are numbered, and the results of each round are sorted by that number.
+//! If the consumer might stop early, the join processes the outer rows in *rounds* of growing size. If the plan relies
+//! on the order of the outer rows, the rows are numbered, and the results of each round are sorted by that number.
 
 use std::sync::Arc;
 
@@ -120,7 +120,8 @@ impl SpilledJoin {
             crate::cancel::yield_now().await;
             next = rest.pull(&plan.inner, frame, reader, usize::MAX).await?;
         }
-        // Unmatched inner rows are known only after all outer rows.
+        // A join that returns unmatched inner rows cannot use rounds: it knows those rows only after the last outer
+        // row.
         let has_rounds = !keeps_inner && (may_stop_early || plan.keeps_order || keys.is_empty());
         Ok(SpilledJoin {
             inner: inner.finish()?.into_iter().map(Arc::new).collect(),
@@ -216,7 +217,7 @@ impl SpilledJoin {
         let chunk = load_chunk(&pair.inner, 0, &mut self.reservation, plan, frame)?;
         let (inner_end, outer_bytes) = (chunk.rows.len(), pair.outer.bytes());
         let chunks = pair.inner.len().div_ceil(inner_end.max(1));
-        // Each chunk reads the outer rows. A split writes both sides, and reads them once more.
+        // Joining by chunks reads the outer rows once per chunk. A split writes both sides, and reads them once more.
         let is_split_cheaper = chunks.saturating_mul(outer_bytes) > 2 * (pair.inner.bytes() + outer_bytes);
         if let Some(depth) = pair.split_depth.filter(|_| is_split_cheaper) {
             let count = Partitions::count_for(chunk.held);
