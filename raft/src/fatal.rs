@@ -5,12 +5,12 @@ use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
 
-/// The tracing target of the event that [`fatal`] logs. The subscriber must write the event before it returns, but must
-/// not block indefinitely.
+/// The tracing target of the event that [`fatal`] logs. The process aborts right afterwards, so the subscriber must
+/// write this event synchronously, but must not block indefinitely.
 pub const FATAL: &str = "fatal";
 
 /// Aborts the process because a replica can no longer be trusted: its disk failed, or a consensus invariant is broken.
-/// Every acknowledged write is on the disks of a quorum, and continuing could lose it.
+/// Stopping is safe, because every acknowledged write is on the disks of a quorum. Continuing could lose such a write.
 pub fn fatal(why: &str) -> ! {
     tracing::error!(target: FATAL, why, "fatal error: this instance is shutting down to protect the data");
     if !tracing::enabled!(target: FATAL, tracing::Level::ERROR) {

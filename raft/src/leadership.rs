@@ -1,8 +1,8 @@
 //! Tracks whether this element leads its group, for the state machine and the transaction layer.
 //!
-//! An element leads in a term from the moment it applies its first entry of that term until its vote changes. That
-//! state may be out of date as soon as it is read. Reads therefore need a quorum check (see `read_index`), and
-//! proposals carry their term.
+//! An elected element counts as the leader of a term from the moment it applies its first entry of that term until its
+//! Raft vote changes. Another leader may have been elected before this element notices. Reads therefore need a quorum
+//! check (see `read_index`), and proposals carry their term.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -1,7 +1,7 @@
 //! Aligns periodic work, so that an idle instance sleeps longer. Waking a thread costs more than most periodic work.
 //!
-//! All tasks that wait with [`aligned_tick`] wake together, and their messages to one peer share a write. Heartbeats
-//! use it too, because openraft's own timer would fire at a different moment for each group.
+//! All tasks that wait with [`aligned_tick`] wake together, and their messages to one peer share a write. Raft
+//! heartbeats use this function too, because openraft's own timer would fire at a different moment for each group.
 
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};

@@ -37,13 +37,13 @@ use crate::storage::{Database, SequenceRange, Transaction};
 #[derive(Debug, Default)]
 pub(crate) struct SessionSequences {
     state: Mutex<SequenceState>,
-    /// False only if there are no batches and no expected rows. Most statements check only this flag.
+    /// False only if `state` has no `batches` and its `expected_rows` is 0. Most statements check only this flag.
     has_batches: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct SequenceState {
-    /// By counter: the lowest epoch that the session may draw from.
+    /// By counter id: the lowest sequence epoch that the session may draw from.
     epochs: HashMap<u128, u64>,
     /// By sequence: `currval`.
     current: HashMap<u32, i64>,
@@ -84,8 +84,9 @@ impl SessionSequences {
         self.has_batches.load(Ordering::Relaxed)
     }
 
-    /// Called before each statement, including nested ones. The statement may follow a lock wait, so it must not use
-    /// values that were reserved before it began.
+    /// Called before each statement, including nested ones. A statement must not use values of ordered sequences that
+    /// were reserved before it began: the session may since have waited for a lock, while other sessions drew later
+    /// values.
     pub(crate) fn end_batches(&self) {
         if self.has_batches() {
             let mut state = self.state();

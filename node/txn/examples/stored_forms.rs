@@ -1,6 +1,6 @@
-//! Compares the CPU time of two layouts for versions in plain RocksDB, including flushes and compactions. The first is
-//! the store's: the newest version under the row's key, and older ones in another family. The second has one key for
-//! each version, which apply could write without reading.
+//! Compares the CPU time of two layouts for row versions in plain RocksDB, including flushes and compactions. The first
+//! is the store's: the newest version under the row's key, and older ones in another family. The second has one key for
+//! each version, so an update could be applied without reading the old version.
 //!
 //! `cargo run --release --example stored_forms`
 

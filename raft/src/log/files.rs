@@ -2,7 +2,8 @@
 //!
 //! Writes and fsyncs to an unlinked file succeed, so RocksDB notices nothing, and acknowledged entries would vanish
 //! with the process. The writer therefore checks the write-ahead log (WAL) before and after each write, and only then
-//! acknowledges it ([`WalWatch`]). A check is one `stat`. The other files are checked periodically ([`missing_file`]).
+//! acknowledges the write ([`WalWatch`]). A check is one `stat`. The other files are checked periodically
+//! ([`missing_file`]).
 //!
 //! Only "no such file" counts as removed. Any other error, such as a lack of file descriptors, proves nothing.
 
@@ -15,7 +16,7 @@ use rocksdb::DB;
 
 use super::torn_write;
 
-/// A file or directory of the log that the next start would not find.
+/// A file or directory of the log that the instance would not find after a restart.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LostFiles {
     #[error("the log directory {0} was removed, moved or replaced while the instance was running")]
@@ -79,7 +80,7 @@ impl WalWatch {
         })
     }
 
-    /// Returns the lost files, or `None` if the last write is in a file that the next start will find.
+    /// Returns the lost files, or `None` if the last write is in a file that the instance will find after a restart.
     pub(super) fn check(&mut self) -> Option<LostFiles> {
         self.try_check().unwrap_or_else(|error| {
             tracing::debug!(%error, "could not check the files of the log");
@@ -111,7 +112,7 @@ impl WalWatch {
     }
 }
 
-/// Returns a missing file that the next start needs, if there is one. Does not check the WAL.
+/// Returns a missing file that a restart would need, if there is one. Does not check the WAL.
 pub(super) fn missing_file(db: &DB) -> Option<PathBuf> {
     let is_gone = |path: &PathBuf| matches!(stat(path), Ok(None));
     let needed = || {

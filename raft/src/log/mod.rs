@@ -2,7 +2,7 @@
 //!
 //! One writer thread takes the appends, votes, truncations and purges of all groups from one queue. Operations that are
 //! queued together share one batch and one fsync (group commit). Their callbacks run in order, after the fsync. Only
-//! *relaxed* groups can skip the fsync (see `unsynced`).
+//! *relaxed* groups, whose entries may be acknowledged before they are synced, can skip the fsync (see `unsynced`).
 //!
 //! Invariants (see also [`LogStore::check`]):
 //!
@@ -12,8 +12,8 @@
 //! - There are no holes: the entries are consecutive from the last purged one to the last one.
 //!
 //! A purge deletes entries one by one, because range tombstones would slow down every later read. Any disk error aborts
-//! the process through [`crate::fatal()`], because a replica that cannot trust its log must not continue. So does the
-//! removal of the log's files (see `files`).
+//! the process through [`crate::fatal()`], because a replica that cannot trust its log must not continue. The process
+//! also aborts if the log's files are removed (see `files`).
 
 mod files;
 mod group;

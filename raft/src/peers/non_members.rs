@@ -1,7 +1,7 @@
 //! Single calls from processes that may not belong to the grid. They are used to bootstrap a grid and to join one.
 //!
-//! Any client that reaches the port can make such a call, so they are strictly limited: one short request for each
-//! connection, a deadline for the whole exchange, and few connections at once. Members' connections do not count
+//! Any client that reaches the port can make such a call, so these calls are strictly limited: one short request for
+//! each connection, a deadline for the whole exchange, and few connections at once. Members' connections do not count
 //! against these limits.
 
 use std::io;
@@ -17,7 +17,8 @@ use super::{Identity, Shared, link};
 /// The largest request, in bytes. The full list of a grid's initial members is smaller.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// The deadline for an exchange after the hello. It allows for a round of consensus, which admitting an instance needs.
+/// The deadline for the request and response that follow the handshake. It is long enough for the round of consensus
+/// that admits a new instance.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const CONCURRENT_CALLS_MAX: usize = 64;

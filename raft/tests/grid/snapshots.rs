@@ -70,7 +70,8 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         let (leader, _) = grid.leader(SET).await;
         let link = &grid.links[&(leader, away)];
         let before = link.requests(SNAPSHOT);
-        // The readiness check and the offer come first, so the connection breaks about halfway through the chunks.
+        // The readiness check and the snapshot offer precede the chunks, so a cut at message 16 falls about halfway
+        // through the chunks.
         link.cut_at(SNAPSHOT, 16);
         grid.restart(away, &[(SET, element(1, away))]).await;
         let link = &grid.links[&(leader, away)];
@@ -312,7 +313,8 @@ fn a_new_element_that_is_lost_before_it_caught_up_is_replaced_too() {
         grid.propose(SET, 5000).await;
         grid.start_element(5, SET, 99).await;
         group.replace_member(old, 99, Member { instance: 5 }).await.unwrap();
-        // The abandoned learner is still a member, as a new leader would find it. Remove it too.
+        // The abandoned learner is still a member, as it would be after a leader change during the replacement. Remove
+        // it too.
         group.replace_member(98, 99, Member { instance: 5 }).await.unwrap();
         let left: Vec<_> = group.members().into_keys().collect();
         let mut expected: Vec<_> = (1..=3).map(|i| element(1, i)).filter(|id| *id != old).chain([99]).collect();

@@ -1,7 +1,7 @@
 //! A session's use of logical replication: its calls of replication functions, logical messages and temporary slots.
 //!
-//! Slots change in transactions of their own, which a retry of the statement does not undo. The retry therefore gets
-//! the results of the first attempt's calls.
+//! Slots change in transactions of their own, which a retry of the statement does not undo. The retry therefore does
+//! not run such calls again, but reuses their results from the earlier attempt.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

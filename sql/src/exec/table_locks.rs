@@ -47,8 +47,8 @@ pub(crate) async fn wait_for_maintenance_lock(table: &Table, transaction: &mut d
 /// that is locked in shared or exclusive mode. SHARE and stronger modes lock the range in shared mode. ROW EXCLUSIVE
 /// locks a random key in the range, as any writer does.
 ///
-/// Before it locks the range, the statement waits for writers below SERIALIZABLE, because locking one replica set after
-/// another could deadlock with them.
+/// Before it locks the range, the statement waits for writers at isolation levels below SERIALIZABLE. The range is
+/// locked in one replica set after another, which could deadlock with those writers.
 async fn lock_table(
     table: &Table,
     &LockTables { mode, waits, .. }: &LockTables,
@@ -82,8 +82,8 @@ async fn lock_table(
     // snapshot, which stays consistent without the lock.
     let lock = RowLock { strength, if_locked, is_explicit: !only_reads, ..RowLock::EXCLUSIVE };
     transaction.get(&keys, ReadMode::Lock(lock)).await?;
-    // With `only_reads`, this point is reached only if queries take no table locks. A dump then does not block DDL
-    // either, since it reads one snapshot.
+    // With `only_reads`, this point is reached only if queries take no table locks. A dump then skips the table lock
+    // too, and so does not block DDL. That is safe because it reads one snapshot.
     if !only_reads && mode != TableLock::RowExclusive {
         transaction.table_locks().lock_table(table, mode, waits).await?;
     }

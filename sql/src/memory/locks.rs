@@ -1,4 +1,4 @@
-//! The locks of the database in memory: shared or exclusive, on key ranges, and without queues. The youngest
+//! The locks of the in-memory database: shared or exclusive, on key ranges, and without queues. The youngest
 //! transaction in a deadlock fails at once.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -27,7 +27,8 @@ const NAMES: [&str; 3] = ["pgoutput", "test_decoding", "wal2json"];
 /// identity.
 pub(super) enum RowChange {
     Insert(Row),
-    /// The old and the new row. The old row is present if the replica identity has changed, or is the whole row.
+    /// The old and the new row. The old row is present if a column of the replica identity has changed, or with REPLICA
+    /// IDENTITY FULL.
     Update(Option<Row>, Row),
     /// The old row; `None` if the table has no replica identity.
     Delete(Option<Row>),

@@ -1,6 +1,6 @@
 //! `START_REPLICATION`: a slot's changes as an endless stream, and the consumer's acknowledgements.
 //!
-//! Both directions pause while a replica set is down, and neither waits for the other.
+//! Sending changes and storing acknowledgements both pause while a replica set is down. Neither waits for the other.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,9 +64,9 @@ pub struct Consumer {
 }
 
 struct State {
-    /// The slot's row for the next store.
+    /// The slot's row, as the next call of `Consumer::store` will write it.
     slot: Slot,
-    /// The unacknowledged boundaries that were sent, in order.
+    /// The end positions of the transactions that were sent but are not acknowledged yet, in order.
     boundaries: VecDeque<Position>,
     progress: ConsumerProgress,
 }

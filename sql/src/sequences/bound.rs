@@ -1,8 +1,8 @@
 //! The bound of a sequence: a value beyond all that were drawn, which survives the loss of the counter's replica set.
 //!
 //! Every replica set keeps a bound for each counter. A gateway raises the bounds well ahead of the ranges that it
-//! reserves, so they are rarely written. The bound in a set that is down stays valid until half of the headroom has
-//! been drawn.
+//! reserves, so the bounds are rarely written. That distance is the *headroom*. The bound in a set that is down stays
+//! valid until half of the headroom has been drawn.
 //!
 //! A counter has its own epoch number, unrelated to database epochs. Within one such epoch a bound only advances.
 //! `setval` and CYCLE begin a new epoch, whose bound replaces all earlier ones.
@@ -12,11 +12,12 @@ use quorate_levels::Feature;
 use crate::catalog::SequenceParams;
 use crate::storage::{BoundRequest, Database};
 
-/// The number of values by which a bound is raised beyond the counter. A recovery skips up to this many.
+/// The number of values by which a bound is raised beyond the counter. Restoring a lost counter skips up to this many.
 const HEADROOM: i64 = 1 << 20;
 /// The headroom holds at least this many ranges of the size that CACHE requests.
 const HEADROOM_RANGES: i64 = 4;
-/// The headroom is at most `1 / SHARE` of the sequence's remaining values, so that a recovery leaves most of them.
+/// The headroom is at most `1 / SHARE` of the sequence's remaining values, so that restoring a lost counter leaves most
+/// of them.
 const SHARE: i128 = 16;
 
 /// A sequence's value within one of its epochs.
@@ -40,8 +41,8 @@ impl Bound {
         Bound { epoch: (stored >> 64) as u64, value: (stored as u64 ^ order_mask(steps)) as i64 }
     }
 
-    /// Whether the sequence's range has been narrowed to end before this bound, which makes the bound unusable for a
-    /// repair.
+    /// Whether the sequence's range has been narrowed to end before this bound, so that a lost counter cannot be
+    /// restored from the bound.
     pub(crate) fn is_past_the_end(self, steps: SequenceParams) -> bool {
         if steps.increment > 0 { self.value > steps.max } else { self.value < steps.min }
     }
@@ -52,14 +53,14 @@ impl Bound {
         let share = (i128::from(end) - i128::from(self.value)) / i128::from(steps.increment) / SHARE;
         let headroom_max = HEADROOM.max(steps.cache.saturating_mul(HEADROOM_RANGES));
         let headroom = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, headroom_max);
-        // The sum is within the sequence's range, though the product may not be.
+        // Wrapping arithmetic is exact here: the product may overflow, but the sum is within the sequence's range.
         let ahead = |count: i64| Bound { value: self.value.wrapping_add(count.wrapping_mul(steps.increment)), ..self };
         let [needed, threshold, target] = [0, headroom / 2, headroom].map(|count| ahead(count).encode(steps));
         BoundRequest { needed, threshold, target }
     }
 }
 
-/// Whether a repair can continue the sequence after this stored bound.
+/// Whether a lost counter can be restored from this stored bound.
 pub fn is_usable_bound(stored: u128, steps: SequenceParams) -> bool {
     !Bound::decode(stored, steps).is_past_the_end(steps)
 }

@@ -1,11 +1,11 @@
-//! The savepoints of a block, and the session's handling of errors.
+//! The savepoints of a transaction block, and the session's handling of errors.
 //!
 //! A savepoint has a name, a number for the storage transaction, and a copy of the session's state. While a block has a
 //! savepoint, an error does not end the storage transaction, which keeps its locks and waits for ROLLBACK TO.
 //!
-//! Errors of the transaction itself do end it: a serialization conflict, or a replica set without a leader. ROLLBACK TO
-//! still succeeds then, as clients expect. But any use of the transaction, including the commit, fails with the
-//! same error again.
+//! Some errors do end the storage transaction: a serialization conflict, or a replica set without a leader. ROLLBACK TO
+//! still succeeds then, as clients expect. But any use of the transaction, including the commit, fails with the same
+//! error again.
 
 use futures::future::BoxFuture;
 
@@ -151,7 +151,7 @@ impl Session {
             }
             open.transaction.table_locks().release_table_locks().await?;
             self.state.routines.roll_back_to(number, &mut *open.transaction);
-            // Statements that are prepared next must be described by the catalog after the rollback.
+            // Reload the catalog, so that statements prepared from now on do not see the DDL that was rolled back.
             open.catalog = Some(open.transaction.catalog().read().await?);
         }
         self.savepoints.truncate(index + 1);

@@ -1,8 +1,8 @@
 //! Detects deadlocks across all replica sets (rule 13, bounded waiting).
 //!
 //! A transaction that has waited for a while collects the wait-for graph from all leaders, and aborts if it is the
-//! youngest in a cycle. A cycle lasts until one of its members aborts, so it is found although the responses are from
-//! different moments. Finding a cycle that has just ended only costs a retry.
+//! youngest in a cycle. A cycle lasts until one of its members aborts, so it is found even though the leaders respond
+//! at different moments. Finding a cycle that has just ended only costs a retry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,8 @@ impl CoordinatorState {
     }
 
     /// Completes when the waiting transaction `txn` must abort: if it is the victim of a deadlock, or if
-    /// `aborts_on_doubt` is set and it waits for a transaction in doubt.
+    /// `aborts_on_doubt` is set and it waits for an in-doubt transaction (one that has been prepared for unusually
+    /// long).
     pub(crate) async fn detect_deadlock(&self, txn: TxnId, aborts_on_doubt: bool) -> TxnError {
         let mut pause = self.config.deadlock_timeout;
         loop {

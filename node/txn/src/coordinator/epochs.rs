@@ -2,7 +2,7 @@
 //!
 //! An epoch is a global snapshot that every set has *marked* in its log. A majority of each set has then synced
 //! everything below it, and keeps it readable. The gateway then records the epoch as *complete* in the sets. Any
-//! gateway may create one at any time. If it dies halfway, that only leaves a gap in the epoch numbers.
+//! gateway may create an epoch at any time. If the gateway dies halfway, that only leaves a gap in the epoch numbers.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Takes global read snapshots for read-only transactions (rule 17).
 //!
 //! One task takes them, one at a time. A snapshot serves all sessions that requested one before it began, so it
-//! includes everything acknowledged before their requests. The task freezes the first set before the others, so that
-//! competing gateways take turns there. Each frozen set returns a timestamp. The task sends the highest to all of them
-//! as the snapshot, which unfreezes them. If a set refuses, or its freeze has ended early, the task tries again.
+//! includes everything acknowledged before their requests. The task *freezes* the replica sets, which briefly pauses
+//! their writers. It freezes the first set before the others, so that competing gateways take turns there. Each frozen
+//! set returns a timestamp. The task sends the highest to all of them as the snapshot, which unfreezes them. If a set
+//! refuses, or its freeze has ended early, the task tries again.
 //!
 //! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its highest
 //! prepare timestamp in another set, so the participants of such transactions are frozen too. The snapshot cannot be
@@ -40,7 +41,7 @@ pub(crate) struct GlobalSnapshot {
 #[derive(Debug)]
 pub(crate) struct GlobalSnapshotRequest {
     sets: Vec<SetId>,
-    /// Whether sets other than `sets` may take part in commits too.
+    /// Whether `sets` omits some replica sets that transactions may commit in.
     is_partial: bool,
     sender: oneshot::Sender<Option<Arc<GlobalSnapshot>>>,
 }
@@ -61,7 +62,7 @@ impl CoordinatorState {
         sets: &[SetId],
         is_partial: bool,
     ) -> Result<Option<Arc<GlobalSnapshot>>, TxnError> {
-        // Count the requests here, because another task freezes and unfreezes each set.
+        // Charge each set's freeze and unfreeze requests to the session here, because another task sends them.
         quorate_budget::Charge::current().add_requests(2 * sets.len());
         let (reply, global_snapshot) = oneshot::channel();
         self.global_snapshot_requests

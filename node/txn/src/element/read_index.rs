@@ -24,7 +24,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Contacts the other voters only if the sender's vote does not complete a quorum, and the leader has no lease.
+    /// Confirms leadership if the request needs it. Contacts the other voters only if the leader has no lease, and the
+    /// Raft vote that came with the request does not form a quorum with the leader's own.
     pub(super) async fn check_quorum_if_required(&self, quorum_check: QuorumCheck, term: Term) -> Result<(), Failure> {
         match quorum_check {
             QuorumCheck::Skip => Ok(()),

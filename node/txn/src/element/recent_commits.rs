@@ -1,5 +1,5 @@
-//! The keys of recent commits, which validation checks first. The *floor* is the timestamp up to which commits may be
-//! missing here. Only a snapshot below it needs the store.
+//! The keys of recent commits, which validation checks before it reads the store. The *floor* is the timestamp up to
+//! which commits may be missing here. Validation reads the store only for a snapshot below the floor.
 //!
 //! Most transactions are so short that few commits follow their snapshot, and a linear search is enough. An index by
 //! key is built only when a validation has to cover many commits or many spans.

@@ -1,8 +1,9 @@
 //! Stamped writes: rows whose keys begin with the commit timestamp of their transaction (rule 32).
 //!
-//! A transaction writes the [provisional key](unstamped_key), and apply replaces its zeros by the commit timestamp. A
-//! scan of [`STAMPED_PREFIX`] in all sets therefore finds the rows in an order that respects every conflict. Keys with
-//! any other timestamp are ordinary keys, so that a copied row keeps its original timestamp. Needs feature level 4.
+//! A transaction writes the [provisional key](unstamped_key), which has zeros in place of the timestamp. Applying the
+//! commit replaces them by the commit timestamp. A scan of [`STAMPED_PREFIX`] in all sets therefore finds the rows in
+//! an order that respects every conflict. A key that is written with a nonzero timestamp is stored unchanged, so that a
+//! copied row keeps its original timestamp. Needs feature level 4.
 
 use bytes::Bytes;
 

@@ -2,7 +2,7 @@
 //! durability 0).
 //!
 //! One replica of each set survives. Its log ends anywhere between the last entry that a majority had to sync and the
-//! last proposal. Its store was flushed and compacted anywhere before that.
+//! last proposal. Its store was last flushed and compacted at a random entry of that log.
 
 use std::sync::Arc;
 

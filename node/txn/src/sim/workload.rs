@@ -37,7 +37,7 @@ impl PushdownRunner for OddWriterPredicate {
     }
 }
 
-/// The set and the bytes of a key. The first key of each set is a system key.
+/// The replica set that stores a key, and the key's encoding. The first key of each set is a system key.
 pub(crate) fn locate(key: Key) -> (SetId, Bytes) {
     let (set, number) = (key / KEYS_PER_SET, key % KEYS_PER_SET);
     let bytes = if number == 0 { vec![0, 0, 0, set as u8] } else { vec![b'k', set as u8, number as u8] };
@@ -257,7 +257,7 @@ impl Session {
         Ok(())
     }
 
-    /// Scans the whole set of a key, in small pages.
+    /// Scans the whole replica set that stores `key`, in small pages.
     async fn scan(&mut self, key: Key) -> Result<(), TxnError> {
         let (set, _) = locate(key);
         let first = (set as usize - 1) * KEYS_PER_SET;

@@ -6,8 +6,9 @@
 //! - the newest complete one at or below the threshold, which serves historical reads up to the next epoch;
 //! - the epochs of a *hold*, which keeps them readable until it expires.
 //!
-//! Only a readable epoch can become pinned, so its versions have never been dropped. Each complete epoch above the
-//! threshold has its own entry in `meta`. Everything else is in one record, the [`EpochLedger`].
+//! An epoch is first *marked* in each set's log, and is *complete* once all sets have marked it. Only a readable epoch
+//! can become pinned, so no row version of a pinned epoch has been dropped. Each complete epoch above the threshold has
+//! its own entry in `meta`. Everything else is in one record, the [`EpochLedger`].
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -102,7 +103,7 @@ impl EpochLedger {
     }
 
     /// Marks an epoch, and returns whether it is marked now. Numbers and timestamps must increase together, so that
-    /// both put complete epochs in the same order.
+    /// sorting complete epochs by either gives the same order.
     pub(crate) fn mark(&mut self, epoch: Epoch, gc_threshold: Timestamp) -> bool {
         if self.recent.iter().any(|marked| marked.epoch == epoch) {
             return true;

@@ -96,9 +96,9 @@ pub(crate) struct ReplicatedState {
     pub(crate) horizon: Timestamp,
     /// Reads and validations below this timestamp are refused.
     pub(crate) gc_threshold: Timestamp,
-    /// Each gateway's low watermark. The outcomes of its transactions with lower ids may be forgotten.
+    /// Each gateway's low watermark. The outcomes of its transactions with ids below the watermark may be dropped.
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
-    /// The highest known incarnation of each instance. Lower ones have ended.
+    /// The highest known incarnation of each instance. Processes with a lower incarnation have ended.
     pub(crate) incarnations: BTreeMap<u32, u32>,
     /// Transactions that stage writes here, prepared ones included.
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
@@ -114,11 +114,12 @@ pub(crate) struct ReplicatedState {
     /// have been read at any lower snapshot (rule 28, early lock release).
     pub(crate) last_orphan_abort: Timestamp,
     pub(crate) ledger: EpochLedger,
-    /// The approximate bytes of rows that were replaced or deleted since the first epoch was marked. It only guides the
-    /// leader's retention, because it can differ between elements after a crash within a large transaction.
+    /// The approximate bytes of rows that were replaced or deleted since the first epoch was marked. It only helps the
+    /// leader decide how long to keep old versions, because it can differ between elements after a crash within a large
+    /// transaction.
     pub(crate) superseded_bytes: u64,
-    /// The journal's state, while an epoch is held. It may differ between elements, and never affects a command's
-    /// result.
+    /// The journal's state, while a hold keeps an epoch readable (see `ledger`). It may differ between elements, and
+    /// never affects a command's result.
     pub(crate) journal: Option<Journal>,
 }
 

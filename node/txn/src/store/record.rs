@@ -28,7 +28,7 @@
 //! and the highest timestamp. The count of superseded bytes and the journal's state may follow.
 //!
 //! History is ordered by *prepare* timestamp, newest first. The version that matters at a snapshot S is the newest with
-//! a prepare at or below S. It is either committed at or below S or uncertain.
+//! a prepare at or below S. That version either committed at or below S, or is in the reader's uncertainty interval.
 
 use bytes::Bytes;
 

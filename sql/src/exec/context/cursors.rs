@@ -1,7 +1,8 @@
 //! The named cursors that routines open. The session can fetch from them too, until their transaction ends.
 //!
-//! Their rows are read when they are opened, so they keep no snapshot, can scroll, and are cheap to rewind for a retry.
-//! Only a query that calls a VOLATILE routine is suspended instead, and computes each row when it is first reached.
+//! A cursor reads all its rows when it is opened, so it keeps no snapshot, can scroll, and is cheap to rewind for a
+//! retry. Only a query that calls a VOLATILE routine is suspended instead, and computes each row when it is first
+//! reached.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -62,7 +63,7 @@ impl DeclaredCursor {
 #[derive(Clone, Default)]
 pub(crate) struct Cursors {
     open: HashMap<String, Cursor>,
-    /// The session's own cursors, which share the namespace.
+    /// The cursors that DECLARE created. They share one namespace with those in `open`.
     declared: Vec<Weak<DeclaredCursor>>,
     names_generated: u64,
 }

@@ -1,10 +1,10 @@
-//! Hides the writes of routines from the statements that are in progress around them.
+//! Hides a routine's writes from the statements that are still in progress when it runs, such as its caller.
 //!
-//! Each statement that calls routines, and each suspended query, has a read point. It reads as of a [`WriteMark`],
-//! which hides the transaction's later writes. A mark has a cost: it keeps buffered writes from being staged (sent to
-//! their replica sets before the commit). So a read point takes a mark only when a routine is about to write a table
-//! that the statement reads. But if the routines may read what the statement writes, the mark is taken before the
-//! statement starts.
+//! Each statement that calls routines, and each suspended query, has a read point. The read point can hold a
+//! [`WriteMark`], which hides the transaction's later writes from the statement. A mark has a cost: it keeps buffered
+//! writes from being staged (sent to their replica sets before the commit). So a read point takes a mark only when a
+//! routine is about to write a table that the statement reads. But if the routines may read what the statement writes,
+//! the mark is taken before the statement starts.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ enum MarkState {
     Off,
 }
 
-/// The read points of a transaction. A point with no other reference belongs to a finished statement.
+/// The read points of a transaction. A point that only this list references belongs to a finished statement.
 #[derive(Default)]
 pub(crate) struct ReadPoints(Vec<Arc<ReadPoint>>);
 
@@ -79,7 +79,8 @@ impl ReadPoint {
         if self.plan.effects.calls_stable { vec![WriteMark::ALL_STORAGE] } else { storage_ids(&self.plan.tables) }
     }
 
-    /// The storage ids that a writing statement must mark before it starts. Empty if the mark can wait.
+    /// The storage ids that a writing statement must mark before it starts. Empty if the mark can be taken later, when
+    /// a routine writes.
     pub(crate) fn storage_to_mark_first(&self) -> Vec<u32> {
         let (plan, effects) = (&self.plan, self.plan.effects);
         if !effects.calls_volatile {
@@ -193,7 +194,8 @@ impl RoutineState {
         let state = self.state();
         let live = state.points.0.iter().filter(|point| Arc::strong_count(point) > 1);
         let used = |plan: &Plan| {
-            // Foreign keys are checked against the parents in the statement's own catalog.
+            // Related tables are in use too: the statement checks foreign keys against the parent tables as its own
+            // catalog defines them.
             let written = written_tables(plan, old).into_iter().filter_map(|id| old.table_by_id(id));
             Vec::from_iter(written.flat_map(|table| table.with_related()).chain(plan.tables.iter().map(|it| it.id)))
         };

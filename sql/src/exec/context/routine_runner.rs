@@ -47,7 +47,8 @@ pub(crate) trait RoutineRunner: Sync {
         caller: &StatementContext,
     ) -> Result<Vec<Value>, Error>;
 
-    /// Runs a trigger's function, without a check of EXECUTE. Returns its row, or `None` for NULL.
+    /// Runs a trigger's function, without a check of EXECUTE. Returns the row that the function returned, or `None` for
+    /// NULL.
     fn call_trigger<'a>(
         &self,
         call: TriggerCall<'a>,
@@ -67,5 +68,6 @@ pub(crate) trait RoutineRunner: Sync {
     fn validate_plpgsql(&self, routine: &Routine, context: &StatementContext) -> Result<(), Error>;
 }
 
-/// The error of a call that exceeds [`super::Nesting::call_time_limit`]. A retry or another row would fail too.
+/// The error of a call that exceeds [`super::Nesting::call_time_limit`]. A caller should stop calling the routine,
+/// because a retry or a call for another row would time out too.
 pub(crate) const CALL_TIMED_OUT: SqlState = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;

@@ -76,7 +76,7 @@ impl Editor<'_> {
         Ok(found.map(|(name, _)| Collation::current(name)))
     }
 
-    /// Gives a new primary key an index if it is collated. The caller must rewrite the table.
+    /// Adds an index for a new primary key if the key is collated. The caller must rewrite the table.
     pub(super) async fn collate_primary_key(&mut self, table: &mut Table) -> Result<(), Error> {
         let is_needed = self.context.database.default_collation().is_some();
         let Some(row_index) = table.row_index().filter(|_| is_needed) else { return Ok(()) };

@@ -104,7 +104,7 @@ impl Editor<'_> {
         let inputs = parameters.iter().filter(|parameter| parameter.mode.is_none_or(ParameterMode::is_input));
         let types = inputs.map(|parameter| self.signature_type(&parameter.ty)).collect::<Result<Vec<_>, _>>()?;
         let oids = Vec::from_iter(types.iter().map(SignatureType::oid));
-        // Without modes, the list may also name all parameters of a procedure.
+        // If no parameter has a mode such as IN or OUT, the list may also include a procedure's output parameters.
         let may_list_all =
             *kind != Some(RoutineKind::Function) && parameters.iter().all(|parameter| parameter.mode.is_none());
         let lists_all = |routine: &Routine| {

@@ -218,7 +218,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// ENABLE or DISABLE TRIGGER. ALL includes this table's side of its foreign keys.
+    /// ENABLE or DISABLE TRIGGER. ALL also covers the foreign key checks and actions that writes to this table cause.
     pub(super) fn set_trigger_state(
         &mut self,
         id: u32,

@@ -72,7 +72,7 @@ impl Editor<'_> {
         });
         if let ([change], [(position, value)]) = (changes, &converted[..]) {
             let (from, to) = (&old.columns[*position].ty, &table.columns[*position].ty);
-            // A shadow table records neither a domain nor a collation.
+            // An online rewrite copies the rows into a shadow table, which records neither a domain nor a collation.
             let has_domain = old.columns[*position].domain.or(table.columns[*position].domain).is_some();
             let keeps_collation =
                 keeps_orders && old.columns[*position].collation == table.columns[*position].collation;

@@ -1,9 +1,10 @@
 //! Finds the child rows that reference deleted or updated parent keys.
 //!
 //! No child may be missed, not even one that commits later. Usually the scanned range is validated with the
-//! transaction. Without an index on exactly the foreign key, that range also holds the children of other parents. At
-//! READ COMMITTED the parents' index entries are then *guarded* instead (rule 31, guards): transactions that have read
-//! them cannot commit until this one ends. The scan then uses a new read view.
+//! transaction. Without an index on exactly the foreign key, that range also holds the children of other parents. In
+//! that case, at READ COMMITTED, the range is not validated and the parents' index entries are *guarded* (rule 31,
+//! guards): transactions that have read those entries cannot commit until this one ends. After taking the guards, the
+//! scan uses a new read view.
 
 use std::collections::HashMap;
 
@@ -72,8 +73,8 @@ pub(crate) async fn children(
         Box::pin(search.search_in_read_view(transaction)).await?
     } else {
         let mode = match purpose {
-            // Lock at once: a child that is read first may change during the lock wait, which would abort the
-            // transaction.
+            // Lock each child as it is read. A child that is read first and locked later may change during the lock
+            // wait, which would abort the transaction.
             SearchPurpose::Change { deletes } if is_exact || isolation != Isolation::Serializable => {
                 ReadMode::Lock(RowLock { only_existing_rows: false, ..RowLock::for_change(deletes) })
             }
@@ -154,7 +155,7 @@ impl ChildSearch<'_> {
     /// scan itself is not validated either.
     async fn scan(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
         let (table, client) = (self.link.child, mode == ReadMode::Client);
-        // A short scan reads from all replica sets at once, and batches the ranges of many parents.
+        // Setting `short` makes the scan read from all replica sets at once, and batch the ranges of many parents.
         let scan = Scan { short: self.index.is_some() && !client, client, ..Scan::of_all(table, table.storage_id) };
         let span = |index, values: &Row| Span::of(table, index, &index_prefix(index, &self.link.key.columns, values));
         let mut spans = match self.index {

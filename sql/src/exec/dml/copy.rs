@@ -57,7 +57,8 @@ impl CopyInState {
             (plan.defaults[*column].is_volatile() || plan.defaults[*column].must_await())
                 && !plan.columns.contains(column)
         };
-        // A savepoint cannot recover from a duplicate key that only the commit finds.
+        // With a savepoint, the statement itself must find duplicate keys: ROLLBACK TO cannot recover from an error at
+        // commit.
         let check = if run.context.nesting.has_client_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
         let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run)?;
         let triggers =
@@ -207,7 +208,7 @@ pub struct CopyLines {
 
 impl CopyLines {
     /// Yields the contents of each CopyData message: a row, the header line, or the binary trailer. The binary header
-    /// shares the first message, as drivers expect.
+    /// is prepended to the first message, as drivers expect.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.data[start..*end])

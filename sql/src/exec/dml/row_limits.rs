@@ -39,8 +39,8 @@ pub(crate) fn check_value(column: &Column, value: &Value, level: u32) -> Result<
         .with_hint(FINALIZE))
 }
 
-/// Below feature level 3, rounds numbers with too many digits, so that a product can be stored as in the earlier
-/// release.
+/// Below feature level 3, rounds numbers with too many digits, so that the result of a multiplication can be stored as
+/// in the earlier release.
 pub(crate) fn round_wide_numbers(row: &mut [Value], grid: Semantics) {
     if grid >= Semantics::of_level(Feature::LargeRows.level()) {
         return;

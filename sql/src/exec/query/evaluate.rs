@@ -260,8 +260,9 @@ pub(crate) fn placeholder_run(context: &StatementContext) -> Result<Run, Error> 
 }
 
 impl StatementContext {
-    /// Runs the synchronous closure `attempt`. If it has to [wait](crate::exec::context::waits), awaits its requests
-    /// and runs it again. A caller that reads through a batcher must pass its `reader`.
+    /// Runs the synchronous closure `attempt`. If the closure has to [wait](crate::exec::context::waits), this method
+    /// awaits the closure's requests and then runs the closure again. A caller that reads through a batcher must pass
+    /// its `reader`.
     pub(crate) async fn attempt<T>(
         &self,
         reader: Option<&mut Reader<'_>>,

@@ -24,7 +24,7 @@ impl Invocation<'_> {
     /// Runs a suspended cursor's query until it has produced the rows that `movement` needs.
     pub(super) async fn compute_cursor_rows(&mut self, name: &str, movement: CursorMove) -> Result<(), Error> {
         while let Some((mut query, missing)) = self.routines().take_cursor_query::<Suspended>(name, movement)? {
-            // An earlier statement may have opened the cursor.
+            // An earlier statement may have opened the cursor, so attach its query to the current top-level statement.
             query.run.context.top_level = self.context.top_level.clone();
             let rows = Box::pin(self.resume(&mut query, missing)).await?;
             self.routines().add_cursor_rows(name, query, rows)?;

@@ -21,13 +21,13 @@ pub struct SetReads {
     pub ranges: Vec<ScanRange>,
 }
 
-/// The response to [`SetReads`], own writes included.
+/// The response to [`SetReads`], including the transaction's own writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetResults {
     /// One value for each key.
     pub values: Vec<Option<Bytes>>,
-    /// One page for each of the leading ranges, at least for the first. The remaining ranges did not fit into the
-    /// response ([`crate::protocol::RESPONSE_BYTES_MAX`]) and were not read.
+    /// One page for each range that was read, in order. The first range is always read. The remaining ranges did not
+    /// fit into the response ([`crate::protocol::RESPONSE_BYTES_MAX`]) and were not read.
     pub pages: Vec<Page>,
 }
 
@@ -42,7 +42,7 @@ impl Transaction {
         self.read_batch_with_timeout(view, batch, None).await
     }
 
-    /// See [`SetRequest::intent_wait_ms`].
+    /// As `read_batch`, with a limit on the wait for write intents (see [`SetRequest::intent_wait_ms`]).
     pub(super) async fn read_batch_with_timeout(
         &mut self,
         mut view: Option<&mut ReadView>,

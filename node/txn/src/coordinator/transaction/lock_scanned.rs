@@ -43,7 +43,8 @@ impl Transaction {
             Ok(Reply::Unchanged(false)) => return Ok(false),
             Ok(other) => return Err(unexpected("Unchanged", &other)),
             Err(error) => {
-                // A refused staged batch ends the transaction at its leader, and is the real cause of the error.
+                // If the leader has refused an earlier batch of staged writes, it has also ended the transaction.
+                // Report that refusal, which is the real cause of this error.
                 Box::pin(self.await_staging()).await?;
                 return Err(error);
             }

@@ -1,8 +1,8 @@
 //! Reads that omit the rows of in-doubt transactions, for callers that accept a partial result.
 //!
-//! A transaction whose participant is down keeps its write intents until that set returns or is evicted. These reads do
-//! not resolve the transaction. They find its keys one at a time, by hitting their intents, and retry without them, so
-//! an omitted key is neither returned nor validated.
+//! A prepared transaction stays in doubt while one of its replica sets is down, and keeps its write intents until that
+//! set returns or is evicted. These reads do not resolve the transaction. A read that hits one of its intents is
+//! retried without that key, so the keys are found one at a time. An omitted key is neither returned nor validated.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,11 @@
 //! Reads the pages of a large scan at another instance's replica, although this instance has one too.
 //!
 //! Every gateway sends the large scans of a replica set to the same instance (`SetRouter::scan_instance`), so the
-//! instances cache different data and share the CPU work. Only read-ahead at a global read snapshot does so: the
-//! snapshot's log index tells any replica whether it has all the rows.
+//! instances cache different data and share the CPU work. Only pages that are read ahead at a global read snapshot are
+//! read remotely, because any replica can tell from that snapshot's log index whether it has all the rows.
 //!
-//! A scan never depends on the remote replica. A page that it does not deliver is read as usual. The scan stops using
-//! the replica once it has added too much delay, or has transferred too many bytes per row examined.
+//! A scan never depends on the remote replica. A page that the replica does not deliver is read as usual. The scan
+//! stops using a replica that has added too much delay, or has transferred too many bytes per row examined.
 //!
 //! [`SetRouter::scan_instance`]: crate::traits::SetRouter::scan_instance
 
@@ -26,8 +26,8 @@ const DELAY_ALLOWANCE: Duration = Duration::from_millis(150);
 const REFUSAL_COST: Duration = Duration::from_millis(50);
 /// After a scan has used up its allowance, new scans of the set do not try the replica for this long.
 const PAUSE: Duration = Duration::from_secs(3);
-/// The bytes that requests and responses may take for each row examined. They share a connection with commits, and a
-/// scan that returns most of its rows is limited by its gateway anyway.
+/// The bytes that requests and responses may take for each row examined. The limit is low because these messages share
+/// a connection with commits, and because a scan that returns most of its rows is limited by its gateway anyway.
 const BYTES_PER_ROW: usize = 8;
 /// The bytes that a scan may transfer beyond `BYTES_PER_ROW`.
 const BYTES_ALLOWANCE: usize = 512 << 10;

@@ -1,5 +1,5 @@
-//! Tests large transactions. Staged writes are exclusive from the start, invisible until prepared, and removed when the
-//! transaction ends.
+//! Tests large transactions. Their writes are *staged*: sent to the replica set before the commit. Staged writes block
+//! other writers at once, are invisible to other readers until prepared, and are removed when the transaction ends.
 
 use super::*;
 use crate::protocol::Outcome;
@@ -307,7 +307,8 @@ async fn many_staged_writes_are_installed_in_chunks_and_others_stay() {
     assert_eq!(set.hash(2).await.rows, 25_000);
 }
 
-/// A large transaction's rows leave `staged` chunk by chunk, but reach the in-memory state only at the end.
+/// A large transaction's rows move from the `staged` column family to `rows` chunk by chunk, but the in-memory state
+/// records the commit only after the last chunk.
 #[tokio::test]
 async fn validation_detects_rows_that_are_being_installed() {
     let set = TestSet::new();

@@ -1,7 +1,7 @@
 //! Scans many short ranges with one RocksDB iterator, since creating an iterator costs more than a seek.
 //!
-//! The iterator has no bounds, so it could walk any number of tombstones beyond the end of a range. It is therefore
-//! told to give up after a few, and the rest of that range is read with a bounded iterator of its own.
+//! The iterator has no bounds, so it could walk any number of tombstones beyond the end of a range. It therefore stops
+//! after `SKIPPED_MAX` of them, and the rest of that range is read with a bounded iterator of its own.
 //!
 //! A seek in turn costs more than a few steps, so the iterator steps to a range that closely follows the previous one.
 
@@ -16,7 +16,7 @@ use crate::store::page::resume_after;
 const SKIPPED_MAX: u64 = 128;
 /// The most steps that are tried in place of a seek.
 const STEPS_MAX: usize = 8;
-/// After stepping has failed, this many ranges seek without trying it.
+/// After stepping has failed to reach a range, the cursor seeks directly to this many further ranges.
 const SEEKS_AFTER_MISS: usize = 16;
 
 pub(super) struct RocksCursor<'a> {
@@ -27,7 +27,7 @@ pub(super) struct RocksCursor<'a> {
     last: Vec<u8>,
     /// The end key of the previous range, if the iterator is on the first entry at or after that key. Otherwise empty.
     previous_end: Vec<u8>,
-    /// The number of further ranges that seek without stepping.
+    /// The number of further ranges that the cursor seeks to directly, without trying to step.
     seeks_left: usize,
 }
 

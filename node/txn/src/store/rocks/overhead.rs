@@ -1,7 +1,8 @@
 //! Accounts for the memory that an open store takes even while it is idle.
 //!
-//! The allocator does not count what RocksDB takes. So each store is charged a fixed amount, and the block cache
-//! shrinks by that much. The charge never causes work to be refused, and the cache keeps at least half of its size.
+//! Quorate's counting allocator does not see RocksDB's allocations. So each store is charged a fixed amount, and the
+//! block cache shrinks by that much. The charge never causes work to be refused, and the cache keeps at least half of
+//! its size.
 
 use std::sync::Arc;
 

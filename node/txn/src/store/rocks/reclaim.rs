@@ -27,7 +27,7 @@ impl File {
 }
 
 /// The most bytes that a compaction of `first..=last` writes: the size of its input files on all levels, except those
-/// that lie wholly in `dead`.
+/// that lie wholly in `dead`, a key range whose rows are all deleted.
 pub(super) fn disk_space_needed<'a>(
     files: &'a [File],
     (first, last): (&'a [u8], &'a [u8]),

@@ -30,7 +30,7 @@ use crate::response::{CommandTag, Notice};
 use crate::storage::Transaction;
 use crate::value::Row;
 
-/// Makes a statement that fills a materialized view run as its owner. Call it before anything is evaluated.
+/// Makes a statement that fills a materialized view run as the view's owner. Call it before anything is evaluated.
 pub(crate) fn become_view_owner(run: &mut Run) -> Result<(), Error> {
     let Body::Utility(statement) = &run.plan.body else { return Ok(()) };
     let Statement::Ddl(statement) = &**statement else { return Ok(()) };
@@ -59,7 +59,7 @@ pub(crate) async fn fill_view(
     notices: &mut Vec<Notice>,
 ) -> Result<CommandTag, Error> {
     let before = run.context.nesting.restricted.as_ref().ok_or_else(|| Error::internal("a view has no owner"))?;
-    // The name in the statement is resolved for the caller.
+    // Resolve the view's name as the calling user, not as the view's owner.
     let mut caller = run.context.clone();
     caller.nesting.definer = Some(before.caller.clone());
     let filled = fill(statement, query, &caller, run, transaction, notices).await;

@@ -1,7 +1,7 @@
 //! Keeps the meaning of stored expressions while the objects that they use change.
 //!
-//! Each expression is bound in the catalog from before the change, and written again for the new one. A change is
-//! refused if a call would then resolve to another routine, even with added casts.
+//! Each expression is bound in the catalog from before the change, and its text is regenerated for the new catalog. A
+//! change is refused if a call would then resolve to another routine, even with added casts.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::types::Type;
 /// An object with stored expressions.
 #[derive(Clone, PartialEq)]
 enum Owner {
-    /// A relation, or the shape of a type.
+    /// A relation, or the columns and checks of a user-defined type.
     Shape(Box<Table>),
     Routine(Box<Routine>),
 }
@@ -57,8 +57,8 @@ fn ambiguous_overload(caller: &str) -> Error {
 }
 
 impl Editor<'_> {
-    /// Updates the stored expressions and column types that refer to the `changed` objects. Since `before`, those may
-    /// have new names, column names, enum labels or overloads.
+    /// Updates the stored expressions and column types that refer to the `changed` objects. Compared with the catalog
+    /// `before`, those objects may have new names, column names, enum labels or overloads.
     pub(in crate::exec::ddl) fn follow_changes(
         &mut self,
         before: &Arc<Catalog>,

@@ -154,7 +154,8 @@ fn is_invalid_value(error: &Error) -> bool {
     (error.code.class() == "22" && error.code != SqlState::BAD_COPY_FILE_FORMAT) || of_names.contains(&error.code)
 }
 
-/// Reports a skipped row. `skipped` counts it too, and `field` is its error context. Errors: 22P02 beyond REJECT_LIMIT.
+/// Reports a skipped row. The count `skipped` includes this row, and `field` is the row's error context. Errors: 22P02
+/// beyond REJECT_LIMIT.
 fn skip_row(plan: &CopyInPlan, skipped: u64, line: u64, field: &str, session: &StatementContext) -> Result<(), Error> {
     check_interrupt()?;
     quorate_budget::check()?;

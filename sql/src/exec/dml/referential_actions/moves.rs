@@ -1,7 +1,8 @@
-//! Moves the children that a referential action takes out of their partition.
+//! Moves the child rows that belong in another partition after a referential action has updated them.
 //!
-//! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. The inserts
-//! follow all deletes of their round, so a row may take the key of another row that moves away in the same round.
+//! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. Referential
+//! actions cascade in rounds. The inserts of a round follow all its deletes, so a row may take the key of another row
+//! that moves away in the same round.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

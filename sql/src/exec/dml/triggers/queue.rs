@@ -16,7 +16,8 @@ use crate::parse::ddl::TriggerEvent;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// The changes of one kind to one table, by all parts of a statement and its referential actions.
+/// The changes of one kind to one table, by all parts of a statement: its main command, its data-modifying CTEs and its
+/// referential actions.
 struct ChangeSet {
     table: Arc<Table>,
     event: TriggerEvent,
@@ -38,7 +39,8 @@ struct StatementEvent {
 #[derive(Default)]
 pub(crate) struct TriggerQueue {
     sets: Vec<ChangeSet>,
-    /// The row events. Each holds the old row if any, the new row if any, the triggers' ordinals, and its set's index.
+    /// The row events. Each holds the old row if any, the new row if any, the triggers' ordinals, and an index into
+    /// `sets`.
     rows: InputSpool,
     row_count: usize,
     statements: Vec<StatementEvent>,
@@ -71,7 +73,8 @@ impl TriggerQueue {
         self.sets.len() - 1
     }
 
-    /// Records that a part of the statement names this table. Returns whether it is the first for this kind of change.
+    /// Records that a part of the statement names this table. Returns whether no earlier part has named the table for
+    /// this `event`.
     pub(super) fn begin(&mut self, table: &Arc<Table>, event: TriggerEvent) -> bool {
         let set = self.change_set(table, event);
         !std::mem::replace(&mut self.sets[set].has_begun, true)

@@ -1,6 +1,6 @@
 //! Assignment to variables, to their fields, elements and slices, and of rows to the targets of INTO.
 //!
-//! An assignment that fails leaves its variable unchanged wherever a handler could still read it.
+//! An assignment that fails leaves its variable unchanged if an exception handler could still read that variable.
 
 use std::sync::Arc;
 
