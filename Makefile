@@ -190,6 +190,7 @@ check-text:
 	scripts/check-manual
 
 check-clippy:
+	@scripts/build refresh
 	cargo clippy --workspace --locked --all-targets -- -D warnings
 
 check-docs:

@@ -123,7 +123,7 @@ async fn at_levels(gateways: &Gateways, levels: &[&str], steps: &[(usize, &str)]
 }
 
 async fn check(name: &str, levels: &[&str]) {
-    let path = format!("{}/isolation/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("isolation/{name}");
     let script = std::fs::read_to_string(&path).unwrap();
     let (grid, postgres) = tokio::join!(Grid::start(), Postgres::start());
     let mut written = Vec::new();
