@@ -47,7 +47,7 @@ pub trait ReplicaLog: Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// The command may have been applied, or may still be.
-    #[error("the proposal was lost from sight")]
+    #[error("the outcome of the proposal is unknown")]
     Lost,
     /// The log has not accepted the command and never will, because it has no majority.
     #[error("the log took no proposal")]
@@ -250,7 +250,7 @@ pub struct NoPushdown;
 
 impl PushdownEngine for NoPushdown {
     fn begin(&self, _: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes> {
-        Err(Bytes::from_static(b"this element runs no programs"))
+        Err(Bytes::from_static(b"this element cannot run pushdown plans"))
     }
 }
 

@@ -236,7 +236,7 @@ impl Editor<'_> {
     }
 
     /// Whether the grid has reached the feature level that added schemas, comments and other catalog descriptors.
-    fn has_descriptors(&self) -> bool {
+    fn allows_descriptors(&self) -> bool {
         self.context.database.feature_level() >= Feature::Descriptors.level()
     }
 
@@ -245,7 +245,7 @@ impl Editor<'_> {
         self.context.database.feature_level() >= feature.level()
     }
 
-    /// Fails with 0A000 unless `has_descriptors` is true. `feature` names the SQL feature in the message.
+    /// Fails with 0A000 unless `allows_descriptors` is true. `feature` names the SQL feature in the message.
     fn require_descriptors(&self, feature: &str) -> Result<(), Error> {
         self.require_level(Feature::Descriptors.level(), feature)
     }

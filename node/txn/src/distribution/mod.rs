@@ -69,16 +69,11 @@ pub trait Schema: Send + Sync {
     fn bump_version(&self, catalog: &mut CatalogRows, bump: VersionBump) -> Result<(), TxnError>;
 
     /// The marker keys of a catalog row. Some transactions validate these instead of the row itself.
-    fn markers_of(&self, key: &[u8]) -> Vec<Bytes> {
-        let _ = key;
-        Vec::new()
-    }
+    fn markers_of(&self, key: &[u8]) -> Vec<Bytes>;
 
     /// Waits for the open transactions that would fail if the map changed, and keeps new ones waiting until the
     /// returned guard is dropped. Correctness does not depend on this.
-    async fn pause_writers(&self) -> Box<dyn Send> {
-        Box::new(())
-    }
+    async fn pause_writers(&self) -> Box<dyn Send>;
 
     /// Tells the gateways that the catalog has this version.
     async fn announce(&self, version: u64) {

@@ -72,9 +72,9 @@ pub(crate) struct Leader {
     /// during such a gap.
     pub(crate) stall_ended_at: Option<Duration>,
     /// The highest horizon proposed.
-    pub(crate) horizon_proposed: Timestamp,
-    /// The timestamp of the command that proposed `horizon_proposed`.
-    pub(crate) horizon_proposal: Timestamp,
+    pub(crate) proposed_horizon: Timestamp,
+    /// The timestamp of the command that proposed `proposed_horizon`.
+    pub(crate) horizon_proposed_at: Timestamp,
     /// When a request last needed a timestamp.
     pub(crate) last_used: Duration,
     pub(crate) gc_advanced_at: Duration,
@@ -184,8 +184,8 @@ impl Leader {
             since: now,
             silence_checked_at: now,
             stall_ended_at: None,
-            horizon_proposed: horizon,
-            horizon_proposal: Timestamp::ZERO,
+            proposed_horizon: horizon,
+            horizon_proposed_at: Timestamp::ZERO,
             last_used: now,
             gc_advanced_at: now,
             timestamp_history: VecDeque::new(),
@@ -282,12 +282,12 @@ impl Leader {
         options: &Options,
         needed: Timestamp,
     ) {
-        if self.horizon_proposed >= needed {
+        if self.proposed_horizon >= needed {
             return;
         }
         let at = self.assign_timestamp(clock, Timestamp::ZERO);
         let horizon = at.max(needed).plus(options.horizon_ahead);
-        (self.horizon_proposed, self.horizon_proposal) = (horizon, at);
+        (self.proposed_horizon, self.horizon_proposed_at) = (horizon, at);
         let maintenance = Maintenance { horizon, ..Maintenance::default() };
         // Drop the proposal's reply, because requests wait for the horizon to rise. `may_have_lost_proposal` detects a
         // loss.

@@ -138,10 +138,10 @@ impl ReplicaSet {
         let frees_any = due && gc_threshold < last_write.max(state.ledger.unpin_threshold(self.clock.now()));
         let retention_limit = frees_any.then(|| self.retention_limit(state));
         let State { leader: Some(leader), watermarks, incarnations, .. } = state else { return };
-        if leader.horizon_proposed > horizon && !leader.in_flight.contains_key(&leader.horizon_proposal) {
+        if leader.proposed_horizon > horizon && !leader.in_flight.contains_key(&leader.horizon_proposed_at) {
             // The horizon's proposal was lost, and a request may be waiting for it.
-            let needed = leader.horizon_proposed.minus(self.options.horizon_ahead);
-            leader.horizon_proposed = horizon;
+            let needed = leader.proposed_horizon.minus(self.options.horizon_ahead);
+            leader.proposed_horizon = horizon;
             leader.extend_horizon(log, &self.clock, &self.options, needed);
         }
         if now < leader.last_used + HORIZON_IDLE_AFTER {

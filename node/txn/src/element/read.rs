@@ -440,7 +440,7 @@ pub(super) fn leader(state: &mut State) -> &mut Leader {
 /// Refuses a timestamp that no valid clock can have reached. Adopting it could exhaust the timestamps.
 pub(super) fn check_timestamp(at: Timestamp) -> Result<(), Failure> {
     if at.ms() > 2 * PHYSICAL_MS_MAX {
-        return Err(Failure::Refused(Refusal::Limit(format!("the timestamp {at} is out of all reason"))));
+        return Err(Failure::Refused(Refusal::Limit(format!("the timestamp {at} is too far in the future"))));
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ impl Editor<'_> {
         domain: Option<u32>,
     ) -> Result<Option<Arc<str>>, Error> {
         let of_domain = || self.context.catalog.domain_chain(domain?).next()?.domain_value()?.collation.as_deref();
-        recorded_collation(declared.or_else(of_domain), ty, self.has_descriptors())
+        recorded_collation(declared.or_else(of_domain), ty, self.allows_descriptors())
     }
 
     /// The order of a key with `COLLATE name`. Its `collation` is resolved later.

@@ -194,7 +194,7 @@ impl Editor<'_> {
     ) -> Result<(), Error> {
         // Until the upgrade is finalized, ignore the statement. Earlier releases also accept it, and have no schemas or
         // routines to which it could apply.
-        if matches!(kind, ObjectKind::Schema | ObjectKind::Function) && !self.has_descriptors() {
+        if matches!(kind, ObjectKind::Schema | ObjectKind::Function) && !self.allows_descriptors() {
             return Ok(());
         }
         let changes = self.requested_changes(grant, kind, None)?;

@@ -175,7 +175,7 @@ impl Editor<'_> {
         };
         // Released versions treat `USING hash` as btree, so every valid btree definition must stay valid with
         // `USING hash`.
-        if index.method.kind == AccessMethod::Hash && (!self.has_descriptors() || classes(index).is_err()) {
+        if index.method.kind == AccessMethod::Hash && (!self.allows_descriptors() || classes(index).is_err()) {
             index.method = Default::default();
         }
         let classes = classes(index)?;

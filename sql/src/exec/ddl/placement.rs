@@ -34,14 +34,14 @@ impl Editor<'_> {
 
     /// Whether the placement advisor issued the statement. The advisor's session has no process id, and no other
     /// session without one changes a distribution.
-    fn is_automatic(&self) -> bool {
+    fn is_from_advisor(&self) -> bool {
         self.context.identity.process_id == 0
     }
 
     /// Whether the placement advisor is moving the table, and this statement cancels that move instead of failing with
     /// 55006.
     pub(super) fn cancels_move(&self, table: &Table) -> bool {
-        table.shadow_table.as_ref().is_some_and(ShadowTable::is_automatic) && !self.is_automatic()
+        table.shadow_table.as_ref().is_some_and(ShadowTable::is_automatic) && !self.is_from_advisor()
     }
 
     /// Cancels the placement advisor's moves of these tables. This happens before a statement can write their shadow
@@ -110,7 +110,7 @@ impl Editor<'_> {
             }
         }
         let allows_shadow_rows = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
-        if self.is_automatic() {
+        if self.is_from_advisor() {
             // Since the advisor chose the table, a user may have pinned it, or added an index that prevents an online
             // move.
             if old.is_pinned || !allows_shadow_rows {
@@ -131,7 +131,7 @@ impl Editor<'_> {
         self.renew_storage(&mut new).await?;
         new.indexes.iter_mut().for_each(|index| index.building = true);
         let (storage_id, shadow_table) =
-            (new.storage_id, ShadowTable::moving_to(new, self.semantics, self.is_automatic()));
+            (new.storage_id, ShadowTable::moving_to(new, self.semantics, self.is_from_advisor()));
         self.edit(id, |table| table.shadow_table = Some(shadow_table))?;
         self.begin_build(id, storage_id).await
     }

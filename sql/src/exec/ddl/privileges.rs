@@ -194,10 +194,10 @@ impl Editor<'_> {
             let id = self.find_schema(name)?.id;
             // Below feature level 3, default privileges IN SCHEMA public are stored with the database's. They may still
             // be there at a higher level, so REVOKE always edits the database's too.
-            if id == Schema::INITIAL && kind != ObjectKind::Function && !(is_grant && self.has_descriptors()) {
+            if id == Schema::INITIAL && kind != ObjectKind::Function && !(is_grant && self.allows_descriptors()) {
                 self.edit_database(|acl| change(&mut acl.defaults))?;
             }
-            if self.has_descriptors() {
+            if self.allows_descriptors() {
                 self.edit_schema(id, |schema| change(&mut schema.defaults))?;
             }
         }
@@ -219,7 +219,7 @@ impl Editor<'_> {
             _ => self.rights.as_owner(to)?,
         };
         let (objects, database) = match owned {
-            OwnerTarget::Database(_) if self.has_descriptors() && !self.rights.creates_databases() => {
+            OwnerTarget::Database(_) if self.allows_descriptors() && !self.rights.creates_databases() => {
                 return Err(Error::new(
                     SqlState::INSUFFICIENT_PRIVILEGE,
                     "permission denied to change owner of database",

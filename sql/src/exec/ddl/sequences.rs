@@ -99,7 +99,7 @@ impl Editor<'_> {
         if options.name.is_some() {
             return Err(Error::syntax("invalid sequence option SEQUENCE NAME"));
         }
-        sequence.is_unlogged = options.is_unlogged.unwrap_or(sequence.is_unlogged) && self.has_descriptors();
+        sequence.is_unlogged = options.is_unlogged.unwrap_or(sequence.is_unlogged) && self.allows_descriptors();
         match &options.owned_by {
             None => {}
             Some(_) if self.context.catalog.identity_of(&sequence).is_some() => {

@@ -46,8 +46,8 @@ impl Editor<'_> {
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
         table.home = parent.as_ref().map_or_else(|| self.default_home(&table), |parent| parent.home);
         table.is_pinned = parent.as_ref().is_some_and(|parent| parent.is_pinned);
-        table.is_unlogged = create.is_unlogged && self.has_descriptors();
-        if self.has_descriptors() && create.partition_by.is_none() {
+        table.is_unlogged = create.is_unlogged && self.allows_descriptors();
+        if self.allows_descriptors() && create.partition_by.is_none() {
             storage_options::change_options(&mut table.options, &create.options);
         }
         match create.on_commit {

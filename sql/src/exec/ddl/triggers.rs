@@ -238,7 +238,7 @@ impl Editor<'_> {
             let keys = old.foreign_keys.iter().map(|key| key.id).chain(old.references.iter().map(|it| it.foreign_key));
             if state == TriggerState::Origin {
                 table.disabled_foreign_keys.clear();
-            } else if state == TriggerState::Disabled && self.has_descriptors() {
+            } else if state == TriggerState::Disabled && self.allows_descriptors() {
                 table.disabled_foreign_keys = keys.collect();
             } else {
                 self.notice("00000", format!("the foreign keys of table \"{}\" are still enforced", old.name));

@@ -376,15 +376,18 @@ impl RowWriter {
                 capture.keys.note_exclusion(before.is_none() && change_kind == ChangeKind::Inserted, after.is_none());
             }
             if let Some(before) = before {
-                let is_weak = context.settings.isolation() != Isolation::Serializable;
-                if is_weak
+                let is_below_serializable = context.settings.isolation() != Isolation::Serializable;
+                if is_below_serializable
                     && before.exclusive
                     && index.role != Role::Anchor
                     && self.removed_unique_keys.len() < KEYS_AT_ONCE
                 {
                     self.removed_unique_keys.push((before.placement, before.key.clone()));
                 }
-                if is_weak && index.role == Role::Exclusion && self.removed_unique_keys.len() < KEYS_AT_ONCE {
+                if is_below_serializable
+                    && index.role == Role::Exclusion
+                    && self.removed_unique_keys.len() < KEYS_AT_ONCE
+                {
                     let values = index.values(&before.key)?;
                     let lock = index.is_full_key(&values).then(|| group_lock(table, index, &values)).transpose()?;
                     self.removed_unique_keys.extend(lock.filter(|lock| !self.removed_unique_keys.contains(lock)));
@@ -393,7 +396,7 @@ impl RowWriter {
                     .iter_mut()
                     .filter(|_| before.exclusive)
                     .for_each(|capture| capture.keys.note_freed(&before.key));
-                remove(index, before, is_weak, transaction).await?;
+                remove(index, before, is_below_serializable, transaction).await?;
             }
             let Some(mut after) = after else { continue };
             if index.is_checked_by_scan()
@@ -556,9 +559,14 @@ impl RowWriter {
 /// The delete is written even if the entry does not exist yet, so that the index builder detects that the row has
 /// changed (rule 29, bulk backfill). The lock on the entry's key keeps the builder from writing the entry meanwhile,
 /// which would fail this transaction.
-async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
+async fn remove(
+    index: &Index,
+    entry: Record,
+    is_below_serializable: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
     if index.building && entry.exclusive {
-        let lock = if is_weak { ReadMode::UniqueCheck } else { ReadMode::EXCLUSIVE };
+        let lock = if is_below_serializable { ReadMode::UniqueCheck } else { ReadMode::EXCLUSIVE };
         let stored = transaction.get(&[(entry.placement, entry.key.clone())], lock).await?;
         if stored.into_iter().flatten().any(|value| value != entry.value) {
             return Ok(());

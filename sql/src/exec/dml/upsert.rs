@@ -85,10 +85,13 @@ impl<'a> Upserter<'a> {
             changes.complete(self.target, None, row, transaction).await?;
             arbiters.push(self.arbiters(&scope, row)?);
         }
-        let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
-        let is_optimistic = is_weak && rows.len() == 1 && transaction.statement().is_optimistic();
-        let conflicting =
-            if is_weak && !is_optimistic { self.precheck(&mut rows, &mut arbiters, transaction).await? } else { None };
+        let is_below_serializable = changes.run.context.settings.isolation() != Isolation::Serializable;
+        let is_optimistic = is_below_serializable && rows.len() == 1 && transaction.statement().is_optimistic();
+        let conflicting = if is_below_serializable && !is_optimistic {
+            self.precheck(&mut rows, &mut arbiters, transaction).await?
+        } else {
+            None
+        };
         let keys = keys_of(&arbiters);
         let stored = match conflicting {
             Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
@@ -127,7 +130,7 @@ impl<'a> Upserter<'a> {
                     let Some(new) = self.updated(new_row, &old_and_excluded, changes, transaction).await? else {
                         // An optimistic statement may not have locked the row. Another transaction may hold the lock
                         // and be about to make the WHERE condition true.
-                        if is_weak && transaction.statement().is_optimistic() {
+                        if is_below_serializable && transaction.statement().is_optimistic() {
                             transaction.get(&[(old.placement, old.key)], ReadMode::EXCLUSIVE).await?;
                         }
                         continue;

@@ -92,9 +92,9 @@ pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_
     let (scope, semantics) = (frame.scope(), frame.context.grid_semantics());
     let mut evaluate = |expr: &Expr| expr.eval(&scope, &[]).ok();
     let zone = &frame.context.format.time_zone;
-    let has_other_rules =
+    let uses_old_zone_rules =
         !semantics.includes(Correction::TimeZoneRules) && matches!(zone, TimeZone::Named(zone) if zone.has_changed());
-    let session_inputs = if has_other_rules { SessionInputs::Nothing } else { SessionInputs::TimeZone };
+    let session_inputs = if uses_old_zone_rules { SessionInputs::Nothing } else { SessionInputs::TimeZone };
     let is_pushed = |part: &&Expr| {
         pushdown_expr::can_push_down(part, session_inputs) && replicas_agree(part, access, semantics, &mut evaluate)
     };
@@ -103,7 +103,7 @@ pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_
         return None;
     }
     let output = OutputSpec::Rows { projection: &[], keyed: false };
-    let time_zone = (!has_other_rules).then_some(zone);
+    let time_zone = (!uses_old_zone_rules).then_some(zone);
     let parts = PushdownSpec {
         codec: &access.codec,
         stored_ordinals: &access.stored_ordinals,

@@ -169,9 +169,9 @@ impl Transaction {
         view: Option<&mut ReadView>,
         set: SetId,
         keys: &[Bytes],
-        even_if_doomed: bool,
+        after_staging_failure: bool,
     ) -> Result<Vec<Option<Bytes>>, TxnError> {
-        if !even_if_doomed {
+        if !after_staging_failure {
             self.check_usable()?;
         }
         let part_id = self.part(set);

@@ -107,6 +107,14 @@ impl Schema for Manager {
         MAP
     }
 
+    fn markers_of(&self, _: &[u8]) -> Vec<Bytes> {
+        Vec::new()
+    }
+
+    async fn pause_writers(&self) -> Box<dyn Send> {
+        Box::new(())
+    }
+
     fn initial_map(&self) -> Map {
         self.0.initial_map.clone()
     }

@@ -45,10 +45,10 @@ pub fn icu_collation(name: Option<&str>, ty: &Type) -> Result<Option<Arc<str>>, 
 ///
 /// # Errors
 /// As [`icu_collation`].
-pub fn recorded_collation(name: Option<&str>, ty: &Type, has_descriptors: bool) -> Result<Option<Arc<str>>, Error> {
+pub fn recorded_collation(name: Option<&str>, ty: &Type, allows_descriptors: bool) -> Result<Option<Arc<str>>, Error> {
     match name {
-        Some(name @ ("C" | "POSIX")) if has_descriptors && is_collatable(ty) => Ok(Some(name.into())),
-        Some(name) if name != DEFAULT && is_byte_order(name) && has_descriptors && is_collatable(ty) => {
+        Some(name @ ("C" | "POSIX")) if allows_descriptors && is_collatable(ty) => Ok(Some(name.into())),
+        Some(name) if name != DEFAULT && is_byte_order(name) && allows_descriptors && is_collatable(ty) => {
             Ok(Some(BYTE_ORDER.into()))
         }
         _ => icu_collation(name, ty),

@@ -10,7 +10,7 @@ impl Editor<'_> {
     /// unlogged one, because PostgreSQL could not restore a dump of such a table.
     pub(super) fn set_unlogged(&mut self, id: u32, is_unlogged: bool) -> Result<(), Error> {
         let table = self.table(id);
-        if !self.has_descriptors() || table.is_temporary() || table.is_unlogged == is_unlogged {
+        if !self.allows_descriptors() || table.is_temporary() || table.is_unlogged == is_unlogged {
             return Ok(());
         }
         if !table.memberships.is_empty() {
@@ -45,7 +45,7 @@ impl Editor<'_> {
         changes: &[(String, Option<String>)],
     ) -> Result<(), Error> {
         let position = self.table(id).find_column(column)?;
-        if !self.has_descriptors() {
+        if !self.allows_descriptors() {
             return Ok(());
         }
         self.edit(id, |table| change_options(&mut table.columns[position].options, changes))
@@ -54,7 +54,7 @@ impl Editor<'_> {
     /// Sets and resets storage parameters. A partitioned table has none, because PostgreSQL could not restore a dump of
     /// such a table.
     pub(super) fn set_options(&mut self, id: u32, changes: &[(String, Option<String>)]) -> Result<(), Error> {
-        if !self.has_descriptors() || self.table(id).is_partitioned() {
+        if !self.allows_descriptors() || self.table(id).is_partitioned() {
             return Ok(());
         }
         self.edit(id, |table| change_options(&mut table.options, changes))
