@@ -32,7 +32,7 @@ pub(crate) struct TemporaryStore(Mutex<State>);
 pub(crate) struct DdlScope {
     /// New objects get ids from the temporary range.
     pub temporary_ids: bool,
-    /// The statement uses nothing of the stored catalog, which therefore need not be validated.
+    /// Whether the statement uses only temporary objects, so that the stored catalog need not be validated.
     pub is_local: bool,
 }
 

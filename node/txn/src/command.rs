@@ -52,11 +52,11 @@ pub(crate) enum Command {
     },
     /// Raises thresholds. With no threshold to raise, the command is a no-op.
     Maintenance(Maintenance),
-    /// Hash the rows at this position.
+    /// Makes each replica hash its rows at this log position, for `dbVerify`.
     Checkpoint {
         nonce: u64,
     },
-    /// Commands after this one are applied at this feature level, unless it was reached already.
+    /// Raises the feature level at which later commands are applied. No effect if the level is already this high.
     RaiseLevel {
         level: u32,
     },
@@ -79,7 +79,8 @@ pub(crate) enum Command {
     CompleteEpoch(Epoch),
     /// Sets or replaces the [`Hold`] with this id, which keeps epochs readable.
     HoldEpochs(u64, Hold),
-    /// Installs or drops at most `writes` of the transaction's staged writes in the backlog.
+    /// Processes the backlog (staged writes of ended transactions): installs at most `writes` of this transaction's
+    /// writes as rows, or drops them if it aborted.
     Install {
         txn: TxnId,
         writes: u32,

@@ -5,10 +5,10 @@
 //! appends, append responses and vote responses. So a peer that relies on its log always knows how much was written.
 //! The other voters of its groups receive the mark shortly afterwards, by broadcast.
 //!
-//! In the handshake, a peer sends the instance the last mark that it received from that instance. The instance compares
-//! it with the number of writes that its log had at the first start after the mark's incarnation. If the log had fewer,
-//! the instance runs on a stale copy of its disk, and exits before it exchanges anything else. So an instance can form
-//! a quorum only with peers that have confirmed its log.
+//! In the handshake, a peer sends the instance the last mark that it received from that instance. The mark names the
+//! incarnation that sent it. The instance looks up how many writes its log had when the next incarnation started. If
+//! that is fewer than the mark counts, the instance runs on a stale copy of its disk, and exits before it exchanges
+//! anything else. So an instance can form a quorum only with peers that have confirmed its log.
 //!
 //! Received marks are saved with the next write of the local log. If a mark is lost, a rollback may go undetected, but
 //! there is never a false alarm.

@@ -1,4 +1,4 @@
-//! The options of the database in memory, which tests set.
+//! Setters with which tests configure the in-memory database.
 
 use super::MemoryDatabase;
 use crate::databases::Stemmers;

@@ -14,9 +14,9 @@ use crate::storage::changes::{Record, RecordKey};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog};
 
-/// The LSN distance from a record's start to its first entry, and the LSN space that a record takes besides its
-/// entries. Consumers require three distinct LSNs, and these gaps provide them: for the previous transaction's commit,
-/// for this transaction's first change, and for this transaction's commit.
+/// `FIRST_ENTRY_OFFSET` is the LSN distance from a record's start to its first entry. `RECORD_OVERHEAD` is the LSN
+/// space that a record takes besides its entries. Consumers require distinct LSNs for the previous transaction's
+/// commit, this transaction's first change, and this transaction's commit. The two gaps keep them distinct.
 const FIRST_ENTRY_OFFSET: u64 = 8;
 const RECORD_OVERHEAD: u64 = 64;
 /// The transaction ids below this one have special meanings in PostgreSQL.

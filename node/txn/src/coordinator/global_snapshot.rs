@@ -6,9 +6,10 @@
 //! set returns a timestamp. The task sends the highest to all of them as the snapshot, which unfreezes them. If a set
 //! refuses, or its freeze has ended early, the task tries again.
 //!
-//! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its highest
-//! prepare timestamp in another set, so the participants of such transactions are frozen too. The snapshot cannot be
-//! read in these extra sets, because the participants of their own prepared transactions were not frozen.
+//! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of them commits at its highest
+//! prepare timestamp, which may come from a set outside the snapshot. The task therefore freezes all participants of
+//! such transactions too. The snapshot cannot be read in these extra sets, because they may hold other prepared
+//! transactions whose participants were not frozen.
 //!
 //! An unreachable set must not make the others freeze again and again. It is *suspect* until it responds to any
 //! request, and no snapshot includes it meanwhile. A transaction that gets no global snapshot validates its reads

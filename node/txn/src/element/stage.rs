@@ -4,8 +4,8 @@
 //! locked. Readers are not refused, because the staging transaction gets its timestamp only when it prepares. The
 //! prepare therefore has to check only whether other transactions have read the staged keys meanwhile.
 //!
-//! Staging releases the key's lock. Otherwise the leader would stall at the end of the transaction, while it releases
-//! all those locks at once.
+//! Staging a key releases its lock. Otherwise the leader would have to release the locks of all staged keys at once
+//! when the transaction ends, and would stall.
 
 use std::sync::Arc;
 

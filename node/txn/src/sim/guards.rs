@@ -69,7 +69,7 @@ async fn change_child(session: &mut Session) -> Result<(), TxnError> {
 async fn share_parent(session: &mut Session) -> Result<(), TxnError> {
     lock_parent(session, LockMode::KeyShare).await?;
     pause(session).await;
-    // Advance the snapshot past changes of the parent, which is not in the read set.
+    // The locked parent is not in the read set, so the snapshot can advance even if the parent has changed.
     session.txn.advance_to_latest(locate(OTHER).0).await?;
     session.write(OTHER, false).await
 }

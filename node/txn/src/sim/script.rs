@@ -1,5 +1,5 @@
-//! Scripted schedules, as golden scripts in `scripts/`. There are two sets, A and B, with three replicas each, and
-//! gateways 1 and 2. Nothing is random, so a script determines the order of all events.
+//! Runs the golden scripts in `scripts/`, which test fixed interleavings. There are two sets, A and B, with three
+//! replicas each, and gateways 1 and 2. Nothing is random, so a script determines the order of all events.
 //!
 //! In the commands, `T` is any transaction's name, keys are `A1`, `B2` and so on, and SEAT is a replica's number.
 //!
@@ -44,7 +44,8 @@
 //! ```
 //!
 //! `begin` takes a mode. With `locks`, reads take shared locks. `queues` turns on deadlock detection and batched
-//! requests. `weak` adds lock sessions to `queues`, and models an isolation level below SERIALIZABLE.
+//! requests. `weak` models an isolation level below SERIALIZABLE. It is `queues` plus lock session ids, with which a
+//! transaction detects that it has lost its locks.
 //!
 //! A transaction's command that takes longer than 50 ms prints `waits`. `wait` then waits up to 60 s for its result.
 

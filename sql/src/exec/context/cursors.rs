@@ -1,8 +1,8 @@
 //! The named cursors that routines open. The session can fetch from them too, until their transaction ends.
 //!
 //! A cursor reads all its rows when it is opened, so it keeps no snapshot, can scroll, and is cheap to rewind for a
-//! retry. Only a query that calls a VOLATILE routine is suspended instead, and computes each row when it is first
-//! reached.
+//! retry. The exception is a query that calls a VOLATILE routine. It is suspended, and computes each row when the
+//! cursor first reaches that row.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -225,8 +225,8 @@ impl RoutineState {
         }
     }
 
-    /// Records that the transaction gives a row this key. A cursor positioned on the key must not mistake that row for
-    /// its current one.
+    /// Records that the transaction is assigning `key` to a row. A cursor whose current row had that key must not
+    /// mistake the new row for its current one.
     pub(crate) fn note_new_key(&self, key: &[u8]) {
         let Some(mut state) = self.state_if_used() else { return };
         let has_key = |keys: &[Value]| keys.iter().any(|other| matches!(other, Value::Bytes(other) if **other == *key));

@@ -77,8 +77,8 @@ impl PendingConstraintChecks {
         Ok(removes_key)
     }
 
-    /// Records that a row moves to another partition. For foreign keys that reference an ancestor, the deletion of
-    /// `old`, which was recorded last, becomes an update to `new`.
+    /// Records that a row moves out of the partition `table`. The move has just been recorded as a deletion of `old`.
+    /// For foreign keys that reference an ancestor of `table`, this changes that deletion into an update to `new`.
     pub(super) fn note_move(
         &mut self,
         catalog: &Catalog,

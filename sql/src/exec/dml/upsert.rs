@@ -218,7 +218,7 @@ impl<'a> Upserter<'a> {
         let seen = match newest {
             Some(newest) => newest,
             None => {
-                // Conflicts are with the newest rows, whatever other parts of the statement have done to them.
+                // Check for conflicts against the newest rows, including changes by other parts of this statement.
                 let mark = transaction.marks().read_mark();
                 transaction.marks().read_as_of(None);
                 let seen = transaction.get(&keys, ReadMode::Client).await;

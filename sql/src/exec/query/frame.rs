@@ -16,7 +16,7 @@ pub struct Frame<'a> {
     run: &'a Run,
     /// The values that enclosing operators pass to a correlated plan, indexed by argument number.
     pub arguments: &'a [ExecParam],
-    /// The local CTEs of the innermost query around the plan that has any.
+    /// The local CTEs of the innermost enclosing query that has local CTEs.
     pub(super) ctes: Option<&'a LocalCtes<'a>>,
     /// The innermost `WorkTable`, such as the input rows of a recursive query's current step.
     work_table: Option<&'a WorkTable<'a>>,

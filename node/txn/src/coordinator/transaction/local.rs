@@ -42,8 +42,8 @@ impl Transaction {
             return false;
         };
         let (snapshot, index) = local.newest_snapshot();
-        // Check again, because the lease may have just ended. The snapshot could then include entries that are not yet
-        // visible to readers at the leader, if that leader grants no leases.
+        // Check again, because the lease may have just ended. A leader that grants no leases may then have sent this
+        // element entries that are not yet visible to readers at that leader. The snapshot could include them.
         if by_lease && !local.is_current() {
             return false;
         }

@@ -39,7 +39,7 @@ pub(super) struct Sweep {
     /// The next key to examine in each of [`FAMILIES`]. `None` once the family is done.
     next: Mutex<[Option<Vec<u8>>; FAMILIES.len()]>,
     dead_in_round: AtomicU64,
-    /// The garbage that the last complete round has left.
+    /// The estimated bytes of garbage that the last complete round found but did not compact.
     pub(super) dead_bytes: AtomicU64,
 }
 
