@@ -179,7 +179,7 @@ pub(crate) struct ConstraintCheck {
     pub constraint: u32,
     pub values: Vec<Row>,
     /// True if a parent row with these values was removed; false if a row was written with them.
-    pub of_parent: bool,
+    pub is_from_parent: bool,
 }
 
 impl ConstraintCheck {

@@ -32,9 +32,9 @@ const RANGES_MAX: usize = 20_000;
 pub(crate) enum SearchPurpose {
     /// All children are about to be deleted or updated.
     Change { deletes: bool },
-    /// Any child is a violation, and the search stops after `enough` of them. `of_parent` is true if the transaction
-    /// has removed the parents, and false if they never existed.
-    Restrict { enough: usize, of_parent: bool },
+    /// Any child is a violation, and the search stops after `enough` of them. `is_from_parent` is true if the
+    /// transaction has removed the parents, and false if they never existed.
+    Restrict { enough: usize, is_from_parent: bool },
 }
 
 /// A child's key, and the position of its parent.
@@ -117,7 +117,7 @@ impl ChildSearch<'_> {
     /// validation.
     async fn guard(&self, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         // Other transactions cannot add children to parents that do not exist.
-        let has_entries = !matches!(self.purpose, SearchPurpose::Restrict { of_parent: false, .. });
+        let has_entries = !matches!(self.purpose, SearchPurpose::Restrict { is_from_parent: false, .. });
         transaction
             .row_locks()
             .guard_entries(&parent_entries(self.catalog, self.link, if has_entries { self.parents } else { &[] })?)

@@ -50,7 +50,7 @@ pub(crate) async fn run_deferred_checks_early(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let open: Vec<(usize, ConstraintCheck)> =
-        context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(i, it)| (i, it.clone())).collect();
+        context.deferred().open_checks().filter(|(_, it)| !it.is_from_parent).map(|(i, it)| (i, it.clone())).collect();
     let (mut positions, mut merged) = (Vec::new(), BTreeMap::<u32, ConstraintCheck>::new());
     for (position, mut constraint_check) in open {
         positions.push(position);
@@ -110,7 +110,7 @@ pub(crate) async fn run_deferred(
             }
             positions.push(position);
             let merged = due
-                .entry((constraint_check.constraint, constraint_check.of_parent))
+                .entry((constraint_check.constraint, constraint_check.is_from_parent))
                 .or_insert(ConstraintCheck { values: Vec::new(), ..*constraint_check });
             merged.values.extend_from_slice(&constraint_check.values);
         }

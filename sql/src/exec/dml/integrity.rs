@@ -132,7 +132,7 @@ impl PendingConstraintChecks {
         let added = std::mem::take(&mut self.added);
         added
             .into_iter()
-            .map(|(constraint, values)| ConstraintCheck { table, constraint, values, of_parent: false })
+            .map(|(constraint, values)| ConstraintCheck { table, constraint, values, is_from_parent: false })
             .collect()
     }
 
@@ -182,7 +182,7 @@ impl PendingConstraintChecks {
                                 table: child,
                                 constraint,
                                 values: old.clone(),
-                                of_parent: true,
+                                is_from_parent: true,
                             });
                         }
                         if action != Action::NoAction {
@@ -217,7 +217,7 @@ impl PendingConstraintChecks {
                 context.deferred().queue_check(constraint_check)?;
             } else {
                 constraint_check
-                    .report_violation(!may_have_changed && !constraint_check.of_parent, context, transaction)
+                    .report_violation(!may_have_changed && !constraint_check.is_from_parent, context, transaction)
                     .await?;
             }
         }
@@ -229,7 +229,7 @@ impl ConstraintCheck {
     /// Whether this is a deferred foreign key check of child rows that can be queued without being run first. As in
     /// PostgreSQL, the parent is then locked only when the deferred check runs.
     fn can_defer_unchecked(&self, context: &StatementContext) -> bool {
-        !self.of_parent
+        !self.is_from_parent
             && context.settings.isolation() != Isolation::Serializable
             && context.database.feature_level() >= Feature::RowLockModes.level()
             && matches!(self.constraint(&context.catalog), Some((_, Constraint::Foreign(_))))
@@ -251,7 +251,7 @@ impl ConstraintCheck {
             Some((_, Constraint::Foreign(key))) if key.is_unenforced => Vec::new(),
             Some(_) => {
                 let link = context.catalog.link(self.table, self.constraint)?;
-                find_parents(&context.catalog, link, values, !self.of_parent, transaction).await?
+                keys_without_parent(&context.catalog, link, values, !self.is_from_parent, transaction).await?
             }
             None => Vec::new(),
         };
@@ -281,7 +281,7 @@ impl ConstraintCheck {
         if has_rows {
             return Err(missing_parent_error(link, first));
         }
-        refuse_children(link, &self.values, self.of_parent, context, transaction).await
+        ensure_no_children(link, &self.values, self.is_from_parent, context, transaction).await
     }
 }
 
@@ -352,11 +352,11 @@ pub(crate) async fn without_parent(
     all: Vec<Row>,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
-    find_parents(catalog, link, all, false, transaction).await
+    keys_without_parent(catalog, link, all, false, transaction).await
 }
 
 /// As [`without_parent`]. With `locks_parents`, it waits for transactions that are removing the parents.
-async fn find_parents(
+async fn keys_without_parent(
     catalog: &Catalog,
     link: Link<'_>,
     all: Vec<Row>,
@@ -412,14 +412,14 @@ pub(crate) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Ac
     Ok(Access::whole_rows(shared.clone()))
 }
 
-async fn refuse_children(
+async fn ensure_no_children(
     link: Link<'_>,
     parents: &[Row],
     blames_parent: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    let purpose = SearchPurpose::Restrict { enough: 1, of_parent: blames_parent };
+    let purpose = SearchPurpose::Restrict { enough: 1, is_from_parent: blames_parent };
     match children(link, parents, purpose, context, transaction).await?.first() {
         Some((_, parent_index)) if blames_parent => Err(still_referenced_error(link, &parents[*parent_index])),
         Some((_, parent_index)) => Err(missing_parent_error(link, &parents[*parent_index])),

@@ -159,7 +159,7 @@ impl<'c> Actions<'c> {
         // have found. If RESTRICT finds one child more than that, the constraint is certainly violated.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
-            Some(enough) => SearchPurpose::Restrict { enough, of_parent: true },
+            Some(enough) => SearchPurpose::Restrict { enough, is_from_parent: true },
             None => SearchPurpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
         let found = children(step.link, &step.old, purpose, context, transaction).await?;
