@@ -303,8 +303,8 @@ impl Leader {
     }
 
     /// Panics if the locks or the proposals in flight are inconsistent.
-    pub(crate) fn check(&self, is_prepared: impl Fn(TxnId) -> bool) {
-        self.locks.check(is_prepared);
+    pub(crate) fn check(&self) {
+        self.locks.check();
         self.in_flight_intents.check();
         assert!(self.in_flight.keys().all(|at| *at <= self.last_timestamp), "a proposal is above the last timestamp");
         assert!(self.timestamp_history.iter().map(|(_, at)| at).is_sorted(), "the leader's timestamps have decreased");

@@ -518,7 +518,8 @@ impl ReplicaSet {
         let mut state = self.lock_leader_state()?;
         let Sender::Gateway(status) = sender else { return Ok(()) };
         let is_dead = state.is_gateway_dead(status.gateway);
-        let leader = state.leader.as_mut().expect("checked by lock_leader_state");
+        let State { leader, prepared, .. } = &mut *state;
+        let leader = leader.as_mut().expect("checked by lock_leader_state");
         let outdated = |known: &crate::protocol::GatewayId| {
             known.instance() == status.gateway.instance() && known.incarnation() < status.gateway.incarnation()
         };
@@ -532,7 +533,10 @@ impl ReplicaSet {
         for gateway in old_incarnations {
             leader.gateways.remove(&gateway);
             for txn in leader.locks.owners_below(gateway, TxnId::new(gateway, (1 << 35) - 1)) {
-                leader.locks.release(now, txn);
+                // Once the commit has begun, only its outcome releases locks (rule 33, explicit locks).
+                if !prepared.contains_key(&txn) && !leader.in_flight_intents.contains(txn) {
+                    leader.locks.release(now, txn);
+                }
             }
         }
         let first = TxnId::new(status.gateway, 0);

@@ -451,7 +451,7 @@ impl State {
             assert_eq!(prepared.staged.is_some(), self.staged.contains_key(txn), "whether {txn:?} has staged writes");
         }
         if let Some(leader) = &self.leader {
-            leader.check(|txn| self.prepared.contains_key(&txn));
+            leader.check();
             for txn in leader.lost_locks.iter().chain(leader.released_early.keys()) {
                 assert!(self.prepared.contains_key(txn), "the leader takes {txn:?} for prepared");
             }

@@ -92,11 +92,13 @@ fn a_lock_from_a_deposed_leader_is_requested_again() {
     assert_eq!(run(6744, &SimFaults::default(), None).map(drop), Ok(()));
 }
 
-/// In this run, a new leader imports a `LockMode::Removal` lock, and restores a prepared transaction's key share lock
-/// on the same key.
+/// In these runs, a gateway restarts while a transaction of its earlier process is prepared (1190), or has its commit
+/// in flight (11252).
 #[test]
-fn a_restored_key_share_may_overlap_an_imported_lock() {
-    assert_eq!(run(1190, &SimFaults::default(), None).map(drop), Ok(()));
+fn a_committing_transaction_keeps_its_locks_when_its_gateway_restarts() {
+    for seed in [1190, 4633, 10357, 11252] {
+        assert_eq!(run(seed, &SimFaults::default(), None).map(drop), Ok(()), "seed {seed}");
+    }
 }
 
 /// In this run no leader lasts long enough to resolve a transaction in doubt, until the faults are turned off.

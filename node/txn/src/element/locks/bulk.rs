@@ -250,7 +250,7 @@ mod tests {
                     8 => tables.iter_mut().for_each(|table| table.release(now, txn)),
                     _ => tables.iter_mut().for_each(|table| table.expire(now, Duration::from_millis(100), &|_| false)),
                 }
-                tables.iter().for_each(|table| table.check(|_| false));
+                tables.iter().for_each(LockTable::check);
                 let seen = tables.each_ref().map(|table| {
                     let of_key = |key: Bytes| {
                         let modes = [LockMode::Exclusive, LockMode::Shared, LockMode::Removal, LockMode::KeyShare];

@@ -1,15 +1,10 @@
 //! Checks the invariants of the lock table, for tests and simulations.
 
 use super::{LockTable, holders_in};
-use crate::protocol::TxnId;
 
 impl LockTable {
     /// Panics if two transactions hold conflicting locks, or if the indexes by key and by owner disagree.
-    ///
-    /// One conflict is allowed: with a prepared transaction's key share lock. A leader releases that lock once the
-    /// gateway has ended the transaction, and may then grant a conflicting one. If the outcome is not logged yet, the
-    /// next leader restores the key share lock from the log.
-    pub(crate) fn check(&self, is_prepared: impl Fn(TxnId) -> bool) {
+    pub(crate) fn check(&self) {
         let queued = self.keys.iter().filter(|(_, lock)| !lock.queue.is_empty()).map(|(key, _)| key);
         assert!(queued.eq(&self.queued), "`queued` lists exactly the keys with waiters");
         for (key, lock) in &self.keys {
@@ -17,7 +12,7 @@ impl LockTable {
             assert_eq!(self.bulk_locks.holder(key, None), None, "{key:?} has an entry and is in a bulk lock");
             if let Some((holder, _)) = lock.holder {
                 assert!(self.owners[&holder].keys.contains(key), "{holder:?} does not list its lock on {key:?}");
-                let has_other_sharers = lock.sharers.iter().any(|sharer| *sharer != holder && !is_prepared(*sharer));
+                let has_other_sharers = lock.sharers.iter().any(|sharer| *sharer != holder);
                 assert!(!(lock.excludes_key_shares && has_other_sharers), "{key:?} is shared and locked for removal");
             }
             for sharer in &lock.sharers {
