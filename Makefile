@@ -22,7 +22,7 @@
 #   make bench NAME=tpch  one benchmark of bench/; `make bench-tpch` is the same            (ARGS=--help)
 #   make bench NAME=results  rewrites bench/RESULTS.md from one build: about an hour        (ARGS="--short …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
-#   make simulate  many seeds of transactions, then of the whole grid: about an hour        (RUNS=40000 SEEDS=1000 FIRST=1)
+#   make simulate  many seeds of transactions, then of the whole grid: one to three hours   (RUNS=40000 SEEDS=1000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
 #   make package  a Debian package, a tar archive for any x86-64 Linux since glibc 2.28, and an image, in dist/
 #   make build    the optimized programs quorate, quorate-admin, quorate-torture and quorate-simulate
