@@ -66,13 +66,16 @@ impl ReplicaSet {
         let (mut moved, mut to_release) = (Vec::new(), Vec::new());
         let system_index = {
             let mut state = self.lock_leader_state()?;
+            let is_committing = state.is_committing(txn);
             let locks = &mut leader(&mut state).locks;
             for (index, (key, row)) in absent_rows() {
                 let by = row.as_ref().and_then(|row| row.writer);
                 moved.extend(by.is_some_and(|by| locks.has_moved(key, by)).then_some(index as u32));
-                to_release.extend((!held[index]).then(|| key.clone()));
+                // This request has not locked the keys in `absent`. If it is a late duplicate, the transaction may have
+                // locked one of them since.
+                to_release.extend((!held[index] && !absent.contains_key(key)).then(|| key.clone()));
             }
-            if !to_release.is_empty() {
+            if !to_release.is_empty() && !is_committing {
                 let (keys, key_shares) =
                     if mode == LockMode::KeyShare { (Vec::new(), to_release) } else { (to_release, Vec::new()) };
                 locks.release_listed(self.now(), txn, &LockRelease { keys, key_shares, ..LockRelease::default() });
@@ -183,7 +186,7 @@ impl ReplicaSet {
     pub(super) fn release_locks(&self, txn: TxnId, release: &LockRelease) -> Result<Reply, Failure> {
         let mut state = self.lock_leader_state()?;
         let has_ended = state.refusal_if_stale(txn).is_some() || leader(&mut state).seen.contains(txn);
-        if !has_ended && !state.prepared.contains_key(&txn) && !leader(&mut state).in_flight_intents.contains(txn) {
+        if !has_ended && !state.is_committing(txn) {
             leader(&mut state).locks.release_once(self.now(), txn, release);
         }
         Ok(Reply::Done)
@@ -194,8 +197,7 @@ impl ReplicaSet {
     /// instead.
     pub(super) fn unlock_keys(&self, txn: TxnId, keys: &[Bytes]) -> Result<Reply, Failure> {
         let mut state = self.lock_leader_state()?;
-        // Once the commit has begun, only its outcome releases locks.
-        if !state.prepared.contains_key(&txn) && !leader(&mut state).in_flight_intents.contains(txn) {
+        if !state.is_committing(txn) {
             leader(&mut state).locks.release_keys(self.now(), txn, keys);
         }
         Ok(Reply::Done)

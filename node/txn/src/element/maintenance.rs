@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::ReplicaSet;
-use super::state::State;
+use super::state::{State, is_committing};
 use crate::clock::Timestamp;
 use crate::command::{Command, Maintenance};
 use crate::protocol::{GatewayId, TxnId};
@@ -73,7 +73,7 @@ impl ReplicaSet {
 
     pub(super) fn expire_waits(&self, state: &mut State, keys: impl RangeBounds<Bytes>, now: Duration) {
         let State { leader: Some(leader), prepared, .. } = state else { return };
-        let is_committing = |txn| prepared.contains_key(&txn) || leader.in_flight_intents.contains(txn);
+        let is_committing = |txn| is_committing(prepared, &leader.in_flight_intents, txn);
         leader.locks.expire_within(keys, now, self.options.deadlock_timeout, &is_committing);
     }
 
@@ -113,7 +113,7 @@ impl ReplicaSet {
             .locks
             .owners()
             .filter(|txn| loses_locks(txn.gateway()))
-            .filter(|txn| !prepared.contains_key(txn) && !leader.in_flight_intents.contains(*txn))
+            .filter(|txn| !is_committing(prepared, &leader.in_flight_intents, *txn))
             .collect();
         let abandoned: Vec<TxnId> = staged
             .keys()

@@ -533,8 +533,7 @@ impl ReplicaSet {
         for gateway in old_incarnations {
             leader.gateways.remove(&gateway);
             for txn in leader.locks.owners_below(gateway, TxnId::new(gateway, (1 << 35) - 1)) {
-                // Once the commit has begun, only its outcome releases locks (rule 33, explicit locks).
-                if !prepared.contains_key(&txn) && !leader.in_flight_intents.contains(txn) {
+                if !state::is_committing(prepared, &leader.in_flight_intents, txn) {
                     leader.locks.release(now, txn);
                 }
             }

@@ -99,8 +99,8 @@ impl ReplicaSet {
     pub(super) async fn unlock(&self, txn: TxnId) -> Result<Reply, Failure> {
         let refusal = {
             let mut state = self.lock_leader_state()?;
-            if state.prepared.contains_key(&txn) {
-                // The gateway alone can no longer abort a prepared transaction.
+            if state.is_committing(txn) {
+                // The gateway alone can no longer abort it.
                 return Ok(Reply::Done);
             }
             let staged = state.staged.contains_key(&txn);
@@ -109,9 +109,6 @@ impl ReplicaSet {
             // If a batch is in flight, log a `Command::Refuse` after it. Otherwise its staged keys would block the
             // transaction's retry.
             let staging = leader.in_flight_batches.contains_key(&txn);
-            if leader.in_flight_intents.contains(txn) {
-                return Ok(Reply::Done);
-            }
             if leader.executing.contains_key(&txn) && !staging {
                 // A batch or a commit is being validated. The sender retries when its result is known.
                 return Err(Failure::Unknown);

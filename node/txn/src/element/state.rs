@@ -142,6 +142,12 @@ fn may_release_early(record: &PrepareRecord) -> bool {
         && !record.writes.iter().any(|write| is_system_key(&write.key))
 }
 
+/// Whether a transaction is prepared, or its commit or prepare is proposed. From then on, only its outcome releases its
+/// locks (rule 33, explicit locks).
+pub(super) fn is_committing(prepared: &BTreeMap<TxnId, PreparedTxn>, in_flight: &IntentTable, txn: TxnId) -> bool {
+    prepared.contains_key(&txn) || in_flight.contains(txn)
+}
+
 impl State {
     pub(crate) fn new(
         replicated: &ReplicatedState,
@@ -389,6 +395,11 @@ impl State {
     /// Whether a transaction is prepared here, and one of its participant sets was removed or lost.
     pub(crate) fn is_orphan(&self, txn: TxnId) -> bool {
         self.prepared.get(&txn).is_some_and(|prepared| any_ended(&self.set_replacements, &prepared.participants))
+    }
+
+    /// See [`is_committing`]. Only a leader has locks and proposals.
+    pub(super) fn is_committing(&self, txn: TxnId) -> bool {
+        self.leader.as_ref().is_some_and(|leader| is_committing(&self.prepared, &leader.in_flight_intents, txn))
     }
 
     /// Whether the gateway process is known to have ended.

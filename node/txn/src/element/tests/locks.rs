@@ -1,7 +1,7 @@
 //! Tests locks through the leader: the values that they return, silent gateways, and the ends of transactions.
 
 use super::*;
-use crate::protocol::{LockMode, LockRequest, Outcome};
+use crate::protocol::{LockMode, LockOptions, LockRequest, Outcome};
 
 const SYSTEM: &str = "\0\0\0table";
 
@@ -107,6 +107,47 @@ async fn a_newer_incarnation_ends_the_locks_of_the_older_at_once() {
     let waiting = set.send_from(gateway(2, 1, 0), Operation::Lock { wait_policy: other, keys: vec![b("a")] });
     set.run_until_idle().await;
     assert!(waiting.is_finished());
+}
+
+#[tokio::test]
+async fn a_committing_transaction_keeps_its_locks_when_its_gateway_restarts() {
+    for is_applied in [false, true] {
+        let set = TestSet::new();
+        set.call(lock(1, &["mutex"])).await.unwrap();
+        set.hold_proposals(!is_applied);
+        set.send(prepare(1, 1, Timestamp::ZERO, &[], &[("k", Some("v"))]));
+        set.run_until_idle().await;
+        set.send_from(gateway(1, 2, 0), Operation::Heartbeat);
+        set.run_until_idle().await;
+        assert!(holds(&set, 1, "mutex", LockMode::Exclusive), "is_applied: {is_applied}");
+    }
+}
+
+fn lock_existing(txn: u64, keys: &[&'static str], mode: LockMode) -> Operation {
+    let (wait_policy, keys) = (wait_policy(Some(txn)), keys.iter().map(|key| b(key)).collect());
+    let request = LockRequest { wait_policy, keys, mode, skip_locked: false, at: None };
+    Operation::LockKeys(Box::new((request, LockOptions { existing_only: true, ..LockOptions::default() })))
+}
+
+fn holds(set: &TestSet, txn: u64, key: &'static str, mode: LockMode) -> bool {
+    set.element.lock_leader().unwrap().locks.holds(id(txn), &b(key), mode)
+}
+
+#[tokio::test]
+async fn a_late_duplicate_keeps_the_lock_on_a_row_that_was_inserted_while_it_waited() {
+    for mode in [LockMode::Exclusive, LockMode::Shared, LockMode::KeyShare] {
+        let set = TestSet::new();
+        set.put(1, "b", "v").await;
+        set.call(lock_existing(2, &["b"], LockMode::Removal)).await.unwrap();
+        let duplicate = set.send(lock_existing(3, &["a", "b"], mode));
+        set.run_until_idle().await;
+        set.put(4, "a", "v").await;
+        set.call(lock_existing(3, &["a"], mode)).await.unwrap();
+        assert!(!duplicate.is_finished());
+        set.call(Operation::Unlock { txn: id(2) }).await.unwrap();
+        duplicate.await.unwrap().result.unwrap();
+        assert!(holds(&set, 3, "a", mode), "{mode:?}");
+    }
 }
 
 #[tokio::test]
