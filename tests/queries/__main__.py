@@ -1,17 +1,10 @@
 """The command line of `make queries`."""
 
 import argparse
-import contextlib
-import sys
-from pathlib import Path
 
-from harness import servers
-from harness.ports import Ports
-from harness.process import HarnessError, exit_on_signals
-
-from . import schema
+from . import command, schema
 from .comparison import WORK_MEMORIES, Comparison
-from .session import Session, SqlError
+from .session import Session
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -19,15 +12,9 @@ def parse_arguments() -> argparse.Namespace:
         prog="tests/queries/run",
         description="Runs generated queries on PostgreSQL and Quorate, and compares the answers.",
         epilog="On running servers, the tables plain_* and indexed_* are replaced, and stay there after the run. "
-        "PostgreSQL's database must have the collation C.",
+        "PostgreSQL's database must have the collation C. `%(prog)s costs --help` describes the comparison of costs.",
     )
-    tested = parser.add_mutually_exclusive_group(required=True)
-    tested.add_argument("--quorate", type=Path, metavar="BINARY", help="quorate-admin must be in the same folder")
-    tested.add_argument("--quorate-url", metavar="URL", help="use a running grid")
-    tested.add_argument("--self-test", action="store_true", help="compare PostgreSQL with itself under other plans")
-    parser.add_argument("--postgres-url", metavar="URL", help="use a running PostgreSQL")
-    parser.add_argument("--base-port", type=int, metavar="N", help="search for free ports from here (default: random)")
-    parser.add_argument("--instances", type=int, default=1, metavar="N", help="the size of the grid (default: 1)")
+    command.add_server_options(parser)
     parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first seed (default: 1)")
     parser.add_argument("--seeds", type=int, default=2, metavar="N", help="each has its own data (default: 2)")
     parser.add_argument("--cases", type=int, default=150, metavar="N", help="statements for each seed (default: 150)")
@@ -52,15 +39,8 @@ def load(url: str, seed: int, *, is_quorate: bool) -> None:
 
 def main() -> int:
     arguments = parse_arguments()
-    exit_on_signals()
-    ports = Ports(arguments.base_port)
-    with contextlib.ExitStack() as cleanup:
-        postgres_url = arguments.postgres_url or cleanup.enter_context(servers.postgres(ports)).maintenance.url
-        quorate_url = arguments.quorate_url
-        if arguments.quorate:
-            grid = servers.quorate(arguments.quorate, ports, instances=arguments.instances, replica_sets=3)
-            quorate_url = cleanup.enter_context(cleanup.enter_context(grid).database("queries")).url
-        if arguments.self_test:
+    with command.server_urls(arguments) as (postgres_url, quorate_url):
+        if quorate_url is None:
             tested = {
                 method: Session(postgres_url, arguments.timeout, "SET jit = off", f"SET enable_{method} = off")
                 for method in ("seqscan", "hashjoin", "hashagg")
@@ -86,9 +66,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except (HarnessError, SqlError) as failure:
-        sys.exit(f"error: {failure}")
-    except KeyboardInterrupt:
-        sys.exit(130)
+    command.run(main)

@@ -1,18 +1,16 @@
 """Runs cases on PostgreSQL and on every configuration of Quorate, and reports failures and totals."""
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from . import schema
-from .session import Answer, Row, Session, SqlError, difference
+from .session import REFUSAL, Answer, Row, Session, SqlError, difference
 from .statements import Statement, generate
 from .tree import Part, render, shrink
 
 # Values of `quorate.work_memory`. With the tiny one, every operator spills after a few rows.
 WORK_MEMORIES = {"normal": 0, "tiny": 1}
-_REFUSAL = "0A000"
 # Cases above these limits are skipped. The cost is PostgreSQL's estimate.
 _MAX_COST = 10_000
 _MAX_ROWS = 3_000
@@ -44,7 +42,7 @@ class Failure:
 
     @property
     def refused(self) -> bool:
-        return isinstance(self.actual, SqlError) and self.actual.state == _REFUSAL
+        return isinstance(self.actual, SqlError) and self.actual.state == REFUSAL
 
 
 class Comparison:
@@ -89,7 +87,7 @@ class Comparison:
                 raise Skipped("too expensive")
             answers = self._postgres.answers(rendered, statement.target and f"indexed_{statement.target}")
         except SqlError as error:
-            raise Skipped(f"PostgreSQL reports {_generalized(error)}") from None
+            raise Skipped(f"PostgreSQL reports {error.generalized()}") from None
         if any(len(it.rows) > _MAX_ROWS for it in answers):
             raise Skipped("too many rows")
         return answers
@@ -100,7 +98,7 @@ class Comparison:
         try:
             answers = self._quorate[configuration.mode].answers(rendered, target)
         except SqlError as error:
-            return Failure(_generalized(error), expected[0], error)
+            return Failure(error.generalized(), expected[0], error)
         for execution, (wanted, answer) in enumerate(zip(expected, answers, strict=True)):
             if kind := difference(wanted, answer, ordered=rendered.ordered):
                 return Failure(kind, wanted, answer, execution)
@@ -144,12 +142,6 @@ class Comparison:
         return self._compared > 0 and not self._failures
 
 
-def _generalized(error: SqlError) -> str:
-    """The error without the names and numbers that differ from case to case."""
-    message = str(error).splitlines()[0].removeprefix(error.state)
-    return error.state + re.sub(r"\d+", "N", re.sub(r'"[^"]*"', '"…"', message))[:110]
-
-
 def _statement_text(statement: Statement, variant: str) -> str:
     rendered = render(statement.tree, variant)
     lines = [f"    {text};" for text in (*rendered.setup, rendered.text)]
@@ -164,8 +156,8 @@ def _describe(statement: Statement, configuration: Configuration, failure: Failu
     lines = [_statement_text(statement, configuration.variant)]
     if failure.execution:
         lines.append("    The first execution is right. The second gives:")
-    lines.append(f"    PostgreSQL: {_answer_text(expected)}")
-    lines.append(f"    Quorate:    {_answer_text(actual) if isinstance(actual, Answer) else actual}")
+    lines.append(f"    PostgreSQL: {answer_text(expected)}")
+    lines.append(f"    Quorate:    {answer_text(actual) if isinstance(actual, Answer) else actual}")
     if isinstance(actual, Answer):
         for name, theirs, ours in (("result", expected.rows, actual.rows), ("table", expected.table, actual.table)):
             for server, more, fewer in (("PostgreSQL", theirs, ours), ("Quorate", ours, theirs)):
@@ -174,7 +166,7 @@ def _describe(statement: Statement, configuration: Configuration, failure: Failu
     return "\n".join(lines)
 
 
-def _answer_text(answer: Answer) -> str:
+def answer_text(answer: Answer) -> str:
     return f"{answer.tag}, types {list(answer.types)} {_rows_text(answer.rows)}"
 
 

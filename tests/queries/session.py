@@ -18,7 +18,8 @@ from .tree import Rendered
 Row = tuple[str | None, ...]
 
 CONNECTION_FAILURE = "08006"
-_NAME = b"generated"
+REFUSAL = "0A000"
+STATEMENT_NAME = "generated"
 _NUMERIC_OID = 1700
 # The time that a server gets to report a statement timeout, before the client gives up the connection.
 _GRACE_SECONDS = 10
@@ -28,6 +29,11 @@ class SqlError(Exception):
     def __init__(self, state: str, message: str) -> None:
         super().__init__(f"{state}: {message}")
         self.state = state
+
+    def generalized(self) -> str:
+        """The error without the names and numbers that differ from case to case."""
+        message = str(self).splitlines()[0].removeprefix(self.state)
+        return self.state + re.sub(r"\d+", "N", re.sub(r'"[^"]*"', '"…"', message))[:110]
 
 
 @dataclass(frozen=True)
@@ -77,8 +83,8 @@ class Session:
     def cost(self, statement: Rendered) -> float:
         """PostgreSQL's estimate for the statement, with its first parameter values."""
         with self._after_setup(statement):
-            self._prepare(f"EXPLAIN {statement.text}", statement)
-            plan = _rows(self._execute_prepared(statement, 0))
+            self.prepare(f"EXPLAIN {statement.text}", statement)
+            plan = rows_of(self.execute_prepared(statement, 0))
         return float(re.findall(r"\.\.([\d.]+) rows", plan[0][0] or "")[0])
 
     def answers(self, statement: Rendered, target: str | None) -> list[Answer]:
@@ -97,30 +103,31 @@ class Session:
                 self.execute("ROLLBACK")
 
     def _answers(self, statement: Rendered, target: str | None) -> list[Answer]:
-        self._prepare(statement.text, statement)
+        self.prepare(statement.text, statement)
         answers = []
         for execution in range(2 if statement.parameters else 1):
             if target:
                 self.execute("BEGIN")
             try:
-                result = self._execute_prepared(statement, execution)
-                table = _rows(self.execute(f"SELECT * FROM {target}")) if target else []
+                result = self.execute_prepared(statement, execution)
+                table = rows_of(self.execute(f"SELECT * FROM {target}")) if target else []
             finally:
                 if target:
                     self.execute("ROLLBACK")
-            types = tuple(map(result.ftype, range(result.nfields)))
-            answers.append(Answer((result.command_status or b"").decode(), types, _rows(result), table))
+            answers.append(answer_of(result, table))
         return answers
 
-    def _prepare(self, text: str, statement: Rendered) -> None:
+    def prepare(self, text: str, statement: Rendered) -> None:
         # The statement has a name so that BEGIN and ROLLBACK do not replace it.
         self.execute("DEALLOCATE ALL")
-        self._connection.send_prepare(_NAME, text.encode(), [it.oid for it in statement.parameters])
+        self._connection.send_prepare(STATEMENT_NAME.encode(), text.encode(), [it.oid for it in statement.parameters])
         self._result()
 
-    def _execute_prepared(self, statement: Rendered, execution: int) -> PGresult:
+    def execute_prepared(self, statement: Rendered, execution: int) -> PGresult:
         values = [it.values[execution] for it in statement.parameters]
-        self._connection.send_query_prepared(_NAME, [None if it is None else it.encode() for it in values])
+        self._connection.send_query_prepared(
+            STATEMENT_NAME.encode(), [None if it is None else it.encode() for it in values]
+        )
         return self._result()
 
     def _result(self) -> PGresult:
@@ -146,7 +153,12 @@ class Session:
         return results[-1]
 
 
-def _rows(result: PGresult) -> list[Row]:
+def answer_of(result: PGresult, table: Sequence[Row] = ()) -> Answer:
+    types = tuple(map(result.ftype, range(result.nfields)))
+    return Answer((result.command_status or b"").decode(), types, rows_of(result), table)
+
+
+def rows_of(result: PGresult) -> list[Row]:
     def cell(row: int, column: int) -> str | None:
         if (value := result.get_value(row, column)) is None:
             return None
