@@ -17,6 +17,7 @@
 #   make specs    PostgreSQL's isolation specs on both servers at READ COMMITTED; a score   (ARGS="fk-deadlock …")
 #   make catalogs catalogs, settings and functions beside PostgreSQL's; a change fails      (ARGS="--update")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
+#   make costs    rows read and function calls beside PostgreSQL's; a new excess fails      (ARGS="--case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench NAME=tpch  one benchmark of bench/; `make bench-tpch` is the same            (ARGS=--help)
@@ -162,6 +163,10 @@ soak: build
 .PHONY: queries
 queries: build
 	@exec tests/queries/run --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: costs
+costs: build
+	@exec tests/queries/run costs --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: programs
 programs: build
