@@ -1,5 +1,7 @@
 """Tests of the generator, the bounds and the kinds that need no server."""
 
+import contextlib
+import io
 import tempfile
 import unittest
 from dataclasses import replace
@@ -11,6 +13,7 @@ from ..session import Answer, SqlError
 from . import known
 from .cases import TYPE_PAIRS, generate, parse
 from .choices import DIMENSIONS
+from .comparison import Comparison
 from .kinds import Kind, classify, faults
 from .meters import Measurement
 from .statements import build
@@ -107,6 +110,45 @@ class KindsTest(unittest.TestCase):
     def test_shrinking_keeps_a_pair_of_types(self):
         causes = ["type=date other=timestamp predicate=equal", "type=timestamptz other=timestamp predicate=equal"]
         self.assertEqual(self.kinds(causes[0], causes, [f"rows: {causes[1]}"]), {causes[0]})
+
+
+class FakeMeter:
+    """Applies `changes` to the measurement of a statement with DISTINCT."""
+
+    def __init__(self, **changes):
+        self.changes = changes
+
+    def measure(self, statement):
+        return replace(FaultsTest.expected, **(self.changes if "DISTINCT" in statement.query.text else {}))
+
+
+class ComparisonTest(unittest.TestCase):
+    kind = Kind.parse("rows: shape=distinct")
+
+    def compare(self, quorate, listed):
+        comparison = Comparison(FakeMeter(), quorate, listed)
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            comparison.run(parse("type=date shape=distinct"), "1")
+            return comparison.summarize(), comparison.fixed_kinds(), output.getvalue()
+
+    def test_a_new_kind_fails_and_is_printed_as_its_smallest_case(self):
+        passes, _, output = self.compare(FakeMeter(rows=2000), set())
+        self.assertFalse(passes)
+        self.assertIn("NEW in case 1: rows: shape=distinct\n    CREATE TABLE int_plain ", output)
+
+    def test_a_known_kind_passes(self):
+        self.assertEqual(self.compare(FakeMeter(rows=2000), {self.kind})[:2], (True, set()))
+
+    def test_a_known_kind_does_not_accept_another_fault_of_its_case(self):
+        self.assertFalse(self.compare(FakeMeter(rows=2000, calls=2000), {self.kind})[0])
+
+    def test_a_known_kind_that_no_longer_occurs_is_reported(self):
+        self.assertEqual(self.compare(FakeMeter(), {self.kind})[:2], (True, {self.kind}))
+
+    def test_a_slow_kind_is_printed_and_passes(self):
+        passes, _, output = self.compare(FakeMeter(seconds=5), set())
+        self.assertTrue(passes)
+        self.assertIn("slow in case 1: time: shape=distinct", output)
 
 
 class KnownTest(unittest.TestCase):
