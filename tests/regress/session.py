@@ -16,7 +16,7 @@ from .script import Statement
 STATEMENT_TIMEOUT = 20
 CONNECTION_LOST = "08006"
 # The files expect this time zone. They also expect a date style that Quorate lacks, so both servers use ISO.
-_OPTIONS = f"-c statement_timeout={STATEMENT_TIMEOUT}s -c TimeZone=America/Los_Angeles"
+_TIME_ZONE = "America/Los_Angeles"
 _FIRST_USER_OID = 16384
 
 Row = tuple[str | None, ...]
@@ -39,14 +39,15 @@ class Answer:
 
 
 class Session:
-    def __init__(self, database: Database) -> None:
-        self._database = database
+    def __init__(self, database: Database, timeout_seconds: int = STATEMENT_TIMEOUT) -> None:
+        self._database, self._timeout = database, timeout_seconds
         self._connection = self._connect()
 
     def _connect(self) -> pq.abc.PGconn:
+        options = f"-c statement_timeout={self._timeout}s -c TimeZone={_TIME_ZONE}"
         connection = pq.PGconn.connect(
             psycopg.conninfo.make_conninfo(
-                self._database.url, options=_OPTIONS, client_encoding="UTF8", connect_timeout=30
+                self._database.url, options=options, client_encoding="UTF8", connect_timeout=30
             ).encode()
         )
         if connection.status != pq.ConnStatus.OK:
@@ -71,7 +72,7 @@ class Session:
     def execute(self, statement: Statement) -> Answer:
         """If the server hangs or drops the connection, the answer is CONNECTION_LOST and a new session begins."""
         try:
-            return self._exchange(statement, time.monotonic() + 2 * STATEMENT_TIMEOUT)
+            return self._exchange(statement, time.monotonic() + 2 * self._timeout)
         except (psycopg.OperationalError, TimeoutError) as error:
             self.reconnect()
             return Answer(sqlstate=CONNECTION_LOST, message=str(error))

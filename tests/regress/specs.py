@@ -9,7 +9,7 @@ import re
 import sys
 import time
 from collections import Counter
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import wait
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,11 +19,11 @@ from harness.process import HarnessError, exit_on_signals
 from harness.servers import Database
 
 from . import corpus
-from .session import Answer, Session
+from .player import POLL, Player, describe
+from .script import Statement
+from .session import Session
 from .spec_file import Permutation, Spec, parse
 
-# Seconds between two checks of whether a step waits for a lock.
-POLL = 0.02
 # Seconds for which a session's next step waits until a deadlock or a timeout has ended its previous one.
 BLOCKED_MAX = 1.5
 # Errors that mean missing syntax, functions, settings or catalogs if PostgreSQL does not raise them too.
@@ -45,46 +45,26 @@ class Outcome:
         return f"waits, {self.result}" if self.waited else self.result
 
 
-def describe(answer: Answer) -> str:
-    results = (str(sorted(result.rows, key=str)) if result.columns else result.tag for result in answer.results)
-    return answer.sqlstate or "; ".join(results)
+class SpecPlayer(Player):
+    """A player that records the outcome of each step."""
 
-
-class Player:
-    """A session whose steps run in the background."""
-
-    def __init__(self, database: Database, control: Session, pool: ThreadPoolExecutor) -> None:
-        self.session, self._control, self._pool = Session(database), control, pool
-        self._pid = self.session.command("SELECT pg_backend_pid()").results[0].rows[0][0]
-        self._running: tuple[Outcome, Future[Answer]] | None = None
-
-    def start(self, outcome: Outcome, sql: str) -> None:
-        self._running = (outcome, self._pool.submit(self.session.command, sql))
+    def play(self, outcome: Outcome, sql: str) -> None:
+        self._outcome = outcome
+        self.start(Statement(0, sql))
 
     def settle(self, patience: float = 0) -> bool:
         """Returns True once its step has ended, or False if it waits for a lock after `patience` seconds."""
         deadline = time.monotonic() + patience
-        while self._running:
-            outcome, answer = self._running
-            if wait([answer], POLL).done:
-                outcome.result, self._running = describe(answer.result()), None
-            elif time.monotonic() >= deadline and self._is_blocked():
-                outcome.waited = True
+        while self.running:
+            if wait([self.running], POLL).done:
+                self._outcome.result = describe(self.finish())
+            elif time.monotonic() >= deadline and self.blockers():
+                self._outcome.waited = True
                 return False
         return True
 
-    def _is_blocked(self) -> bool:
-        answer = self._control.command(f"SELECT pg_blocking_pids({self._pid})")
-        return any(result.rows != (("{}",),) for result in answer.results)
 
-    def close(self) -> None:
-        while self._running and not wait([self._running[1]], POLL).done:
-            self._control.command(f"SELECT pg_cancel_backend({self._pid})")
-        self.session.command("ROLLBACK; SELECT pg_advisory_unlock_all()")
-        self.session.close()
-
-
-def play_steps(spec: Spec, permutation: Permutation, players: list[Player]) -> list[Outcome]:
+def play_steps(spec: Spec, permutation: Permutation, players: list[SpecPlayer]) -> list[Outcome]:
     """Stops at a step whose session is still blocked."""
     for player, session in zip(players, spec.sessions, strict=True):
         for sql in session.setup:
@@ -96,14 +76,14 @@ def play_steps(spec: Spec, permutation: Permutation, players: list[Player]) -> l
         outcomes.append(Outcome(name))
         if not players[number].settle(BLOCKED_MAX if spec.listed else 0):
             return outcomes
-        players[number].start(outcomes[-1], sql)
+        players[number].play(outcomes[-1], sql)
         # The session that has moved comes first, because it may release the others, and they each other.
         for player in [players[number], *players, *players]:
             player.settle()
     for player, session in zip(players, spec.sessions, strict=True):
         if player.settle(BLOCKED_MAX):
             for sql in session.teardown:
-                player.start(Outcome("teardown"), sql)
+                player.play(Outcome("teardown"), sql)
                 player.settle()
     return outcomes
 
@@ -118,8 +98,8 @@ def play(spec: Spec, permutation: Permutation, database: Database) -> list[Outco
                 return [Outcome("setup", result=sqlstate)]
         for sql in spec.control.teardown:
             cleanup.callback(control.command, sql)
-        pool = cleanup.enter_context(ThreadPoolExecutor(len(spec.sessions)))
-        players = [cleanup.enter_context(contextlib.closing(Player(database, control, pool))) for _ in spec.sessions]
+        sessions = (Session(database) for _ in spec.sessions)
+        players = [cleanup.enter_context(contextlib.closing(SpecPlayer(session, control))) for session in sessions]
         return play_steps(spec, permutation, players)
 
 
