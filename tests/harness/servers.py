@@ -86,10 +86,17 @@ class Grid(Server):
 
     def redistribute(self, name: str, replica_sets: int) -> None:
         """Returns when the rows have moved. The grid refuses the change while an instance is down."""
+        self._administer_with_retries("dbDistribute", name, f"--replica-sets={replica_sets}", "--apply")
+
+    def move_leaders(self, name: str, instance: int) -> None:
+        """Returns when the instance leads all replica sets of a database. The grid refuses while the instance lags."""
+        self._administer_with_retries("dbSwitch", name, f"localhost.instance{instance}")
+
+    def _administer_with_retries(self, *arguments: str) -> None:
         deadline = time.monotonic() + 60
         while True:
             try:
-                return self._administer("dbDistribute", name, f"--replica-sets={replica_sets}", "--apply")
+                return self._administer(*arguments)
             except HarnessError:
                 if time.monotonic() > deadline:
                     raise
