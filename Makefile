@@ -15,6 +15,7 @@
 #   make suites   the test suites of Django and SQLAlchemy; fails below 97 %                (ARGS="--library django …")
 #   make regress  PostgreSQL's regression files on both servers; a regression fails         (ARGS="join --update …")
 #   make specs    PostgreSQL's isolation specs on both servers at READ COMMITTED; a score   (ARGS="fk-deadlock …")
+#   make schedules  generated concurrent sessions on both servers; a new difference fails   (ARGS="--seed 7 --seeds 1 …")
 #   make catalogs catalogs, settings and functions beside PostgreSQL's; a change fails      (ARGS="--update")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
@@ -178,6 +179,10 @@ regress: build
 .PHONY: specs catalogs
 specs catalogs: build
 	@exec tests/regress/run $@ --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: schedules
+schedules: build
+	@exec tests/schedules/run --quorate "$(BIN)/quorate" $(ARGS)
 
 # The cheapest checks come first.
 .PHONY: check check-text check-clippy check-docs

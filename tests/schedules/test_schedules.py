@@ -1,0 +1,184 @@
+"""Tests of the generator, the comparison and the shrinker that need no server."""
+
+import contextlib
+import io
+import tempfile
+import unittest
+from pathlib import Path
+
+from harness.process import HarnessError
+
+from . import known
+from .comparison import Comparison, Verdict
+from .difference import Difference, agrees
+from .generator import generate
+from .reference import DEADLOCK, Trace, reverse_rows
+from .script import Schedule, Step, parse, render, without_distribution
+from .shrink import shrink
+from .stage import HANGS, WAITS, has_cycle
+from .sweep import Sweep
+
+# B waits for A's row.
+CONFLICT = parse("A: UPDATE t SET id = 2\nB: UPDATE t SET n = 1\nA: COMMIT")
+
+
+def conflict_ticks(result):
+    return [{0: "UPDATE 1"}, {1: WAITS}, {1: result, 2: "COMMIT"}]
+
+
+def difference(actual):
+    return Difference(CONFLICT, conflict_ticks("UPDATE 1"), conflict_ticks(actual)[-1], {})
+
+
+class ScriptTest(unittest.TestCase):
+    def test_a_printed_script_can_be_read_again(self):
+        for seed in range(1, 51):
+            schedule = generate(seed)
+            self.assertEqual(render(parse(render(schedule, {0: "waits"})), {}), render(schedule, {}))
+
+    def test_an_unknown_session_is_rejected_with_its_line(self):
+        with self.assertRaisesRegex(HarnessError, "line 3"):
+            parse("-- a comment\nA: BEGIN\nE: BEGIN")
+
+    def test_copy_takes_its_lines_from_its_comment(self):
+        self.assertEqual(Step("A", "COPY t FROM STDIN (FORMAT csv) /* 1,2 3,4 */").copy_data, ("1,2\n3,4\n",))
+
+    def test_only_steps_without_lock_requests_are_passive(self):
+        for sql in ("COMMIT", "ROLLBACK TO s", "SELECT * FROM t"):
+            self.assertTrue(Step("A", sql).is_passive, sql)
+        for sql in ("SELECT * FROM t FOR SHARE", "SELECT pg_advisory_xact_lock_shared(1)", "FETCH r", "DELETE FROM t"):
+            self.assertFalse(Step("A", sql).is_passive, sql)
+
+    def test_postgresql_gets_no_distribution_clause(self):
+        for clause in ("DISTRIBUTE BY HASH (id)", "DISTRIBUTE BY REFERENCE", "DUPLICATE"):
+            self.assertEqual(without_distribution(f"CREATE TABLE t (id int) {clause}"), "CREATE TABLE t (id int)")
+
+    def test_only_inserted_rows_are_reversed(self):
+        self.assertEqual(reverse_rows("INSERT INTO t VALUES (1, 2), (3, 4)"), "INSERT INTO t VALUES (3, 4), (1, 2)")
+        self.assertEqual(reverse_rows("CREATE TABLE t (a int, b int)"), "CREATE TABLE t (a int, b int)")
+
+
+class GeneratorTest(unittest.TestCase):
+    def test_a_schedule_depends_only_on_its_seed(self):
+        self.assertEqual(generate(3), generate(3))
+        self.assertNotEqual(generate(3), generate(4))
+
+    def test_schedules_have_two_to_four_sessions(self):
+        counts = {len({step.session for step in generate(seed).steps} - {"grid"}) for seed in range(1, 101)}
+        self.assertEqual(counts, {2, 3, 4})
+
+    def test_a_default_run_has_every_construct(self):
+        text = "\n".join(render(generate(seed), {}) for seed in range(1, 301))
+        constructs = (
+            "REPEATABLE READ|SET id =|SET k =|FOR UPDATE|FOR NO KEY UPDATE|FOR SHARE|FOR KEY SHARE|NOWAIT|SKIP LOCKED|"
+            "ROLLBACK TO|RELEASE|CURRENT OF|TRIGGER g BEFORE|TRIGGER g AFTER|ON DELETE CASCADE|ON UPDATE CASCADE|"
+            "DO NOTHING|DO UPDATE|MERGE|INITIALLY DEFERRED|SET CONSTRAINTS|CALL|DO '|EXCEPTION|COPY|generate_series|"
+            "PARTITION OF|ATTACH|CREATE INDEX|ADD COLUMN|TRUNCATE|LOCK TABLE v|ACCESS EXCLUSIVE|advisory|"
+            "BY HOME|BY HASH|BY REFERENCE|DUPLICATE|grid: ALTER|grid: move leaders|grid: pause"
+        )
+        self.assertEqual([it for it in constructs.split("|") if it not in text], [])
+
+
+class FakeServers:
+    """Both servers for CONFLICT. The arguments are the results of B's statement."""
+
+    def __init__(self, *, postgres, after_wait, reversed_rows, quorate):
+        self._postgres, self._after_wait, self._reversed_rows = postgres, after_wait, reversed_rows
+        self._quorate = conflict_ticks(quorate)
+        self.messages = {}
+
+    def arrange(self, schedule):
+        return schedule, Trace(conflict_ticks(self._postgres), [(1, 2)])
+
+    def replay(self, _schedule, delays):
+        return Trace(conflict_ticks(self._after_wait if delays == {1: 2} else self._postgres))
+
+    def replay_with_reversed_rows(self, _schedule):
+        return Trace(conflict_ticks(self._reversed_rows))
+
+    def load(self, _setup):
+        pass
+
+    def play(self, index, *_):
+        return self._quorate[index]
+
+
+class ComparisonTest(unittest.TestCase):
+    def compare(self, quorate, reversed_rows="UPDATE 0"):
+        both = FakeServers(postgres="UPDATE 0", after_wait="UPDATE 1", reversed_rows=reversed_rows, quorate=quorate)
+        return Comparison(both, both).run(CONFLICT, 0)
+
+    def test_a_statement_may_have_the_result_of_a_start_after_its_wait(self):
+        self.assertEqual(self.compare("UPDATE 0"), Verdict.EQUAL)
+        self.assertEqual(self.compare("UPDATE 1"), Verdict.RETRIED)
+
+    def test_any_other_outcome_is_a_difference(self):
+        self.assertEqual(self.compare("UPDATE 2").kind, "UPDATE: another result")
+        self.assertEqual(self.compare("40001").kind, "UPDATE: 40001 instead of success")
+        self.assertEqual(self.compare(WAITS).kind, "UPDATE: a wait instead of success")
+
+    def test_an_outcome_that_depends_on_row_order_is_excluded(self):
+        self.assertEqual(self.compare("UPDATE 2", reversed_rows="UPDATE 3"), Verdict.ROW_ORDER)
+
+    def test_a_deadlock_may_have_any_victim_but_must_end(self):
+        self.assertTrue(agrees({5: DEADLOCK}, {4: "40P01", 5: "UPDATE 1"}))
+        self.assertFalse(agrees({5: DEADLOCK}, {4: HANGS, 5: HANGS}))
+        self.assertFalse(agrees({5: DEADLOCK}, {4: WAITS, 5: WAITS}))
+
+    def test_a_chain_of_waits_is_no_cycle(self):
+        self.assertFalse(has_cycle({"B": {"A"}, "C": {"B"}}))
+        self.assertTrue(has_cycle({"A": {"B"}, "B": {"A"}, "C": {"B"}}))
+
+
+class ShrinkTest(unittest.TestCase):
+    def test_shrinking_keeps_only_the_cause(self):
+        schedule = parse(
+            """
+            setup: CREATE TABLE t (id int UNIQUE DEFERRABLE) DISTRIBUTE BY HOME (0)
+            setup: CREATE TABLE m (id int)
+            setup: INSERT INTO m VALUES (1)
+            A: BEGIN ISOLATION LEVEL REPEATABLE READ
+            C: TABLE m
+            A: TABLE t
+            B: DELETE FROM t
+            A: COMMIT
+            """
+        )
+        causes = ("TABLE t (", "DEFERRABLE", "A: BEGIN", "B: DELETE")
+        shrunk = shrink(schedule, lambda it: all(cause in render(it, {}) for cause in causes))
+        steps = (Step("A", "BEGIN"), Step("B", "DELETE FROM t"))
+        self.assertEqual(shrunk, Schedule(("CREATE TABLE t (id int UNIQUE DEFERRABLE)",), steps))
+
+
+class SweepTest(unittest.TestCase):
+    def sweep(self, listed, *outcomes):
+        """Runs seed 1, whose plays have the given outcomes."""
+        remaining = iter(outcomes)
+        sweep = Sweep(lambda *_: next(remaining), {1: listed.signature} if listed else {}, 0, shrinks_known=False)
+        with contextlib.redirect_stdout(io.StringIO()):
+            sweep.run(1)
+        return sweep
+
+    def test_a_listed_difference_passes(self):
+        self.assertEqual(self.sweep(difference("40001"), difference("40001")).new, [])
+
+    def test_another_outcome_of_a_listed_seed_and_kind_is_new(self):
+        self.assertEqual(self.sweep(difference("UPDATE 0"), difference("UPDATE 2")).new, [1])
+
+    def test_a_listed_difference_that_is_gone_is_reported(self):
+        sweep = self.sweep(difference("40001"), Verdict.EQUAL)
+        self.assertEqual((sweep.new, sweep.signatures), ([], {}))
+        self.assertIn("no longer differ; remove them with --update: 1", sweep.summary())
+
+    def test_a_new_wait_must_occur_twice(self):
+        self.assertEqual(self.sweep(None, difference(WAITS), Verdict.EQUAL).new, [])
+        self.assertEqual(self.sweep(None, difference(WAITS), difference(WAITS)).new, [1])
+
+    def test_a_wrong_result_counts_the_first_time(self):
+        self.assertEqual(self.sweep(None, difference("UPDATE 0"), Verdict.EQUAL).new, [1])
+
+    def test_the_list_can_be_read_again(self):
+        signatures = {12: difference("40001").signature, 3: difference(WAITS).signature}
+        with tempfile.TemporaryDirectory() as folder:
+            known.write(Path(folder, "known.txt"), signatures)
+            self.assertEqual(known.read(Path(folder, "known.txt")), signatures)
