@@ -130,7 +130,7 @@ class Reference:
         return tick
 
     def replay(self, schedule: Schedule, delays: Mapping[int, int]) -> Trace:
-        """Plays an arranged schedule as far as possible.
+        """Plays an arranged schedule until a step cannot run, or has more than one right outcome.
 
         A step in `delays` starts only after the step with the given index, and counts as waiting until then.
         """
@@ -140,11 +140,15 @@ class Reference:
         for index, step in enumerate(steps):
             if trace.has_deadlock or step.session in (*self._stage.blockers, *(steps[it].session for it in held)):
                 break
+            if step.sql != PAUSE and not self._can_run(step, steps[:index]):
+                break
             if index in delays:
                 held.add(index)
                 trace.ticks.append({it: WAITS for it, state in trace.ticks[-1].items() if state == WAITS})
             else:
                 self._play(steps, index, trace)
+                if self._is_race(steps[: index + 1]):
+                    break
             for waiter in sorted(held):
                 if trace.has_deadlock:
                     break
