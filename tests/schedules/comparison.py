@@ -14,7 +14,7 @@ class Verdict(Enum):
     EQUAL = "equal"
     RETRIED = "equal if statements start after their wait"
     DEADLOCK = "equal up to a deadlock"
-    ROW_ORDER = "excluded, because PostgreSQL's outcome depends on the order of rows"
+    ROW_ORDER = "equal if PostgreSQL stores the rows in reverse order"
 
 
 def _starts_with(trace: Trace, actual: list[Tick]) -> bool:
@@ -36,8 +36,7 @@ class Comparison:
 
     def run(self, schedule: Schedule, patience: float) -> Verdict | Difference:
         """`patience` is that of `Stage.play`."""
-        schedule, original = self._reference.arrange(schedule)
-        trace = original
+        schedule, trace = self._reference.arrange(schedule)
         delays: dict[int, int] = {}
         while True:
             actual = self._follow(schedule, trace, patience)
@@ -51,8 +50,7 @@ class Comparison:
                     trace, delays = delayed, candidate
                     break
             else:
-                reversed_rows = self._reference.replay_with_reversed_rows(schedule)
-                if reversed_rows.ticks[: len(actual)] != original.ticks[: len(actual)]:
+                if _starts_with(self._reference.replay_with_reversed_rows(schedule), actual):
                     return Verdict.ROW_ORDER
                 shown = replace(schedule, steps=schedule.steps[: len(actual)])
                 return Difference(shown, trace.ticks[: len(actual)], actual[-1], self._quorate.messages)

@@ -10,13 +10,19 @@ from .script import GRID, Schedule, Step, render
 from .stage import DONE, HANGS, WAITS, Tick
 
 _SHOWN_MAX = 150
+_SERIALIZATION_FAILURE = "40001"
 
 
 def agrees(expected: Tick, actual: Tick) -> bool:
     if DEADLOCK in expected.values():
         # The victim may see no error, because Quorate retries the first statement of a transaction.
-        return HANGS not in actual.values() and any(state != WAITS for state in actual.values())
+        return not any(map(_is_breakdown, actual.values())) and any(state != WAITS for state in actual.values())
     return expected == actual
+
+
+def _is_breakdown(state: str) -> bool:
+    """A hang, a lost connection, or a system or internal error."""
+    return state == HANGS or (not _is_result(state) and state[:2] in ("08", "58", "XX"))
 
 
 def _is_result(state: str) -> bool:
@@ -69,6 +75,12 @@ class Difference:
     def is_silent(self) -> bool:
         """Whether Quorate has succeeded with another result than PostgreSQL."""
         return _is_result(self.last_tick[self._main]) and _is_result(self.ticks[-1][self._main])
+
+    @property
+    def may_be_stall(self) -> bool:
+        """Whether a stalled machine could be the cause: it delays steps, and may cost a transaction its locks."""
+        actual, expected = self.last_tick[self._main], self.ticks[-1][self._main]
+        return actual in (WAITS, HANGS, _SERIALIZATION_FAILURE) or (_is_result(actual) and expected == WAITS)
 
     @property
     def kind(self) -> str:

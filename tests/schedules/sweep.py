@@ -53,11 +53,10 @@ class Sweep:
         return self._known.get(seed) == difference.signature
 
     def _decide(self, seed: int) -> Verdict | Difference:
-        """A stalled machine can delay a step or cost a transaction its locks, so a new difference must occur twice."""
+        """A new difference that a stalled machine could cause must occur twice."""
         schedule = generate(seed)
         first = self._compare(schedule, QUICK)
-        # A stall does not excuse a wrong result.
-        if isinstance(first, Verdict) or self._is_known(seed, first) or first.is_silent:
+        if isinstance(first, Verdict) or self._is_known(seed, first) or not first.may_be_stall:
             return first
         second = self._compare(schedule, PATIENT)
         if isinstance(second, Verdict) or second.signature != first.signature:

@@ -117,13 +117,15 @@ class ComparisonTest(unittest.TestCase):
         self.assertEqual(self.compare("40001").kind, "UPDATE: 40001 instead of success")
         self.assertEqual(self.compare(WAITS).kind, "UPDATE: a wait instead of success")
 
-    def test_an_outcome_that_depends_on_row_order_is_excluded(self):
-        self.assertEqual(self.compare("UPDATE 2", reversed_rows="UPDATE 3"), Verdict.ROW_ORDER)
+    def test_a_statement_may_have_the_result_of_another_row_order_but_not_a_third(self):
+        self.assertEqual(self.compare("UPDATE 3", reversed_rows="UPDATE 3"), Verdict.ROW_ORDER)
+        self.assertEqual(self.compare("UPDATE 2", reversed_rows="UPDATE 3").kind, "UPDATE: another result")
 
     def test_a_deadlock_may_have_any_victim_but_must_end(self):
         self.assertTrue(agrees({5: DEADLOCK}, {4: "40P01", 5: "UPDATE 1"}))
         self.assertFalse(agrees({5: DEADLOCK}, {4: HANGS, 5: HANGS}))
         self.assertFalse(agrees({5: DEADLOCK}, {4: WAITS, 5: WAITS}))
+        self.assertFalse(agrees({5: DEADLOCK}, {4: "XX000", 5: "UPDATE 1"}))
 
     def test_a_chain_of_waits_is_no_cycle(self):
         self.assertFalse(has_cycle({"B": {"A"}, "C": {"B"}}))
@@ -176,6 +178,7 @@ class SweepTest(unittest.TestCase):
 
     def test_a_wrong_result_counts_the_first_time(self):
         self.assertEqual(self.sweep(None, difference("UPDATE 0"), Verdict.EQUAL).new, [1])
+        self.assertEqual(self.sweep(None, difference("XX000"), Verdict.EQUAL).new, [1])
 
     def test_the_list_can_be_read_again(self):
         signatures = {12: difference("40001").signature, 3: difference(WAITS).signature}

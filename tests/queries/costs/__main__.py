@@ -65,9 +65,11 @@ def main() -> int:
     if arguments.update:
         known.write(known.PATH, (listed - fixed) | comparison.new_kinds())
         return 0
+    # A kind that no longer occurs fails too, because a broken counter would look the same.
     if fixed or not passes:
         print("To repeat a case, run with the same seed and --case N. To rewrite known.txt, run with --update.")
-    return 0 if passes else 1
+        return 1
+    return 0
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ from collections.abc import Set
 from dataclasses import dataclass
 
 from ..comparison import answer_text
-from ..session import REFUSAL, SqlError
+from ..session import SqlError
 from .cases import Case
 from .kinds import CALLS, ROWS, TIME, Kind, classify, faults
 from .meters import Measurement, Meter
@@ -52,7 +52,8 @@ class Comparison:
 
     def fixed_kinds(self) -> set[Kind]:
         """Runs the case of each known kind, so the result does not depend on which cases the seed generates."""
-        return {it for it in sorted(self._known, key=str) if it.fault not in self._outcome(it.case).faults}
+        outcomes = {it: self._outcome(it.case) for it in sorted(self._known, key=str)}
+        return {it for it, outcome in outcomes.items() if not outcome.skipped and it.fault not in outcome.faults}
 
     def summarize(self) -> bool:
         """Prints the totals. Returns whether the run passes."""
@@ -84,8 +85,6 @@ class Comparison:
         try:
             actual = self._quorate.measure(statement)
         except SqlError as error:
-            if error.state == REFUSAL:
-                return Outcome(skipped=f"Quorate refuses with {error.generalized()}")
             actual = error
         found = faults(expected, actual, ordered=statement.query.ordered)
         return Outcome(
