@@ -22,7 +22,7 @@
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench NAME=tpch  one benchmark of bench/; `make bench-tpch` is the same            (ARGS=--help)
-#   make bench NAME=results  rewrites bench/RESULTS.md from one build: about an hour        (ARGS="--short …")
+#   make bench NAME=results  rewrites bench/RESULTS.md from one build: about 75 minutes     (ARGS="--short …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  many seeds of transactions, then of the whole grid: one to three hours   (RUNS=40000 SEEDS=1000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL

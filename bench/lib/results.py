@@ -1,6 +1,6 @@
 """Runs the benchmarks of bench/RESULTS.md on one build, on the default layout and a hashed one, and writes that page.
 
-It takes about an hour on two cores, and under ten minutes with --short. The machine should be otherwise idle.
+It takes about 75 minutes on two cores, and far less with --short. The machine should be otherwise idle.
 
 The output of each finished run is kept in a folder that is named after the binary's checksum. After an interruption or
 a failure, the same command continues with the missing runs. To repeat a run, delete its file. The page is written only
@@ -88,7 +88,7 @@ BENCHMARKS = (
         {"workload": "Workload", "clients": "Clients", "gateway": "Gateways"},
         unchanged("tps", "ratio", "p99 ms", "failed")
         | {"PostgreSQL after p99 ms": "PG p99 ms", "ratio after PostgreSQL": "CPU ratio"},
-        minutes=18,
+        minutes=25,
         options="--workloads select-only,simple-update,tpcb-like,upsert,get,read_write --reps 3 --seconds 3",
         short_options="--workloads select-only --clients 8 --gateways one --short --quiet-wait 0",
     ),
