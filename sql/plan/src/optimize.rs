@@ -15,7 +15,10 @@ mod build;
 mod calls;
 mod composite_keys;
 mod ctes;
+mod equal_values;
+mod implied;
 mod index_selectivity;
+mod instants;
 mod join_graph;
 mod join_order;
 mod key_path;
@@ -26,8 +29,10 @@ mod rel;
 mod rewrite;
 mod search;
 mod shared_groups;
+mod simplify;
 mod subplans;
 mod system_tables;
+mod window_limits;
 
 use std::collections::{HashMap, HashSet};
 

@@ -160,3 +160,24 @@ fn equal_groupings_read_their_table_once() {
         }
     });
 }
+
+#[test]
+fn a_list_of_varchar_from_a_subquery_is_not_converted_for_each_row() {
+    in_session(async |session| {
+        let lists = "CREATE TABLE k AS SELECT g::varchar AS name FROM generate_series(1, 5000) g";
+        run(session, lists).await.unwrap();
+        let mut fastest = async |list: &str| {
+            let sql = format!("SELECT count(*) FROM k WHERE (name NOT IN (SELECT {list} FROM k)) = (random() < 2)");
+            let mut least = std::time::Duration::MAX;
+            for _ in 0..3 {
+                let started = std::time::Instant::now();
+                assert_eq!(answer(session, &sql).await.unwrap(), "[[Int64(0)]]");
+                least = least.min(started.elapsed());
+            }
+            least
+        };
+        // No counter shows conversions. One for each pair of rows would take several hundred times as long.
+        let (converted, reference) = (fastest("name").await, fastest("name::text").await);
+        assert!(converted < 30 * reference, "{converted:?} against {reference:?}");
+    });
+}

@@ -195,7 +195,8 @@ pub(super) fn compare(context: Context<'_>, a: &Value, b: &Value) -> Result<Orde
             }),
             other => return Err(mismatch("timestamp", other)),
         };
-        Ok(if zoned && !is_infinite(local) { context.format().time_zone.to_utc(local) } else { local })
+        let is_in_range = check_timestamp(Some(local)).is_ok();
+        Ok(if zoned && is_in_range { context.format().time_zone.to_utc(local) } else { local })
     };
     Ok(instant(a)?.cmp(&instant(b)?))
 }

@@ -67,7 +67,8 @@ fn min_max<'a>(values: impl IntoIterator<Item = &'a Value>, wanted: Ordering) ->
 /// The operator's own errors.
 pub fn any(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array) -> Result<Option<bool>, Error> {
     // The result of `IN (SELECT ...)` may be long, and is searched once for each row.
-    if op.op == BinaryOp::Equal && op.left.same_base(&op.right) && array.values().len() >= HASH_LOOKUP_MIN {
+    let hashes_alike = op.left.same_base(&op.right) || (op.left.is_integer() && op.right.is_integer());
+    if op.op == BinaryOp::Equal && hashes_alike && array.values().len() >= HASH_LOOKUP_MIN {
         return Ok(array.has(left));
     }
     let mut result = Some(false);
@@ -108,6 +109,16 @@ mod tests {
             assert_eq!((or(a, b), or(b, a)), (disjunction, disjunction), "{a:?} {b:?}");
         }
         assert_eq!((not(t), not(f), not(n)), (f, t, n));
+    }
+
+    #[test]
+    fn a_long_list_of_other_integers_is_searched_by_hash() {
+        use crate::types::Type;
+        let equal = super::super::resolve_binary(BinaryOp::Equal, &Type::Int64, &Type::Int32).unwrap();
+        let op = BinaryFn { eval: |_, _, _| Err(Error::internal("the elements were compared one by one")), ..equal };
+        let list = Array::new(Type::Int32, (0..1000).map(Value::Int32).collect());
+        let found = |value| any(&crate::context::testing::test_context(), &op, &Value::Int64(value), &list);
+        assert_eq!([found(999), found(1 << 32)], [Ok(Some(true)), Ok(Some(false))]);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! them.
 
 use super::binder::Binder;
+use super::name_scope::Clause;
 use crate::logical::conditions::null;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::{BoundInitPlan, Timing};
@@ -116,8 +117,11 @@ impl Binder<'_> {
                 (is_row_independent(part) && !part.calls_routine()).then(guard)
             };
             let mut guards = Vec::from_iter(guards.iter().cloned().chain(parts.iter().filter_map(guard_of)));
+            let row_conditions = parts.iter().filter(|part| part.uses_columns()).count();
             for part in parts.iter_mut().filter(|part| part.calls_routine()) {
-                self.hoist_within(part, &guards, is_conjunct && is_and);
+                // Writes must wait for a row that passes the other conditions, unless an index needs the value.
+                let waits_for_row = row_conditions > 1 && part.has_effects() && self.has_only_unindexed_columns(part);
+                self.hoist_within(part, &guards, is_conjunct && is_and && !waits_for_row);
                 guards.extend(guard_of(part));
             }
             return;
@@ -141,6 +145,23 @@ impl Binder<'_> {
             }
             _ => None,
         });
+    }
+
+    /// Whether a condition of WHERE has columns, and it is certain that no access path can use them.
+    fn has_only_unindexed_columns(&self, condition: &Expr) -> bool {
+        let is_unindexed = |ordinal: &usize| {
+            let Some(used) = self.level.used.get(*ordinal) else { return false };
+            let table = self.catalog.table_by_id(self.level.relations[used.relation].table);
+            let table = table.filter(|table| table.view.is_none() && table.is_outside_partitioning());
+            let Some((table, column)) = table.and_then(|it| Some((it, it.columns.get(used.column)?))) else {
+                return false;
+            };
+            let mut keys = table.indexes.iter().flat_map(|index| &index.keys);
+            !table.key_columns().contains(&used.column)
+                && keys.all(|key| key.column().is_some_and(|id| id != column.id))
+        };
+        let columns = condition.columns();
+        self.level.scope.clause == Clause::Where && !columns.is_empty() && columns.iter().all(is_unindexed)
     }
 
     /// Makes a lazy subquery run before the first row, and returns its value.

@@ -3,6 +3,7 @@
 //! Only leakproof conditions, which reveal nothing through errors or side effects, are evaluated before the trusted
 //! ones. They include comparisons with keys, so that indexes still serve them.
 
+use super::conditions::has_same_key_encoding;
 use super::expression::Expr;
 use super::query::{BoundQuery, BoundSource};
 use crate::cast::Cast;
@@ -50,7 +51,8 @@ fn is_basic_type(ty: &Type) -> bool {
 }
 
 fn never_fails(op: &BinaryFn) -> bool {
-    let is_alike = op.left.same_base(&op.right) || (op.left.is_integer() && op.right.is_integer());
+    let is_instant = |ty: &Type| matches!(ty, Type::Date | Type::Timestamp(_) | Type::TimestampTz(_));
+    let is_alike = has_same_key_encoding(&op.left, &op.right) || (is_instant(&op.left) && is_instant(&op.right));
     op.op.is_comparison() && is_alike && is_basic_type(&op.left)
 }
 

@@ -1,9 +1,10 @@
 //! Splits conditions into conjuncts, and recognizes those that compare a key with values.
 //!
 //! A value may serve as a key only if it is encoded as the key's own values are: both have the same type, or both are
-//! integers, or both text.
+//! integers, floats or text.
 
 use super::expression::{Comparison, Expr, Scope};
+use crate::cast::Cast;
 use crate::collation::KeyOrder;
 use crate::error::Error;
 use crate::functions::{BinaryOp, COLLATION_KEY, value_of_collation_key};
@@ -57,14 +58,27 @@ pub fn conjuncts(filter: Option<Expr>) -> Vec<Expr> {
 /// Whether a value of type `other` is encoded in a key as the column's values are.
 pub fn has_same_key_encoding(column: &Type, other: &Type) -> bool {
     let text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Name);
-    column.same_base(other) || (column.is_integer() && other.is_integer()) || (text(column) && text(other))
+    let float = |ty: &Type| matches!(ty, Type::Float4 | Type::Float8);
+    column.same_base(other)
+        || (column.is_integer() && other.is_integer())
+        || (text(column) && text(other))
+        || (float(column) && float(other))
+}
+
+/// Whether a cast of a key of type `ty` keeps its encoding. A `cidr` is compared as an `inet`.
+fn keeps_encoding(cast: &Cast, ty: &Type) -> bool {
+    *ty == Extended::Cidr.ty() && cast.to == Extended::Inet.ty()
+}
+
+/// Whether `operand` is `key`, whose type is `ty`, or a cast of it that keeps its encoding.
+pub(crate) fn is_key_operand(operand: &Expr, key: &Expr, ty: &Type) -> bool {
+    same(operand, key) || matches!(operand, Expr::Cast(cast) if keeps_encoding(&cast.0, ty) && same(&cast.1, key))
 }
 
 /// Whether comparing `operand` with a value of type `other` is a comparison of `key`, whose type is `ty`, in key order.
 fn compares_key(operand: &Expr, key: &Expr, ty: &Type, other: &Type) -> bool {
     match operand {
-        // A `cidr` is compared as an `inet`, which has the same key encoding.
-        Expr::Cast(cast) if *ty == Extended::Cidr.ty() && cast.0.to == Extended::Inet.ty() => same(&cast.1, key),
+        Expr::Cast(cast) if keeps_encoding(&cast.0, ty) => same(&cast.1, key),
         _ => same(operand, key) && has_same_key_encoding(ty, other),
     }
 }
@@ -126,10 +140,11 @@ pub(crate) fn one_of(part: &Expr, key: &Expr, ty: &Type) -> Option<KeyValues> {
     match part {
         Expr::In { operand, list, negated: false } if same(operand, key) => {
             let usable = |comparison: &Comparison| {
-                comparison.cast.is_none()
-                    && is_row_independent(&comparison.value)
-                    && has_same_key_encoding(ty, &comparison.op.right)
-                    && comparison.op.op == BinaryOp::Equal
+                let is_in_key_order = match &comparison.cast {
+                    Some(cast) => keeps_encoding(cast, ty),
+                    None => has_same_key_encoding(ty, &comparison.op.right),
+                };
+                is_in_key_order && is_row_independent(&comparison.value) && comparison.op.op == BinaryOp::Equal
             };
             list.iter()
                 .all(usable)

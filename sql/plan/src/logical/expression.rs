@@ -648,7 +648,15 @@ impl Quantified {
     fn holds(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Option<bool>, Error> {
         let operand = self.operand.value(scope, row)?;
         check_interrupt()?;
-        match &*self.array.value(scope, row)? {
+        // Such a cast changes no element, and would copy the array and lose its hash table for each row.
+        let is_relabeled = |cast: &Cast| {
+            matches!((cast.from.element(), cast.to.element()), (Some(Type::Varchar(_) | Type::Name), Some(Type::Text)))
+        };
+        let array = match &self.array {
+            Expr::Cast(cast) if is_relabeled(&cast.0) => &cast.1,
+            array => array,
+        };
+        match &*array.value(scope, row)? {
             Value::Null => Ok(None),
             Value::Array(array) if self.all => logic::all(scope.context, &self.op, &operand, array),
             Value::Array(array) => logic::any(scope.context, &self.op, &operand, array),

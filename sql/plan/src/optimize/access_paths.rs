@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use super::Optimizer;
+use super::implied::implied_conditions;
 use super::key_path::choose_path;
 use super::selectivity::{Distribution, Estimator, table_rows};
 use crate::bind::row_security::visible_statistics;
 use crate::catalog::{Role, Table};
-use crate::logical::conditions::conjuncts;
+use crate::logical::conditions::{conjuncts, is_row_independent, same};
 use crate::logical::expression::Expr;
 use crate::logical::query::SortKey;
 use crate::logical::target::BoundIndex;
@@ -62,6 +63,15 @@ impl Candidate {
     /// Makes `access` use this path, and removes from `filter` the conditions that the path enforces.
     pub(crate) fn apply(self, access: &mut Access, filter: &mut Vec<Expr>) {
         access.path = self.path;
+        let is_null_key = |operand: &Expr| {
+            let Expr::Column(ordinal) = operand else { return false };
+            access.columns.get(*ordinal).is_some_and(|position| access.table.key_columns().contains(position))
+        };
+        let one_time = filter.iter().filter_map(|condition| match condition {
+            Expr::IsNull { operand, negated: false } if is_null_key(operand) => Some(Expr::boolean(false)),
+            _ => is_row_independent(condition).then(|| condition.clone()),
+        });
+        access.one_time_filters = one_time.collect();
         (access.ordered, access.reverse) = (self.ordered > 0, self.ordered > 0 && self.reverse);
         if let Some(remaining) = self.remaining {
             *filter = remaining;
@@ -98,6 +108,7 @@ impl Optimizer<'_, '_> {
                 estimate.total + estimate.sort_cost(order.goal)
             }
         };
+        *filter = self.simplify(std::mem::take(filter));
         let candidates = self.access_paths(access, filter, order);
         let best = candidates.into_iter().min_by(|a, b| cost(a).total_cmp(&cost(b)));
         let mut best = best.expect("the primary key or a scan is always a candidate");
@@ -113,8 +124,10 @@ impl Optimizer<'_, '_> {
     /// scans the table.
     pub(crate) fn access_paths(&mut self, access: &Access, filter: &[Expr], order: Order<'_>) -> Vec<Candidate> {
         let table = &access.table;
-        let mut remaining = filter.to_vec();
+        let implied = implied_conditions(filter);
+        let mut remaining = [filter, &implied].concat();
         let path = choose_path(table, &access.columns, &mut remaining);
+        remaining.retain(|condition| !implied.iter().any(|other| same(other, condition)));
         if let Path::Keys(values) = &path {
             // Nothing beats whole keys, so only the order of a join depends on the statistics of these plans.
             let keys: f64 = values.iter().map(value_count).product();
@@ -142,11 +155,11 @@ impl Optimizer<'_, '_> {
             expr.map_columns(&mut |ordinal| access.columns.get(ordinal).copied().unwrap_or(table.columns.len()));
             expr
         };
-        let conditions: Vec<Expr> = filter.iter().map(over_rows).collect();
+        let conditions: Vec<Expr> = filter.iter().chain(&implied).map(over_rows).collect();
         let sorted: Vec<_> = order.keys.iter().map(|key| (over_rows(&order.output[key.ordinal]), *key)).collect();
         let indexes = self.usable_indexes(table);
 
-        let mut selectivity = estimator.all(&conditions);
+        let mut selectivity = estimator.all(&conditions[..filter.len()]);
         let (ordered, reverse) = path.key_order(table, &sorted);
         let cost = |total: f64| Estimate { rows: 0.0, startup: 0.0, total };
         let (passing, mut scanned, mut has_index) = (rows * selectivity, charged, false);

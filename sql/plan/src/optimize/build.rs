@@ -239,8 +239,7 @@ impl Optimizer<'_, '_> {
         let estimate = estimate.blocking(estimate.rows * HASH_PROBE + groups * HASH_BUILD, groups);
         let can_fuse = input.plan.is_streaming() && !input.has_limit() && !input.has_volatile_output();
         let layout = grouping.columns();
-        let is_plain = |(id, key): &(Id, Expr)| matches!(key, Expr::Column(column) if column == id);
-        if !layout.is_empty() && layout.len() == grouping.keys.len() && grouping.keys.iter().all(is_plain) {
+        if grouping.is_distinct() {
             let input = self.arrange(input, &layout);
             let can_fuse = input.plan.order_by.is_empty() && !input.has_limit();
             let mut output = self.wrap_unless(input, can_fuse);

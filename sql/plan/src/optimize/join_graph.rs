@@ -75,7 +75,10 @@ impl Optimizer<'_, '_> {
         for (expr, class) in conditions {
             let relations = graph.mask(&self.uses([&expr]));
             let ordinal = relations.trailing_zeros() as usize;
-            if relations.is_power_of_two() && graph.relations[ordinal].join_type == JoinType::Inner {
+            if is_row_independent(&expr) {
+                // Each scan checks it once, and reads nothing if it is not true.
+                local.iter_mut().for_each(|local| local.push(expr.clone()));
+            } else if relations.is_power_of_two() && graph.relations[ordinal].join_type == JoinType::Inner {
                 local[ordinal].push(expr);
             } else {
                 for (ordinal, relation) in graph.relations.iter().enumerate() {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::rel::{Branch, Id, Key, LogicalGrouping, LogicalSubquery, Rel};
 use super::rewrite::replace;
 use super::selectivity::Distribution;
-use super::{Optimizer, grow_stack};
+use super::{Optimizer, grow_stack, instants};
 use crate::error::{Error, SqlState};
 use crate::logical::conditions::{conjuncts, null, same};
 use crate::logical::expression::Expr;
@@ -264,7 +264,11 @@ impl Optimizer<'_, '_> {
             Node::Limit { input, limit, offset, ties } => {
                 let (rel, row) = self.lower(input, scopes)?;
                 let ties = ties.iter().map(|ordinal| row[*ordinal]).collect();
-                (self.limit(rel, limit.clone(), offset.clone(), ties), row)
+                let mut count = |count: &Option<Expr>| {
+                    count.as_ref().map(|count| self.lower_expression(count, &[], scopes)).transpose()
+                };
+                let (limit, offset) = (count(limit)?, count(offset)?);
+                (self.limit(rel, limit, offset, ties), row)
             }
             Node::Set { .. } => self.lower_set(node, scopes)?,
             Node::Recursive { id, first, step, all } => {
@@ -435,7 +439,8 @@ impl Optimizer<'_, '_> {
         let mut lowered = Vec::with_capacity(conditions.len());
         for condition in conditions {
             let condition = self.lower_expression(condition, row, scopes)?;
-            lowered.extend(conjuncts(Some(condition)).into_iter().flat_map(|part| self.factor(part)));
+            let parts = self.simplify(conjuncts(Some(condition))).into_iter().flat_map(|part| self.factor(part));
+            lowered.extend(parts.map(|part| instants::as_hashable(&part).unwrap_or(part)));
         }
         Ok(lowered)
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Optimizer;
 use super::build::PhysicalPlan;
+use super::implied::implied_conditions;
 use super::rel::{Id, Key};
 use super::search::Requirements;
 use crate::catalog::Table;
@@ -38,7 +39,8 @@ impl Optimizer<'_, '_> {
         }
         let as_of = access.as_of.as_ref().map(|as_of| as_of.catalog());
         let tree = Arc::new(self.binder.partition_tree(as_of.as_ref().unwrap_or(self.binder.catalog), &access.table)?);
-        let bound: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, columns)).collect();
+        let mut bound: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, columns)).collect();
+        bound.extend(implied_conditions(&bound));
         let pruning = Arc::new(Pruning::new(tree.clone(), &access.columns, &bound));
         let leaves = pruning.planned_leaves();
         self.scanned_partitions.extend(leaves.iter().map(|leaf| tree.leaves[*leaf].id));
@@ -79,7 +81,8 @@ impl Optimizer<'_, '_> {
             let access = leaf_access(access, &tree.leaves[*leaf])?;
             let scan = match self.plan_scan(&access, columns, conditions, required) {
                 Some(scan) if scan.ordered >= keys.len() => scan,
-                _ => {
+                Some(scan) => self.sort_incrementally(scan, required.order, &keys),
+                None => {
                     sorted += 1;
                     let unordered =
                         self.plan_scan(&access, columns, conditions, &required.all_rows(required.columns.clone()));

@@ -162,6 +162,15 @@ impl LogicalGrouping {
     pub(super) fn columns(&self) -> Vec<Id> {
         ids(&self.keys).chain(ids(&self.aggregates)).chain(ids(&self.groupings)).collect()
     }
+
+    /// Whether it only removes duplicates of its input's columns.
+    pub(super) fn is_distinct(&self) -> bool {
+        let is_plain = |(id, key): &(Id, Expr)| matches!(key, Expr::Column(column) if column == id);
+        !self.keys.is_empty()
+            && self.aggregates.is_empty()
+            && self.groupings.is_empty()
+            && self.keys.iter().all(is_plain)
+    }
 }
 
 pub(super) fn ids<T>(items: &[(Id, T)]) -> impl Iterator<Item = Id> {

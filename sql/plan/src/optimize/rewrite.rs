@@ -1,11 +1,12 @@
 //! Rewrite rules. Each builds one logical operator over inputs that are already rewritten, and returns the same rows as
 //! that operator would.
 //!
-//! A volatile expression is never duplicated, and no condition moves below one.
+//! A volatile expression is never duplicated, and a volatile condition never moves. As in PostgreSQL, another condition
+//! moves below a volatile expression unless it uses its value, so a function is not called for rows that are excluded.
 
 use super::rel::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
 use super::search::OrderKey;
-use super::{Optimizer, grow_stack};
+use super::{Optimizer, grow_stack, instants};
 use crate::functions::COLLATION_KEY;
 use crate::functions::{BinaryOp, resolve_binary};
 use crate::logical::barrier::is_barrier;
@@ -64,9 +65,8 @@ impl Optimizer<'_, '_> {
         let without = |condition: &Expr, columns: &Columns| {
             self.uses([condition]).is_disjoint(columns).then(|| condition.clone())
         };
-        if !matches!(rel, Rel::Join { .. }) && rel.expressions().into_iter().any(|expr| self.is_volatile(expr)) {
-            return rel;
-        }
+        // For an operator that treats rows as one if they are equal in the `merged` columns.
+        let alike = |condition: &Expr, merged: &Columns| self.treats_equal_values_alike(condition, merged);
         let pushed = match &mut rel {
             Rel::Sort { .. } => take(&|condition| Some(condition.clone())),
             Rel::Limit { limit, offset, .. } if is_barrier(limit.as_ref(), offset.as_ref()) => take(&|condition| {
@@ -75,23 +75,26 @@ impl Optimizer<'_, '_> {
             Rel::Map { values, .. } => take(&|condition| self.inline(condition, values)),
             Rel::ProjectSet { arrays, .. } => take(&|condition| without(condition, &ids(arrays).collect())),
             Rel::Group { grouping, .. } if grouping.sets.is_none() && !grouping.keys.is_empty() => {
-                let aggregates = ids(&grouping.aggregates).collect();
-                take(&|condition| self.inline(&without(condition, &aggregates)?, &grouping.keys))
+                let (aggregates, keys) = (ids(&grouping.aggregates).collect(), ids(&grouping.keys).collect());
+                take(&|it| self.inline(&without(it, &aggregates).filter(|it| alike(it, &keys))?, &grouping.keys))
             }
             Rel::Unique { input, on } => {
-                let others = &input.columns() - &on.iter().copied().collect();
-                take(&|condition| without(condition, &others))
+                let keys: Columns = on.iter().copied().collect();
+                let others = &input.columns() - &keys;
+                take(&|condition| without(condition, &others).filter(|it| alike(it, &keys)))
             }
             Rel::Window { input, calls } => {
                 let is_partition_key = |id: &Id| {
                     let is_it = |(key, _): &(Expr, Type)| matches!(key, Expr::Column(column) if column == id);
                     calls.iter().all(|(_, call)| call.partition_by.iter().any(is_it))
                 };
-                let others = input.columns().into_iter().filter(|id| !is_partition_key(id)).chain(ids(calls)).collect();
-                take(&|condition| without(condition, &others))
+                let (keys, mut others): (Columns, Columns) = input.columns().into_iter().partition(is_partition_key);
+                others.extend(ids(calls));
+                take(&|condition| without(condition, &others).filter(|it| alike(it, &keys)))
             }
-            Rel::Set { branches, columns, .. } => {
-                let pushed = take(&|condition| (!self.has_subquery(condition)).then(|| condition.clone()));
+            Rel::Set { kind, branches, columns, .. } => {
+                let merged = columns.iter().copied().filter(|_| *kind != SetKind::Union).collect();
+                let pushed = take(&|it| (!self.has_subquery(it) && alike(it, &merged)).then(|| it.clone()));
                 for Branch { rel, output } in branches {
                     let renamed: Vec<_> =
                         columns.iter().copied().zip(output.iter().map(|id| Expr::Column(*id))).collect();
@@ -150,6 +153,7 @@ impl Optimizer<'_, '_> {
             | Rel::Window { input, .. } => replace(input, |input| self.filter(input, pushed)),
             _ => debug_assert!(pushed.is_empty(), "only operators with one input reach here"),
         }
+        self.limit_ranked_rows(&mut rel, conditions);
         rel
     }
 
@@ -158,8 +162,10 @@ impl Optimizer<'_, '_> {
         let used = self.uses([condition]);
         let is_renamed =
             |(id, value): &&(Id, Expr)| used.contains(id) && !matches!(value, Expr::Column(same) if same == id);
-        let has_subquery = |(_, value): &(Id, Expr)| self.has_subquery(value) || self.has_subquery(condition);
-        if values.iter().filter(is_renamed).any(has_subquery) {
+        let must_stay = |(_, value): &(Id, Expr)| {
+            self.is_volatile(value) || self.has_subquery(value) || self.has_subquery(condition)
+        };
+        if values.iter().filter(is_renamed).any(must_stay) {
             return None;
         }
         substitute_small(condition, values)
@@ -185,7 +191,8 @@ impl Optimizer<'_, '_> {
         let members = subquery.kind.members().iter().zip(output);
         let mut on: Vec<Expr> = members
             .map(|(member, id)| {
-                Expr::Binary(Box::new((member.equal.clone(), member.operand.clone(), Expr::Column(id))))
+                let equality = Expr::Binary(Box::new((member.equal.clone(), member.operand.clone(), Expr::Column(id))));
+                instants::as_hashable(&equality).unwrap_or(equality)
             })
             .collect();
         let own = rel.columns();
@@ -307,10 +314,14 @@ impl Optimizer<'_, '_> {
         match rel {
             Rel::Map { input, values } if may_follow(&values) => self.limit(*input, limit, offset, ties).map(values),
             mut input => {
-                if let (Rel::Sort { input, keys }, Some(limit), true) = (&mut input, &limit, ties.is_empty())
-                    && let Some(count) = rows_read(limit, offset.as_ref())
-                {
-                    self.limit_branches(input, keys, &count);
+                let count = limit.as_ref().filter(|_| ties.is_empty()).and_then(|it| rows_read(it, offset.as_ref()));
+                match (&mut input, count) {
+                    (Rel::Sort { input, keys }, Some(count)) => {
+                        self.limit_branches(input, keys, &count);
+                        self.limit_window_input(input, keys, &count);
+                    }
+                    (unsorted, Some(count)) => self.limit_window_input(unsorted, &[], &count),
+                    (_, None) => {}
                 }
                 Rel::Limit { input: Box::new(input), limit, offset, ties }
             }
@@ -358,7 +369,7 @@ impl Optimizer<'_, '_> {
     }
 }
 
-fn is_table(rel: &Rel) -> bool {
+pub(super) fn is_table(rel: &Rel) -> bool {
     match rel {
         Rel::Filter { input, .. } => is_table(input),
         other => matches!(other, Rel::Scan { .. }),
@@ -370,8 +381,7 @@ pub(super) fn is_min_max(call: &AggregateCall) -> bool {
 }
 
 fn is_distinct_of_union(grouping: &LogicalGrouping, input: &Rel) -> bool {
-    let is_plain = |(id, key): &(Id, Expr)| matches!(key, Expr::Column(column) if column == id);
-    matches!(input, Rel::Set { columns, .. } if grouping.columns() == *columns) && grouping.keys.iter().all(is_plain)
+    matches!(input, Rel::Set { columns, .. } if grouping.columns() == *columns) && grouping.is_distinct()
 }
 
 /// An upper bound of LIMIT plus OFFSET that neither overflows nor is NULL.

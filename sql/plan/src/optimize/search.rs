@@ -6,7 +6,7 @@
 use super::access_paths::Order;
 use super::build::{HASH_BUILD, HASH_PROBE, PhysicalPlan, ROUND_TRIP, ROW};
 use super::rel::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
-use super::rewrite::substitute_small;
+use super::rewrite::{is_table, substitute_small};
 use super::{Optimizer, grow_stack, limit_goal};
 use crate::error::Error;
 use crate::logical::barrier::is_barrier;
@@ -138,12 +138,13 @@ impl Optimizer<'_, '_> {
                     return Ok(None);
                 };
                 let own_goal = limit_goal(limit.as_ref(), offset.as_ref(), None);
+                let [limit, offset] = [limit, offset].map(|count| count.as_ref().map(|count| self.bind(count, &[])));
                 let Some(limit) = limit.clone().filter(|_| !ties.is_empty()) else {
-                    return Ok(Some(self.add_limit(input, limit.clone(), offset.clone(), own_goal)));
+                    return Ok(Some(self.add_limit(input, limit, offset, own_goal)));
                 };
                 let rows = input.estimate().rows.min(own_goal.unwrap_or(f64::MAX));
                 let estimate = Estimate { rows, total: input.estimate().cost_of(own_goal), ..input.estimate() };
-                let (keys, offset) = (input.ordinals_of(ties.iter().copied()), offset.clone());
+                let keys = input.ordinals_of(ties.iter().copied());
                 Ok(Some(self.over(input, Vec::new(), estimate, |input| {
                     Operator::LimitWithTies(operator::LimitWithTies { input, keys, limit, offset })
                 })))
@@ -381,15 +382,42 @@ impl Optimizer<'_, '_> {
             let Some(input) = self.plan(input, &Requirements { order, goal, ..whole })? else { return Ok(None) };
             return Ok(Some(self.in_segments(input, order, |this, chunk| this.add_grouping(chunk, &grouping))));
         }
-        let all = self.plan_unordered(input, &whole)?;
+        // DISTINCT stops reading once it has the rows that a LIMIT wants, so a scan should start with a short page.
+        let stops_early = grouping.is_distinct() && is_table(input);
+        let goal = required.goal.filter(|_| stops_early).map(|goal| goal * ROWS_PER_GROUP);
+        let all = self.plan_unordered(input, &Requirements { goal, ..whole.clone() })?;
         let extremes = self.plan_min_max(input, &grouping, &whole)?;
         let best = extremes.filter(|extremes| extremes.estimate().total <= all.estimate().total).unwrap_or(all);
         let unordered = best.estimate();
         let hashed = self.add_grouping(best, &grouping);
+        if let Some(goal) = required.goal.filter(|_| !stops_early)
+            && let Some(first) = self.plan_first_groups(input, &grouping, &whole, goal)?
+            && first.estimate().cost_of(Some(goal)) < hashed.estimate().total
+        {
+            return Ok(Some(first));
+        }
         if hashed.estimate().rows < MANY_GROUPS {
             return Ok(Some(hashed));
         }
         Ok(Some(self.plan_ordered_group(input, &grouping, &whole, unordered)?.unwrap_or(hashed)))
+    }
+
+    /// Groups `input` in the order of its most selective key, so that the first `goal` groups need only a part of it.
+    fn plan_first_groups(
+        &mut self,
+        input: &Rel,
+        grouping: &LogicalGrouping,
+        whole: &Requirements<'_>,
+        goal: f64,
+    ) -> Planned {
+        let is_possible = grouping.sets.is_none() && whole.loops.is_none() && self.has_search_budget();
+        let values = |id: &Id| self.columns[*id].distribution.distinct_values();
+        let columns = grouping.keys.iter().filter(|(id, key)| matches!(key, Expr::Column(column) if column == id));
+        let best = columns.map(|(id, _)| *id).max_by(|a, b| values(a).total_cmp(&values(b)));
+        let Some(id) = best.filter(|_| is_possible && !self.rel_is_volatile(input)) else { return Ok(None) };
+        let order = &[OrderKey { expr: Expr::Column(id), descending: false, nulls_first: false }];
+        let sorted = self.plan(input, &Requirements { order, goal: Some(goal * ROWS_PER_GROUP), ..whole.clone() })?;
+        Ok(sorted.map(|sorted| self.in_segments(sorted, order, |this, chunk| this.add_grouping(chunk, grouping))))
     }
 
     /// Groups `input` in chunks, if reading it in the order of a key with many values costs little more.
@@ -432,12 +460,18 @@ impl Optimizer<'_, '_> {
         let mut firsts = Vec::new();
         for (_, call) in &grouping.aggregates {
             let Some((candidates, key)) = self.min_max_input(input, call) else { return Ok(None) };
-            let order = &[key];
-            let Some(sorted) = self.plan(&candidates, &Requirements { order, goal: Some(1.0), ..whole.clone() })?
-            else {
-                return Ok(None);
+            let one = Some(Expr::Constant(crate::value::Value::Int64(1)));
+            let first = if let (Rel::Set { kind: SetKind::Union, .. }, Expr::Column(column)) = (&candidates, &key.expr)
+            {
+                // A union has no order, but each of its branches gets the sort and the limit.
+                let key = Key { column: *column, descending: key.descending, nulls_first: key.nulls_first };
+                let first = self.limit(self.sort(candidates, vec![key]), one, None, Vec::new());
+                self.plan_unordered(&first, whole)?
+            } else {
+                let required = Requirements { order: &[key], goal: Some(1.0), ..whole.clone() };
+                let Some(sorted) = self.plan(&candidates, &required)? else { return Ok(None) };
+                self.add_limit(sorted, one, None, Some(1.0))
             };
-            let first = self.add_limit(sorted, Some(Expr::Constant(crate::value::Value::Int64(1))), None, Some(1.0));
             firsts.push(self.arrange(first, &layout));
         }
         if firsts.len() <= 1 {
@@ -475,6 +509,11 @@ impl Optimizer<'_, '_> {
         }
     }
 
+    /// Completes the sort of `input`, which is sorted by a prefix of `order`. `keys` are the same as `order`.
+    pub(super) fn sort_incrementally(&mut self, input: PhysicalPlan, order: &[OrderKey], keys: &[Key]) -> PhysicalPlan {
+        self.in_segments(input, order, |this, chunk| this.add_sort(chunk, keys, Some(2.0)))
+    }
+
     fn plan_sort(&mut self, input: &Rel, keys: &[Key], required: &Requirements<'_>) -> Planned {
         let matches = |(wanted, key): &(&OrderKey, &Key)| {
             matches!(wanted.expr, Expr::Column(id) if id == key.column)
@@ -497,7 +536,7 @@ impl Optimizer<'_, '_> {
             && let Some(mut sorted) = self.plan(input, &Requirements { columns, order: &order, ..required.clone() })?
         {
             if sorted.ordered < keys.len() {
-                sorted = self.in_segments(sorted, &order, |this, chunk| this.add_sort(chunk, keys, Some(2.0)));
+                sorted = self.sort_incrementally(sorted, &order, keys);
             }
             if sorted.estimate().cost_of(required.goal) <= best.estimate().total {
                 best = sorted;

@@ -29,6 +29,8 @@ pub struct Access {
     pub stored_ordinals: Vec<usize>,
     /// The access path.
     pub path: Path,
+    /// Conditions of the filter that are the same for all rows. If one is not true, the table is not read.
+    pub one_time_filters: Vec<Expr>,
     /// The row's key follows the columns, as `bytea`. It identifies rows of a table without a primary key.
     pub with_key: bool,
     /// That key is a [row address](crate::functions::row_address), which has the row's version too.
@@ -121,6 +123,7 @@ impl Access {
             columns: Vec::new(),
             stored_ordinals: Vec::new(),
             path: Path::Range(RangePath::default()),
+            one_time_filters: Vec::new(),
             with_key: false,
             with_xmin: false,
             ordered: false,

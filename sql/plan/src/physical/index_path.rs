@@ -2,20 +2,21 @@
 //!
 //! The path finds all rows that satisfy the conditions and possibly more, so the conditions stay in the filter.
 
+mod pattern;
+
 use std::ops::Range;
 
 use bytes::Bytes;
 
+use self::pattern::{PatternKind, pattern_in};
 use super::estimate::value_count;
 use crate::catalog::{IndexKey, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::key;
-use crate::logical::conditions::{
-    KeyValues, conjuncts, equal_to, is_row_independent, one_of, ordered_bound, ordered_operand, same,
-};
-use crate::logical::expression::{Expr, Scope, SpecialForm};
+use crate::logical::conditions::{KeyValues, conjuncts, equal_to, one_of, ordered_bound, ordered_operand, same};
+use crate::logical::expression::{Expr, Scope};
 use crate::logical::implication::implies;
 use crate::logical::inverted::search::{SearchCondition, TermQuery};
 use crate::logical::query::SortKey;
@@ -44,8 +45,8 @@ pub struct IndexPath {
     pub(crate) upper_rest: Vec<Expr>,
     /// Its bounds come from a row comparison.
     pub is_row_comparison: bool,
-    /// For the next part: LIKE's pattern and escape.
-    pub(crate) pattern: Option<(Expr, Option<char>)>,
+    /// For the next part: a pattern whose matches are adjacent.
+    pub(crate) pattern: Option<(Expr, PatternKind)>,
     /// The next part is not NULL.
     not_null: bool,
     /// The conditions that an inverted index is searched by. Such a path has no other bounds.
@@ -89,18 +90,6 @@ fn value_in(condition: &Expr, key: &Expr, ty: &Type) -> Option<Option<KeyValues>
     Some(Some(KeyValues::One(value)))
 }
 
-fn pattern_in(condition: &Expr, key: &Expr) -> Option<(Expr, Option<char>)> {
-    let (text, pattern, escape) = match condition {
-        Expr::Binary(binary) if binary.0.op == BinaryOp::Like => (&binary.1, &binary.2, Some('\\')),
-        Expr::Special(SpecialForm::Like { operands, escape, insensitive: false, negated: false }) => {
-            (&operands.0, &operands.1, *escape)
-        }
-        _ => return None,
-    };
-    let is_open = matches!(pattern, Expr::Constant(Value::Text(text)) if text.starts_with(['%', '_']));
-    (same(text, key) && is_row_independent(pattern) && !is_open).then(|| (pattern.clone(), escape))
-}
-
 /// The values that bound `parts` from below (`true`) or above, if `condition` is a row comparison over them:
 /// `a > x OR (a = x AND b > y)`.
 fn row_bound(condition: &Expr, keys: &[Expr], parts: &[IndexKey]) -> Option<(bool, Vec<Expr>)> {
@@ -129,17 +118,6 @@ fn row_bound(condition: &Expr, keys: &[Expr], parts: &[IndexKey]) -> Option<(boo
     Some((is_lower, values))
 }
 
-/// With what all texts begin that match a pattern.
-fn fixed_prefix(pattern: &str, escape: Option<char>) -> String {
-    let mut characters = pattern.chars();
-    let next = || match characters.next()? {
-        character if Some(character) == escape => characters.next(),
-        '%' | '_' => None,
-        character => Some(character),
-    };
-    std::iter::from_fn(next).collect()
-}
-
 impl IndexPath {
     /// For conditions over whole rows; `None` if the index may lack matching rows.
     pub(crate) fn new(bound_index: BoundIndex, conditions: &[Expr], context: &dyn EvalContext) -> Option<IndexPath> {
@@ -155,7 +133,7 @@ impl IndexPath {
         }
         let (mut equal, mut lower, mut upper, mut pattern, mut not_null) = (Vec::new(), None, None, None, false);
         let (mut lower_rest, mut upper_rest, mut is_row_comparison) = (Vec::new(), Vec::new(), false);
-        for (key, IndexKey { ty, order, .. }) in
+        for (key, part @ IndexKey { ty, order, .. }) in
             bound_index.keys.iter().zip(&bound_index.index.keys).filter(|_| !is_inverted)
         {
             let one = conditions.iter().find_map(|condition| value_in(condition, key, ty));
@@ -173,10 +151,7 @@ impl IndexPath {
                     Some((op @ (BinaryOp::Less | BinaryOp::LessEqual), value)) => {
                         upper = Some((value, op == BinaryOp::LessEqual))
                     }
-                    _ if matches!(ty, Type::Text | Type::Varchar(_)) && order.collation.is_none() => {
-                        pattern = pattern.or_else(|| pattern_in(condition, key))
-                    }
-                    _ => {}
+                    _ => pattern = pattern.or_else(|| pattern_in(condition, key, part)),
                 }
             }
             let (keys, parts) = (&bound_index.keys[equal.len()..], &bound_index.index.keys[equal.len()..]);
@@ -328,13 +303,14 @@ impl IndexPath {
             let equal = key::prefix_range(key.into());
             *(if begins { &mut start } else { &mut end }) = if *inclusive == begins { equal.start } else { equal.end };
         }
-        if let Some((pattern, escape)) = &self.pattern {
+        if let Some((pattern, kind)) = &self.pattern {
             let pattern = pattern.value(scope, &[])?;
-            let Some(pattern) = pattern.as_str() else { return Ok(Range::default()) };
-            let whole = with(&fixed_prefix(pattern, *escape).into())?;
-            // Without the two bytes that end a text.
-            let like = key::prefix_range(whole.slice(..whole.len() - 2));
-            (start, end) = (start.max(like.start), end.min(like.end));
+            if pattern.is_null() {
+                return Ok(Range::default());
+            }
+            if let Some(matches) = kind.range(&pattern, &part.ty, &with)? {
+                (start, end) = (start.max(matches.start), end.min(matches.end));
+            }
         }
         Ok(start..end)
     }

@@ -55,6 +55,11 @@ impl OutputSink {
         Ok(quorate_budget::check()?)
     }
 
+    /// Whether further rows could not change the first `wanted` rows of the result.
+    pub(crate) fn has_enough(&self, plan: &SelectPlan, wanted: usize) -> bool {
+        matches!(self, OutputSink::Distinct(rows) if plan.order_by.is_empty() && rows.resident_groups() >= wanted)
+    }
+
     pub(crate) async fn finish(
         self,
         plan: &SelectPlan,

@@ -435,12 +435,12 @@ impl SelectStream {
             while rows.len() > 0 {
                 sink.add(project_batch(plan, frame, &mut rows, usize::MAX)?, frame)?;
             }
-            Ok::<(), Error>(())
+            Ok::<bool, Error>(sink.has_enough(plan, wanted))
         };
         let Some(grouping) = &plan.grouping else {
             while let Some(rows) = self.next_filtered(plan, frame, storage, usize::MAX).await? {
-                project(rows)?;
-                if self.source.is_done() && self.unlocked.len() == 0 {
+                let has_enough = project(rows)?;
+                if has_enough || (self.source.is_done() && self.unlocked.len() == 0) {
                     break;
                 }
                 crate::cancel::yield_now().await;

@@ -296,6 +296,10 @@ impl TableReader {
         if access.table.is_partitioned() {
             return Err(Error::internal("the partitions of a table were not planned"));
         }
+        // An error is left for the filter to report, if a row reaches it.
+        if access.one_time_filters.iter().any(|filter| matches!(filter.holds(&frame.scope(), &[]), Ok(false))) {
+            return Ok(TableReader::Keys(Vec::new().into_iter(), ReadMode::Client));
+        }
         let is_full_scan = access.path.is_full_scan();
         let used =
             TableCounters { scans: is_full_scan.into(), lookups: (!is_full_scan).into(), ..TableCounters::default() };

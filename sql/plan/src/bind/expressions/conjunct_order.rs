@@ -4,10 +4,18 @@
 //! `value::int > 1 AND kind = 'number'` never casts the values of other kinds. Only conditions that cannot fail move
 //! here, so a query that works in its written order still does.
 
+use crate::functions::BinaryOp;
 use crate::logical::expression::Expr;
+use crate::value::Value;
 
-/// Whether it only compares columns, constants and parameters.
+/// Whether it only compares columns, constants and parameters, or matches a column against a valid LIKE pattern.
 fn is_safe(condition: &Expr) -> bool {
+    if let Expr::Binary(binary) = condition
+        && let (function, Expr::Column(_), Expr::Constant(Value::Text(pattern))) = &**binary
+        && matches!(function.op, BinaryOp::Like | BinaryOp::NotLike | BinaryOp::ILike | BinaryOp::NotILike)
+    {
+        return !pattern.ends_with('\\');
+    }
     let mut is_safe = condition.uses_columns() && condition.is_leakproof();
     // A part without columns is leakproof even if it can fail.
     condition.walk(&mut |part| {

@@ -160,6 +160,7 @@ impl Binder<'_> {
         keyed.extend(output.keyed.iter().filter(|ordinal| **ordinal < visible));
 
         let (limit, offset) = self.limit(query)?;
+        let has_correlated_limit = limit.iter().chain(&offset).any(Expr::has_outer_references);
         let ties = tie_keys(query, &order_by)?;
         let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
         let locks = self.locks(query, &sources, tree.as_ref(), condensed)?;
@@ -168,6 +169,9 @@ impl Binder<'_> {
             filter.iter_mut().for_each(|condition| self.any_to_semi_join(condition));
         } else if !ties.is_empty() {
             return Err(Error::unsupported("WITH TIES in a query that locks rows", "Use LIMIT."));
+        } else if has_correlated_limit {
+            let feature = "an outer column in the LIMIT or OFFSET of a query that locks rows";
+            return Err(Error::unsupported(feature, "Lock the rows in the outer query."));
         }
 
         let mut windows = std::mem::take(&mut self.level.windows);
@@ -188,6 +192,7 @@ impl Binder<'_> {
             || !sets.is_empty()
             || on.is_some()
             || !ties.is_empty()
+            || has_correlated_limit
             || grouped_relationally
             || filter.iter().chain(&having).chain(&output.exprs).any(Expr::is_relational);
         let locked = if relational { self.rows_to_lock(&locks, &sources, &mut output)? } else { Vec::new() };
@@ -271,12 +276,23 @@ impl Binder<'_> {
             let typed = self.in_scope(clause, |binder| binder.expression(expr))?;
             let bound =
                 self.coerce(typed, &Type::Int64, CastContext::Assignment).map_err(|error| self.locate(error, expr))?;
-            if bound.uses_columns() {
+            let mut uses_own_row = false;
+            bound.walk(&mut |part| {
+                uses_own_row |= matches!(
+                    part,
+                    Expr::Column(_) | Expr::Aggregate(_) | Expr::Window(_) | Expr::Element(_) | Expr::Grouping(_)
+                );
+            });
+            if uses_own_row || !bound.columns().is_empty() {
                 let error = Error::new(
                     SqlState::INVALID_COLUMN_REFERENCE,
                     format!("argument of {} must not contain variables", clause.name()),
                 );
                 return Err(self.locate(error, expr));
+            }
+            if bound.has_subquery() || (bound.must_await() && bound.has_outer_references()) {
+                let feature = format!("a subquery or user-defined function of an outer row in {}", clause.name());
+                return Err(self.locate(Error::unsupported(feature, "Compute it in the outer query."), expr));
             }
             Ok(Some(self.evaluated_first(bound)))
         };
@@ -343,7 +359,8 @@ impl Binder<'_> {
             }
             return Ok(BoundQuery::of_node(Node::Project { input: Box::new(node), output: visible }, columns));
         }
-        if !ties.is_empty() || matches!(inner.source, BoundSource::Relational(_)) {
+        let has_correlated_limit = limit.iter().chain(&offset).any(Expr::has_outer_references);
+        if !ties.is_empty() || has_correlated_limit || matches!(inner.source, BoundSource::Relational(_)) {
             let mut node = inner.into_node();
             if !keys.is_empty() {
                 node = Node::Sort { input: Box::new(node), keys };

@@ -235,8 +235,8 @@ impl Describer<'_> {
                 key.shown.push(format!("({columns}) {} ({})", operators[1], values.join(", ")));
             }
         }
-        if let Some((pattern, _)) = &path.pattern {
-            self.compare(next, "LIKE", pattern, &mut key);
+        if let Some((pattern, kind)) = &path.pattern {
+            self.compare(next, kind.operator(), pattern, &mut key);
         }
         key
     }

@@ -70,6 +70,11 @@ impl Aggregation {
         Aggregation { width, table: Table::new(width, 0), remaining: RemainingGroups::default(), pending: Vec::new() }
     }
 
+    /// The number of groups so far, without those that have spilled.
+    pub(crate) fn resident_groups(&self) -> usize {
+        self.table.key_index.len()
+    }
+
     /// Adds a group that is returned even if it gets no rows. Must be called before any row is added.
     pub(super) fn add_empty_group(&mut self, key: &[Value], calls: &[AggregateCall]) {
         self.table.group_of(key, calls);
