@@ -11,7 +11,7 @@ const TABLES: &str = "
     CREATE TABLE p (id int, day int) PARTITION BY RANGE (id);
     CREATE TABLE p1 PARTITION OF p FOR VALUES FROM (MINVALUE) TO (1000);
     CREATE TABLE p2 PARTITION OF p DEFAULT;
-    CREATE INDEX ON a (day); CREATE INDEX ON b (day); CREATE INDEX ON p (day);
+    CREATE INDEX ON a (day); CREATE INDEX ON b (day); CREATE INDEX ON b (status); CREATE INDEX ON p (day);
     INSERT INTO a SELECT g, g / 5, 'done', g % 7 FROM generate_series(1, 2000) g;
     INSERT INTO b SELECT id, day + 9, status, n FROM a;
     INSERT INTO p SELECT id, day FROM a;
@@ -38,6 +38,9 @@ const QUERIES: &[(u64, &str)] = &[
     (220, "SELECT max(day) FROM [TABLE ab] q"),
     (440, "SELECT min(day), max(day) FROM [TABLE ab] q"),
     (300, "SELECT * FROM [TABLE p] q ORDER BY day DESC, id LIMIT 5 OFFSET 5"),
+    // Reading an index would fetch most rows one by one.
+    (2000, "SELECT count(*) FROM (SELECT max(n) FROM [TABLE a] q GROUP BY day HAVING count(*) > 5 LIMIT 3) q"),
+    (2000, "SELECT c FROM [SELECT max(n) OVER (PARTITION BY status) c FROM b] q LIMIT 3"),
     // These depend on later rows.
     (2000, "SELECT id, l FROM [SELECT *, lead(n) OVER (ORDER BY id) l FROM a] q ORDER BY id LIMIT 5"),
     (2000, "SELECT id, l FROM [SELECT *, lag(n, -1) OVER (ORDER BY id) l FROM a] q ORDER BY id LIMIT 5"),

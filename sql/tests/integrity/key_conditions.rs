@@ -27,6 +27,7 @@ const CONDITIONS: &[(u64, &str)] = &[
     (2, "created IN (current_date - 1, current_date - 2)"),
     (2, "created = ANY (ARRAY[current_date - 1, current_date - 2])"),
     (0, "local > now()"),
+    (1, "local > now() - interval '90 days' AND local >= current_date::timestamp"),
     (11, "current_date - 1 <= local"),
     (1, "local = (current_date - 1)::timestamptz"),
     (11, "day > now() - interval '2 days'"),

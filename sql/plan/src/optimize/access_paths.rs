@@ -155,11 +155,12 @@ impl Optimizer<'_, '_> {
             expr.map_columns(&mut |ordinal| access.columns.get(ordinal).copied().unwrap_or(table.columns.len()));
             expr
         };
-        let conditions: Vec<Expr> = filter.iter().chain(&implied).map(over_rows).collect();
+        // Of two bounds an index path takes the later one, which should be the written one.
+        let conditions: Vec<Expr> = implied.iter().chain(filter).map(over_rows).collect();
         let sorted: Vec<_> = order.keys.iter().map(|key| (over_rows(&order.output[key.ordinal]), *key)).collect();
         let indexes = self.usable_indexes(table);
 
-        let mut selectivity = estimator.all(&conditions[..filter.len()]);
+        let mut selectivity = estimator.all(&conditions[implied.len()..]);
         let (ordered, reverse) = path.key_order(table, &sorted);
         let cost = |total: f64| Estimate { rows: 0.0, startup: 0.0, total };
         let (passing, mut scanned, mut has_index) = (rows * selectivity, charged, false);

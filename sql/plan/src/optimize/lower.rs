@@ -109,6 +109,7 @@ impl Optimizer<'_, '_> {
                         Distribution::of_column(&access.table, *position, statistics.as_ref());
                     self.columns[id].not_null = column.not_null;
                     columns.push(id);
+                    self.columns[id].scan = Some(columns[0]);
                 }
                 columns.extend(access.with_key.then(|| self.new_column("(row key)", &Type::Bytea)));
                 let policies = self.lower_all(&policies, &columns, &mut Scopes::default())?;
@@ -440,9 +441,16 @@ impl Optimizer<'_, '_> {
         for condition in conditions {
             let condition = self.lower_expression(condition, row, scopes)?;
             let parts = self.simplify(conjuncts(Some(condition))).into_iter().flat_map(|part| self.factor(part));
-            lowered.extend(parts.map(|part| instants::as_hashable(&part).unwrap_or(part)));
+            lowered
+                .extend(parts.map(|part| instants::as_hashable(&part).filter(|it| self.may_join(it)).unwrap_or(part)));
         }
         Ok(lowered)
+    }
+
+    /// Whether a condition may use the columns of more than one relation.
+    fn may_join(&self, condition: &Expr) -> bool {
+        let scans = Vec::from_iter(self.uses([condition]).into_iter().map(|id| self.columns[id].scan));
+        scans.iter().any(|scan| scan.is_none() || *scan != scans[0])
     }
 
     pub(super) fn lower_expression(&mut self, expr: &Expr, row: &[Id], scopes: &mut Scopes) -> Result<Expr, Error> {

@@ -28,6 +28,8 @@ pub(super) struct ColumnInfo {
     pub distribution: Distribution,
     /// Whether the column is a NOT NULL column of a table. An outer join may still make it NULL.
     pub not_null: bool,
+    /// For a column of a table: the first column of its scan.
+    pub scan: Option<Id>,
     /// The subquery whose value it is.
     pub subquery: Option<usize>,
 }
@@ -296,6 +298,7 @@ impl Optimizer<'_, '_> {
             ty: ty.clone(),
             distribution,
             not_null: false,
+            scan: None,
             subquery: None,
         });
         self.columns.len() - 1

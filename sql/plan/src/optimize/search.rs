@@ -131,7 +131,8 @@ impl Optimizer<'_, '_> {
                 Ok(None)
             }
             Rel::Limit { input, limit, offset, ties } => {
-                let goal = limit_goal(limit.as_ref(), offset.as_ref(), required.goal);
+                let goal =
+                    limit_goal(limit.as_ref(), offset.as_ref(), required.goal).map(|it| it + self.tied_rows(ties));
                 let Some(input) =
                     self.plan(input, &Requirements { goal, ..required.with_columns(ties.iter().copied()) })?
                 else {
@@ -297,6 +298,13 @@ impl Optimizer<'_, '_> {
         required.goal.map(|goal| goal + self.run_length(&required.order[..ordered], rows))
     }
 
+    /// The expected number of rows that are equal in the columns `ties`; none without such columns or statistics.
+    fn tied_rows(&self, ties: &[Id]) -> f64 {
+        let distributions = || ties.iter().map(|id| &self.columns[*id].distribution);
+        let rows = distributions().filter_map(|column| column.table_rows()).fold(0.0, f64::max);
+        rows / distributions().map(|column| column.distinct_values()).product::<f64>()
+    }
+
     fn run_length(&self, keys: &[OrderKey], rows: f64) -> f64 {
         let columns = self.uses(keys.iter().map(|key| &key.expr));
         rows / columns.iter().map(|id| self.columns[*id].distribution.distinct_values()).product::<f64>()
@@ -322,8 +330,10 @@ impl Optimizer<'_, '_> {
                 self.with_system_estimate(filtered)
             }),
             _ => {
+                // HAVING often drops nearly all groups, so it is no reason to look for the first ones.
+                let is_having = matches!(input, Rel::Group { .. }) && required.order.is_empty();
                 let inner = Requirements {
-                    goal: required.goal.map(|goal| goal * 2.0),
+                    goal: required.goal.filter(|_| !is_having).map(|goal| goal * 2.0),
                     ..inner.with_columns(self.uses(&early))
                 };
                 self.plan(input, &inner)?.map(|input| self.add_filter(input, &early))

@@ -55,9 +55,10 @@ impl OutputSink {
         Ok(quorate_budget::check()?)
     }
 
-    /// Whether further rows could not change the first `wanted` rows of the result.
+    /// Whether further rows could not change the first `wanted` rows of the result, and would have no side effects.
     pub(crate) fn has_enough(&self, plan: &SelectPlan, wanted: usize) -> bool {
         matches!(self, OutputSink::Distinct(rows) if plan.order_by.is_empty() && rows.resident_groups() >= wanted)
+            && !plan.is_volatile()
     }
 
     pub(crate) async fn finish(
