@@ -7,6 +7,7 @@ mod ddl;
 mod faulty_storage;
 mod inverted;
 mod pace;
+mod parameter_values;
 mod partitions;
 mod races;
 mod repeated_work;

@@ -53,6 +53,29 @@ impl Isolation {
     }
 }
 
+/// The values of `plan_cache_mode`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PlanCacheMode {
+    /// The values of parameters are used where they matter.
+    #[default]
+    Auto,
+    /// One plan serves all values.
+    ForceGeneric,
+    /// Each execution is planned with its values.
+    ForceCustom,
+}
+
+impl PlanCacheMode {
+    /// Parses a mode's name as SHOW prints it.
+    fn of(name: &str) -> PlanCacheMode {
+        match name {
+            "force_generic_plan" => PlanCacheMode::ForceGeneric,
+            "force_custom_plan" => PlanCacheMode::ForceCustom,
+            _ => PlanCacheMode::Auto,
+        }
+    }
+}
+
 /// A setting's name as SHOW spells it.
 pub fn display_name(name: &str) -> String {
     find(name).map_or_else(|| name.to_owned(), |definition| definition.name.to_owned())

@@ -19,6 +19,7 @@ pub mod series;
 pub mod statement;
 pub mod target;
 
+pub(crate) mod assumptions;
 pub(crate) mod barrier;
 pub(crate) mod corrections;
 pub(crate) mod feature_level;

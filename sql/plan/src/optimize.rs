@@ -8,6 +8,7 @@
 //! between plans that return the same rows.
 
 pub(crate) mod access_paths;
+pub(crate) mod parameter_conditions;
 pub(crate) mod selectivity;
 pub(crate) mod statements;
 
@@ -37,6 +38,7 @@ use rel::{Branch, ColumnInfo, Id, LogicalSubquery};
 
 use crate::bind::binder::Binder;
 use crate::error::Error;
+use crate::logical::assumptions::{self, Assumption};
 use crate::logical::conditions::{conjunction, conjuncts};
 use crate::logical::cte::CteId;
 use crate::logical::expression::Expr;
@@ -44,10 +46,11 @@ use crate::logical::query::{BoundQuery, BoundSource, TableToLock};
 use crate::physical::access::Access;
 use crate::physical::estimate::{Estimate, Estimates};
 use crate::physical::select::{LockedRows, LockedTable, SelectPlan, Source};
+use crate::value::Value;
 
 /// An input that is expected to take more memory is not materialized where there is a good alternative.
 const MATERIALIZE_BYTES_MAX: f64 = 8e6;
-/// The values assumed for a LIMIT and an OFFSET that are parameters.
+/// The value assumed for a LIMIT or an OFFSET that is not known.
 const UNKNOWN_LIMIT: f64 = 50.0;
 
 /// Plans the queries of one statement.
@@ -239,12 +242,38 @@ fn is_simple(plan: &BoundQuery) -> bool {
 
 /// The number of rows that a LIMIT and OFFSET read from their input, if `goal` of their own rows are read.
 fn limit_goal(limit: Option<&Expr>, offset: Option<&Expr>, goal: Option<f64>) -> Option<f64> {
-    let count = |expr: &Expr| match expr {
-        Expr::Constant(value) => value.as_i64().map(|count| count.max(0) as f64),
-        _ => Some(UNKNOWN_LIMIT),
-    };
+    if !limit.into_iter().chain(offset).any(Expr::has_parameters) {
+        return goal_for_values(limit, offset, goal, &[]);
+    }
+    let values = assumptions::values();
+    let values = values.as_deref().unwrap_or_default();
+    assumptions::record(format!("limit {limit:?} offset {offset:?}"), || {
+        let (limit, offset) = (limit.cloned(), offset.cloned());
+        let rows = move |values: &[Value]| {
+            goal_for_values(limit.as_ref(), offset.as_ref(), None, values).unwrap_or(f64::INFINITY)
+        };
+        let assumed = rows(values);
+        Assumption::Estimate { assumed, floor: 1.0, measure: Box::new(move |scope| rows(scope.parameters)) }
+    });
+    goal_for_values(limit, offset, goal, values)
+}
+
+/// As [`limit_goal`], for these values of the parameters. A generic plan has none.
+fn goal_for_values(limit: Option<&Expr>, offset: Option<&Expr>, goal: Option<f64>, values: &[Value]) -> Option<f64> {
+    let count = |expr| row_count(expr, values);
     let rows = limit.and_then(count).into_iter().chain(goal).reduce(f64::min)?;
     Some(rows + offset.and_then(count).unwrap_or(0.0))
+}
+
+/// The expected value of a LIMIT or an OFFSET; `None` for NULL.
+fn row_count(expr: &Expr, values: &[Value]) -> Option<f64> {
+    let value = match expr {
+        Expr::Constant(value) => value,
+        Expr::Parameter(n) if *n < values.len() => &values[*n],
+        Expr::Cast(cast) if cast.0.from.is_integer() => return row_count(&cast.1, values),
+        _ => return Some(UNKNOWN_LIMIT),
+    };
+    value.as_i64().map(|count| count.max(0) as f64)
 }
 
 /// Runs a recursive step with enough stack: plans are as deep as their queries.

@@ -2,12 +2,17 @@
 //!
 //! A plan is made once for a statement's text and run many times. It holds no values but constants, so prepared
 //! statements, the simple protocol's cache and retries share it. It is valid while [`Plan::is_valid_for`] holds.
+//! Where the values of its parameters matter, [`Plan::for_values`] chooses among several plans.
 
 mod as_of_policies;
 mod effects;
+mod variants;
 
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use variants::PlanFor;
+pub(crate) use variants::Variants;
 
 use crate::bind::expressions::domains::declared_types;
 use crate::bind::names::NameLookups;
@@ -19,6 +24,7 @@ use crate::context::{EvalContext, RoutineCall};
 use crate::corrections::Correction;
 use crate::error::Error;
 use crate::extended::json::Json;
+use crate::logical::assumptions::Assumption;
 use crate::logical::effects::Effects;
 use crate::logical::expression::Expr;
 use crate::optimize::access_paths::UsedStatistics;
@@ -76,6 +82,10 @@ pub struct Plan {
     pub required_privileges: Vec<RequiredPrivilege>,
     /// The statistics that the optimizer chose it with.
     pub(crate) statistics: Vec<UsedStatistics>,
+    /// What the optimizer has assumed about the values of its parameters.
+    pub(crate) assumptions: Vec<Assumption>,
+    /// For a generic plan: the plans for other values.
+    pub(crate) variants: Variants,
 }
 
 impl Plan {

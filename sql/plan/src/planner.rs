@@ -14,31 +14,45 @@ use crate::catalog::Catalog;
 use crate::context::{EvalContext, RoutineCall};
 use crate::error::Error;
 use crate::format::FormatSettings;
+use crate::logical::assumptions;
 use crate::logical::effects::Effects;
 use crate::logical::init_plan::InitPlan;
 use crate::logical::statement::BoundStatement;
 use crate::optimize::Optimizer;
+use crate::optimize::parameter_conditions::ParameterConditions;
 use crate::optimize::statements::PlannedStatement;
 use crate::parse::{ExplainOptions, Parsed, Statement};
 use crate::physical::statement::Body;
-use crate::plan::{Explanation, Plan};
+use crate::plan::{Explanation, Plan, PlanFor, Variants};
 use crate::response::Column;
 use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
+
+/// The inputs for planning a statement, besides its text, the catalog and the session.
+#[derive(Clone, Copy, Default)]
+pub struct PlanInputs<'a> {
+    /// The types that the client declared for the parameters.
+    pub parameters: &'a [Option<Type>],
+    /// An entry for each AS OF SYSTEM TIME clause. Without them, the plan can only describe the statement.
+    pub as_of_snapshots: &'a [Arc<dyn HistoricalSnapshot>],
+    /// The settings with which date and time literals are read. Without them, the session reads those at each run.
+    pub literal_format: Option<&'a FormatSettings>,
+    /// Set for a statement inside a routine.
+    pub scope: Option<RoutineScope<'a>>,
+    pub values: PlanFor<'a>,
+}
 
 fn build(
     parsed: &Parsed,
     catalog: &Arc<Catalog>,
     context: &dyn EvalContext,
-    parameters: &[Option<Type>],
-    as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
-    literal_format: Option<&FormatSettings>,
-    scope: Option<RoutineScope<'_>>,
+    inputs: PlanInputs<'_>,
 ) -> Result<Plan, Error> {
+    let PlanInputs { parameters, as_of_snapshots, literal_format, scope, values } = inputs;
     if let Statement::Explain(explain) = &*parsed.statement {
         let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
         let scope = scope.map(|scope| RoutineScope { result: None, ..scope });
-        let plan = build(&inner, catalog, context, parameters, as_of_snapshots, literal_format, scope)?;
+        let plan = build(&inner, catalog, context, PlanInputs { scope, ..inputs })?;
         return Ok(plan.explained(explain.options, began.elapsed(), context));
     }
     let bind = |reads_xmin| {
@@ -56,22 +70,41 @@ fn build(
     }
     if binder.has_retyped_parameters {
         let declared = declared_types(binder.parameters, &binder.parameter_domains);
-        return build(parsed, catalog, context, &declared, as_of_snapshots, literal_format, scope);
+        return build(parsed, catalog, context, PlanInputs { parameters: &declared, ..inputs });
     }
     let nested = scope.map(|scope| binder.nested_plan(&command.statement, scope).map(Box::new)).transpose()?;
-    Ok(Plan { nested, ..optimized(binder, command)? })
+    let mut plan = Plan { nested, ..optimized(binder, command, values)? };
+    if matches!(values, PlanFor::AnyValues) && plan.reads_only_by_key() {
+        plan.assumptions.clear();
+    }
+    Ok(plan)
 }
 
 /// Optimizes a bound statement, and keeps what the binder has recorded about it.
-fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Error> {
+fn optimized(mut binder: Binder<'_>, command: BoundCommand, values: PlanFor<'_>) -> Result<Plan, Error> {
     let BoundCommand { statement, table_query, call } = command;
-    let (statement, utility) = match (table_query, statement) {
+    let (mut statement, utility) = match (table_query, statement) {
         (Some(query), BoundStatement::Utility(utility)) => (BoundStatement::Select(query), Some(utility)),
         (_, statement) => (statement, None),
     };
-    let (init_plans, ctes) = (std::mem::take(&mut binder.init_plans), std::mem::take(&mut binder.ctes));
+    let (mut init_plans, mut ctes) = (std::mem::take(&mut binder.init_plans), std::mem::take(&mut binder.ctes));
     let mut optimizer = Optimizer::new(&binder);
-    let PlannedStatement { body, init_plans, ctes } = optimizer.statement(statement, init_plans, ctes)?;
+    let (values, constants) = match values {
+        PlanFor::AnyValues => (None, None),
+        PlanFor::ValuesLike(values) => (Some(values), None),
+        PlanFor::OnlyValues(values) => (Some(values), Some(values)),
+    };
+    if values.is_some_and(|values| values.len() < binder.parameters.len()) {
+        return Err(Error::internal("a statement was planned for fewer values than it has parameters"));
+    }
+    let (planned, assumptions) = assumptions::collect(values, || {
+        if !binder.parameters.is_empty() {
+            let pass = ParameterConditions { context: binder.context, constants };
+            pass.apply(&mut statement, &mut init_plans, &mut ctes);
+        }
+        optimizer.statement(statement, init_plans, ctes)
+    });
+    let PlannedStatement { body, init_plans, ctes } = planned?;
     let Optimizer { scanned_partitions: mut used_partitions, used_statistics, checks_read_target, .. } = optimizer;
     let (body, table_query) = match (utility, body) {
         (Some(utility), Body::Select(query)) => (Body::Utility(utility), Some(Box::new(query))),
@@ -108,6 +141,8 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         reads_xmin: binder.reads_xmin,
         required_privileges: binder.dependencies.required_privileges,
         statistics: used_statistics,
+        assumptions,
+        variants: Variants::default(),
     })
 }
 
@@ -127,9 +162,7 @@ fn writes_only_scanned_partitions(body: &Body) -> bool {
 }
 
 impl Plan {
-    /// Plans a statement. `as_of_snapshots` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can
-    /// only describe the statement. Date and time literals are read with `literal_format`, or else by the session at
-    /// each run.
+    /// Plans a statement.
     ///
     /// # Errors
     /// Any error in its names, types and clauses, with its position.
@@ -137,14 +170,12 @@ impl Plan {
         parsed: &Parsed,
         catalog: &Arc<Catalog>,
         context: &dyn EvalContext,
-        parameters: &[Option<Type>],
-        as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
-        literal_format: Option<&FormatSettings>,
+        inputs: PlanInputs<'_>,
     ) -> Result<Plan, Error> {
-        or_with_text_results(|| build(parsed, catalog, context, parameters, as_of_snapshots, literal_format, None))
+        or_with_text_results(|| build(parsed, catalog, context, inputs))
     }
 
-    /// Plans a statement inside a routine. Its parameters are the variables that it uses.
+    /// The generic plan of a statement inside a routine. Its parameters are the variables that it uses.
     ///
     /// # Errors
     /// As [`Plan::new`]; 42P13 and 42601 if its rows do not fit the result type.
@@ -154,7 +185,7 @@ impl Plan {
         context: &dyn EvalContext,
         scope: RoutineScope<'_>,
     ) -> Result<Plan, Error> {
-        or_with_text_results(|| build(parsed, catalog, context, &[], &[], None, Some(scope)))
+        Plan::new(parsed, catalog, context, PlanInputs { scope: Some(scope), ..PlanInputs::default() })
     }
 
     /// The plan of EXPLAIN for this plan. With ANALYZE it keeps its body, so it is authorized, retried and committed as

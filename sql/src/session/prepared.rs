@@ -1,6 +1,7 @@
 //! Prepared statements, their cached plans, and the session's cache of parsed query texts.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -10,14 +11,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
 use crate::format::FormatSettings;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::physical::statement::Body;
-use crate::plan::Plan;
+use crate::plan::{Plan, PlanFor};
+use crate::planner::PlanInputs;
 use crate::response::Column;
 use crate::statistics::Counters;
 use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
+use crate::value::Value;
 
 /// The maximum number of cached simple queries, and of cached prepared statements.
 const TEXTS_MAX: usize = 256;
@@ -29,7 +33,7 @@ const SEEN_MAX: usize = 4 * TEXTS_MAX;
 /// Longer texts are not cached: they usually contain data, and are sent only once.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// One parsed statement with its newest plan.
+/// One parsed statement with its newest generic plan.
 #[derive(Debug)]
 pub(super) struct CompiledStatement {
     pub(super) parsed: Parsed,
@@ -42,6 +46,7 @@ pub(super) struct CompiledStatement {
     /// The session's settings at PREPARE, which determine how the statement's literals are parsed.
     literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
+    times_planned: AtomicU64,
     /// The statement's execution statistics.
     pub(super) counters: OnceLock<Arc<Counters>>,
 }
@@ -55,6 +60,7 @@ impl CompiledStatement {
             with_row_keys: false,
             literal_format: None,
             plan: Mutex::new(None),
+            times_planned: AtomicU64::new(0),
             counters: OnceLock::new(),
         }
     }
@@ -114,7 +120,32 @@ impl CompiledStatement {
         cached.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
     }
 
-    /// The plan for `catalog`: the cached one if it is still valid, or else a new one.
+    /// Whether the statement would still be given this plan.
+    fn is_current(&self, plan: &Plan, catalog: &Catalog, context: &dyn EvalContext) -> bool {
+        // A session whose role was dropped has no search path, and must still be able to prepare RESET ROLE.
+        context.search_path().is_ok_and(|path| plan.is_valid_for(catalog, &path))
+            && plan.has_current_statistics(context)
+            && !(plan.reads_literals_at_run && self.format_if_changed(context.format()).is_some())
+    }
+
+    fn new_plan(
+        &self,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
+        values: PlanFor<'_>,
+    ) -> Result<Plan, Error> {
+        self.times_planned.fetch_add(1, Ordering::Relaxed);
+        let (parameters, literal_format) = (&self.explicit_types, self.format_if_changed(context.format()));
+        let inputs = PlanInputs { parameters, as_of_snapshots, literal_format, scope: None, values };
+        let mut plan = Plan::new(&self.parsed, catalog, context, inputs)?;
+        if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
+            select.add_row_keys();
+        }
+        Ok(plan)
+    }
+
+    /// The generic plan for `catalog`: the cached one if it is still valid, or else a new one.
     ///
     /// # Errors
     /// The planner's errors.
@@ -124,27 +155,33 @@ impl CompiledStatement {
         context: &dyn EvalContext,
         snapshots: &[Arc<dyn HistoricalSnapshot>],
     ) -> Result<Arc<Plan>, Error> {
-        let literal_format = self.format_if_changed(context.format());
-        // A session whose role was dropped has no search path, and must still be able to prepare RESET ROLE.
-        if let Some(plan) = context.search_path().ok().and_then(|path| self.valid_plan(catalog, &path))
-            && plan.has_current_statistics(context)
-            && (literal_format.is_none() || !plan.reads_literals_at_run)
-        {
+        if let Some(plan) = self.last_plan().filter(|plan| self.is_current(plan, catalog, context)) {
             return Ok(plan);
         }
-        let (plan, memory) = RetainedMemory::of(|| {
-            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit_types, snapshots, literal_format)?;
-            if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
-                select.add_row_keys();
-            }
-            Ok::<_, Error>(Arc::new(plan))
-        });
+        let (plan, memory) =
+            RetainedMemory::of(|| self.new_plan(catalog, context, snapshots, PlanFor::AnyValues).map(Arc::new));
         let plan = plan?;
         // AS OF SYSTEM TIME may resolve to another snapshot next time, so such a plan is not cached.
         if self.parsed.positions.as_of().is_empty() {
             *self.plan.lock() = Some((plan.clone(), memory));
         }
         Ok(plan)
+    }
+
+    /// The plan to run with these parameter values. It needs no other privileges than the `generic` one.
+    ///
+    /// # Errors
+    /// The planner's errors.
+    pub(super) fn plan_for_values(
+        &self,
+        generic: Arc<Plan>,
+        values: &[Value],
+        context: &StatementContext,
+        snapshots: &[Arc<dyn HistoricalSnapshot>],
+    ) -> Result<Arc<Plan>, Error> {
+        let is_current = |plan: &Plan| self.is_current(plan, &context.catalog, context);
+        let make = |values: PlanFor<'_>| self.new_plan(&context.catalog, context, snapshots, values);
+        generic.for_values(values, context.settings.plan_cache_mode(), context, &is_current, &make)
     }
 }
 
@@ -184,6 +221,11 @@ impl Prepared {
 
     pub(super) fn matches_columns(&self, columns: &[Column]) -> bool {
         same_wire_columns(self.columns.as_deref().unwrap_or_default(), columns)
+    }
+
+    /// The number of plans that were made for the statement, including the one that described it.
+    pub fn times_planned(&self) -> u64 {
+        self.compiled.as_ref().map_or(0, |compiled| compiled.times_planned.load(Ordering::Relaxed))
     }
 
     /// Whether the query text contained no statement.

@@ -525,9 +525,10 @@ pub(super) async fn plan(
             planned = Err(error);
         }
         let values = planned.as_ref().map_or(Ok(Vec::new()), |it| decoded(parameters, &it.parameters, &context.format));
-        if let Err(error) = &values {
-            planned = Err(error.clone());
-        }
+        let planned = match &values {
+            Ok(values) => planned.and_then(|generic| compiled.plan_for_values(generic, values, &context, &snapshots)),
+            Err(error) => Err(error.clone()),
+        };
         if planned.as_deref().is_ok_and(outlives_retries) {
             open.transaction.table_locks().uses_unplanned_tables();
         }

@@ -352,7 +352,12 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
     setting("pg_trgm.similarity_threshold", "0.3", Kind::Real(0, 1), "The threshold of the % operator."),
     setting("pg_trgm.strict_word_similarity_threshold", "0.5", Kind::Real(0, 1), "The threshold of the <<% operator."),
     setting("pg_trgm.word_similarity_threshold", "0.6", Kind::Real(0, 1), "The threshold of the <% operator."),
-    setting("plan_cache_mode", "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), ACCEPTED),
+    setting(
+        "plan_cache_mode",
+        "auto",
+        Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]),
+        "Whether statements are planned with the values of their parameters.",
+    ),
     setting("plpgsql.check_asserts", "on", Kind::Bool, "Whether ASSERT statements are checked."),
     setting("plpgsql.extra_errors", "none", Kind::Text, "Additional PL/pgSQL checks that raise errors."),
     setting("plpgsql.extra_warnings", "none", Kind::Text, "Additional PL/pgSQL checks that raise warnings."),

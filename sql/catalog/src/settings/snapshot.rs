@@ -7,7 +7,8 @@ use super::definitions::{Kind, find};
 use super::units;
 use super::values::Values;
 use super::{
-    DEFAULT_SEARCH_PATH, Isolation, SettingsSnapshot, TRANSACTION_SETTINGS, definitions, join, unknown_setting,
+    DEFAULT_SEARCH_PATH, Isolation, PlanCacheMode, SettingsSnapshot, TRANSACTION_SETTINGS, definitions, join,
+    unknown_setting,
 };
 use crate::catalog::StagedRoles;
 use crate::error::{Error, SqlState};
@@ -107,6 +108,11 @@ impl SettingsSnapshot {
     /// Whether `quorate.table_locks` is `postgresql`.
     pub fn readers_lock(&self) -> bool {
         !self.0.only_writers_lock
+    }
+
+    /// `plan_cache_mode`.
+    pub fn plan_cache_mode(&self) -> PlanCacheMode {
+        self.0.plan_cache_mode
     }
 
     /// `partial_results`.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::definitions::{Kind, find};
 use super::units::{kilobytes, megabytes, milliseconds, print_megabytes, print_milliseconds, seconds};
-use super::{Isolation, KeepAlive, definitions, sanitize_name, unknown_setting};
+use super::{Isolation, KeepAlive, PlanCacheMode, definitions, sanitize_name, unknown_setting};
 use crate::catalog::StagedRoles;
 use crate::error::{Error, SqlState};
 use crate::format::{Charset, FormatSettings};
@@ -28,6 +28,7 @@ pub(super) struct Values {
     pub read_only: Option<bool>,
     pub partial_results: bool,
     pub work_memory: Option<usize>,
+    pub plan_cache_mode: PlanCacheMode,
     pub strict_locks: bool,
     pub only_writers_lock: bool,
     pub create_epoch_at_commit: bool,
@@ -178,6 +179,7 @@ impl Values {
             "durable_commit" => self.durable_commit = text == "on",
             "quorate.row_locks" => self.strict_locks = text == "strict",
             "quorate.table_locks" => self.only_writers_lock = text == "writers",
+            "plan_cache_mode" => self.plan_cache_mode = PlanCacheMode::of(text),
             "partial_results" => self.partial_results = text == "on",
             "quorate.work_memory" => {
                 self.work_memory = text.parse::<usize>().ok().filter(|kb| *kb > 0).map(|kb| kb << 10)

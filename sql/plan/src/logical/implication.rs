@@ -5,6 +5,7 @@
 use std::cmp::Ordering;
 use std::mem::discriminant;
 
+use super::assumptions::{self, Assumption};
 use super::conditions::{conjuncts, same};
 use super::expression::Expr;
 use crate::functions::BinaryOp;
@@ -111,9 +112,32 @@ fn follows_from(wanted: &Expr, given: &Expr) -> bool {
     }
 }
 
-/// Whether `predicate` holds wherever all `conditions` do, as far as simple rules can prove.
+/// As [`follows_from`], with the parameter values that the statement is being optimized for.
+fn follows_for_values(wanted: &Expr, given: &Expr) -> bool {
+    // A comparison excludes NULL whatever its value is.
+    if !given.has_parameters() || not_null(wanted).is_some() || given.columns() != wanted.columns() {
+        return false;
+    }
+    fn outcome(wanted: &Expr, given: &Expr, values: &[Value]) -> Option<Value> {
+        let mut given = given.clone();
+        given.substitute(values);
+        follows_from(wanted, &given).then_some(Value::Bool(true))
+    }
+    let assumed = assumptions::values().and_then(|values| outcome(wanted, given, &values));
+    let follows = assumed.is_some();
+    assumptions::record(format!("{given:?} implies {wanted:?}"), || {
+        let (wanted, given) = (wanted.clone(), given.clone());
+        Assumption::Fact { assumed, measure: Box::new(move |scope| outcome(&wanted, &given, scope.parameters)) }
+    });
+    follows
+}
+
+/// Whether `predicate` holds wherever all `conditions` do, as far as simple rules can prove. In the optimizer, the proof
+/// may use the values of parameters, and then becomes an assumption of the plan.
 pub(crate) fn implies(conditions: &[Expr], predicate: &Option<Expr>) -> bool {
-    conjuncts(predicate.clone()).iter().all(|wanted| conditions.iter().any(|given| follows_from(wanted, given)))
+    let mut unproved = conjuncts(predicate.clone());
+    unproved.retain(|wanted| !conditions.iter().any(|given| follows_from(wanted, given)));
+    unproved.iter().all(|wanted| conditions.iter().any(|given| follows_for_values(wanted, given)))
 }
 
 #[cfg(test)]

@@ -1,11 +1,15 @@
 //! Row estimates: the fraction of rows that conditions leave, from column statistics where there are any.
+//!
+//! An estimate that depends on the values of parameters is recorded as an assumption of the plan.
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::functions::BinaryOp;
+use crate::logical::assumptions::{self, Assumption, TOLERANCE, are_close};
 use crate::logical::conditions::{KeyValues, has_same_key_encoding, is_row_independent};
 use crate::logical::expression::{Expr, Scope};
 use crate::physical::estimate::elements;
@@ -22,6 +26,10 @@ const ONE_BOUND: f64 = 0.2;
 const TWO_BOUNDS: f64 = 2.0 * EQUAL;
 const PATTERN: f64 = 0.05;
 const OTHER: f64 = 0.5;
+/// Values that select at most this many rows all get the same plan.
+const FEW_ROWS: f64 = 30.0;
+/// A longer array is estimated from this many of its elements.
+const SAMPLED_ELEMENTS: usize = 100;
 
 pub(crate) fn table_rows(statistics: Option<&Arc<TableStatistics>>) -> f64 {
     statistics.map_or(DEFAULT_ROWS, |statistics| statistics.rows.max(1.0))
@@ -97,9 +105,21 @@ impl Distribution {
         if let Some((_, fraction)) = column.most_common.iter().find(|(common, _)| common == value) {
             return *fraction;
         }
+        self.equal_to_uncommon(column)
+    }
+
+    fn equal_to_uncommon(&self, column: &ColumnStatistics) -> f64 {
         // A value that the sample has missed still matches some rows.
         let rest = uncommon_fraction(column).max(0.001);
-        rest / (distinct - column.most_common.len() as f64).max(1.0)
+        rest / (self.distinct_values() - column.most_common.len() as f64).max(1.0)
+    }
+
+    /// Whether some value selects far more or fewer rows than the average. Fractions below `floor` count as equal.
+    fn is_skewed(&self, floor: f64) -> bool {
+        let Some(column) = self.statistics() else { return false };
+        let average = self.equal(None).max(floor);
+        let mut fractions = column.most_common.iter().map(|(_, part)| *part).chain([self.equal_to_uncommon(column)]);
+        fractions.any(|fraction| !are_close(fraction.max(floor), average, TOLERANCE))
     }
 
     /// The fraction of rows below `value`.
@@ -154,6 +174,83 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
+/// A comparison of one column with values that are the same for all rows. `E` is an expression, or a reference to one.
+#[derive(Debug)]
+enum Restriction<E> {
+    /// `=` or IN; with the flag, their negation.
+    OneOf(Vec<E>, bool),
+    /// `= ANY (array)`; with the flag, its negation.
+    ElementOf(E, bool),
+    /// A lower and an upper bound.
+    Between(Option<E>, Option<E>),
+}
+
+impl<E: Borrow<Expr>> Restriction<E> {
+    /// `value_of` returns the value of an operand, if that is known.
+    fn selectivity(&self, column: &Distribution, value_of: &dyn Fn(&Expr) -> Option<Value>) -> f64 {
+        let value_of = |operand: &E| column.statistics().and_then(|_| value_of(operand.borrow()));
+        match self {
+            Restriction::OneOf(values, negated) => {
+                let each = values.iter().map(|value| column.equal(value_of(value).as_ref()));
+                negate(each.sum::<f64>().min(1.0), *negated)
+            }
+            Restriction::ElementOf(array, negated) => {
+                let sum = match value_of(array) {
+                    Some(Value::Array(array)) => {
+                        let step = array.values().len().div_ceil(SAMPLED_ELEMENTS).max(1);
+                        let sample = array.values().iter().step_by(step);
+                        step as f64 * sample.map(|value| column.equal(Some(value))).sum::<f64>()
+                    }
+                    _ => elements(array.borrow()) * column.equal(None),
+                };
+                negate(sum.min(1.0), *negated)
+            }
+            Restriction::Between(lower, upper) => {
+                let below = |bound: &Option<E>, open: f64| match bound {
+                    Some(bound) => column.below(&value_of(bound)?),
+                    None => Some(open),
+                };
+                match (below(lower, 0.0), below(upper, 1.0 - column.null_fraction())) {
+                    // The newest rows lie beyond the sample, so no range counts as empty.
+                    (Some(low), Some(high)) => (high - low).max(column.equal(None)).max(1e-4),
+                    _ => default_range(lower.is_some(), upper.is_some()),
+                }
+            }
+        }
+    }
+}
+
+impl Restriction<&Expr> {
+    /// Whether the values of parameters can change its selectivity much. Fractions below `floor` count as equal.
+    fn depends_on_parameters(&self, column: &Distribution, floor: f64) -> bool {
+        let is_parameter = |operand: &&Expr| operand.has_parameters() && operand.needs_only_parameters();
+        match self {
+            Restriction::OneOf(values, _) => values.iter().any(is_parameter) && column.is_skewed(floor),
+            Restriction::ElementOf(array, _) => is_parameter(array),
+            Restriction::Between(lower, upper) => lower.iter().chain(upper).any(is_parameter),
+        }
+    }
+
+    fn owned(&self) -> Restriction<Expr> {
+        match self {
+            Restriction::OneOf(values, negated) => {
+                Restriction::OneOf(values.iter().copied().cloned().collect(), *negated)
+            }
+            Restriction::ElementOf(array, negated) => Restriction::ElementOf(Expr::clone(array), *negated),
+            Restriction::Between(lower, upper) => Restriction::Between(lower.cloned(), upper.cloned()),
+        }
+    }
+}
+
+fn negate(selectivity: f64, negated: bool) -> f64 {
+    if negated { 1.0 - selectivity } else { selectivity }
+}
+
+/// The value of an expression, if the parameters of `scope` determine it.
+fn value_in(scope: &Scope<'_>, expr: &Expr) -> Option<Value> {
+    expr.needs_only_parameters().then(|| expr.eval(scope, &[]).ok())?
+}
+
 /// Estimates conditions over rows whose columns have the distributions that `column` returns.
 pub(crate) struct Estimator<'a> {
     pub context: &'a dyn EvalContext,
@@ -193,7 +290,6 @@ impl Estimator<'_> {
     }
 
     fn one(&self, condition: &Expr) -> f64 {
-        let negate = |selectivity: f64, negated: bool| if negated { 1.0 - selectivity } else { selectivity };
         let selectivity = match condition {
             Expr::Constant(value) => f64::from(*value == Value::Bool(true)),
             _ if !condition.uses_columns() => 1.0,
@@ -209,16 +305,15 @@ impl Estimator<'_> {
             }
             Expr::IsNull { operand, negated } => negate(self.of(operand).null_fraction(), *negated),
             Expr::In { operand, list, negated } => {
-                let column = self.of(operand);
-                let each = list.iter().map(|item| column.equal(self.constant_value(&item.value).as_ref()));
-                negate(each.sum::<f64>().min(1.0), *negated)
+                let values = list.iter().map(|item| &item.value).collect();
+                self.restriction(&self.of(operand), &Restriction::OneOf(values, *negated))
             }
             Expr::Quantified(any) if any.op.op == BinaryOp::Equal && !any.all => {
-                negate(self.any(&self.of(&any.operand), &any.array), any.negated)
+                self.restriction(&self.of(&any.operand), &Restriction::ElementOf(&any.array, any.negated))
             }
             Expr::Binary(binary) => match (comparison(condition), binary.0.op) {
                 (Some((operand, op @ (BinaryOp::Equal | BinaryOp::NotEqual), value)), _) => {
-                    negate(self.of(operand).equal(self.constant_value(value).as_ref()), op == BinaryOp::NotEqual)
+                    self.restriction(&self.of(operand), &Restriction::OneOf(vec![value], op == BinaryOp::NotEqual))
                 }
                 (_, BinaryOp::Equal) => {
                     1.0 / self.of(&binary.1).distinct_values().max(self.of(&binary.2).distinct_values())
@@ -235,25 +330,34 @@ impl Estimator<'_> {
     /// The selectivity of `column = values`.
     pub(crate) fn key(&self, column: &Distribution, values: &KeyValues) -> f64 {
         match values {
-            KeyValues::Array(array) => self.any(column, array),
-            _ => values.expressions().iter().map(|value| column.equal(self.constant_value(value).as_ref())).sum(),
+            KeyValues::Array(array) => self.restriction(column, &Restriction::ElementOf(array, false)),
+            _ => self.restriction(column, &Restriction::OneOf(values.expressions().iter().collect(), false)),
         }
-    }
-
-    fn any(&self, column: &Distribution, array: &Expr) -> f64 {
-        (elements(array) * column.equal(None)).min(1.0)
     }
 
     pub(crate) fn range(&self, column: &Distribution, lower: Option<&Expr>, upper: Option<&Expr>) -> f64 {
-        let below = |bound: Option<&Expr>, open: f64| match bound {
-            Some(bound) => column.statistics().and_then(|_| column.below(&self.constant_value(bound)?)),
-            None => Some(open),
-        };
-        match (below(lower, 0.0), below(upper, 1.0 - column.null_fraction())) {
-            // The newest rows lie beyond the sample, so no range counts as empty.
-            (Some(low), Some(high)) => (high - low).max(column.equal(None)).max(1e-4),
-            _ => default_range(lower.is_some(), upper.is_some()),
+        self.restriction(column, &Restriction::Between(lower, upper))
+    }
+
+    /// The selectivity of a restriction, for the parameter values that the statement is being optimized for.
+    fn restriction(&self, column: &Distribution, restriction: &Restriction<&Expr>) -> f64 {
+        let generic = || restriction.selectivity(column, &|operand| self.constant_value(operand));
+        let Some((table, id)) = &column.sampled else { return generic() };
+        let floor = FEW_ROWS / table_rows(Some(table));
+        if !restriction.depends_on_parameters(column, floor) {
+            return generic();
         }
+        let assumed = assumptions::values().map_or_else(generic, |values| {
+            let scope = Scope { parameters: &values, ..Scope::of(self.context) };
+            restriction.selectivity(column, &|operand| value_in(&scope, operand))
+        });
+        // The plan keeps the statistics alive, so their address identifies the table.
+        assumptions::record(format!("{restriction:?} of column {id} of {:p}", Arc::as_ptr(table)), || {
+            let (restriction, column) = (restriction.owned(), column.clone());
+            let measure = move |scope: &Scope<'_>| restriction.selectivity(&column, &|it| value_in(scope, it));
+            Assumption::Estimate { assumed, floor, measure: Box::new(measure) }
+        });
+        assumed
     }
 
     fn of(&self, expr: &Expr) -> Distribution {

@@ -24,6 +24,7 @@ use crate::logical::routine_call::{Callee, call_result};
 use crate::parse::parse_in;
 use crate::physical::statement::PlannedInitPlan;
 use crate::plan::Plan;
+use crate::planner::PlanInputs;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
@@ -255,7 +256,7 @@ pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext)
 /// Creates a placeholder execution (of `SELECT 1`) in `context`, for callers that need a [`Run`] but have no plan.
 pub(crate) fn placeholder_run(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
-    let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[], None)?;
+    let plan = Plan::new(&parsed[0], &context.catalog, context, PlanInputs::default())?;
     Ok(Run::within(Arc::new(plan), context.clone(), Vec::new()))
 }
 
