@@ -13,6 +13,7 @@ mod races;
 mod repeated_work;
 mod reports;
 mod rows_read;
+mod shared_plans;
 mod spilling;
 mod windows;
 

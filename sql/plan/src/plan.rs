@@ -6,6 +6,7 @@
 
 mod as_of_policies;
 mod effects;
+mod short;
 mod variants;
 
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Prepared statements, their cached plans, and the session's cache of parsed query texts.
 
+mod shape;
+mod shared;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,6 +11,8 @@ use parking_lot::Mutex;
 use quorate_budget::RetainedMemory;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::shape::Shape;
+use self::shared::{SharedStatement, SharingQuery};
 use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -23,7 +28,7 @@ use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
 use crate::value::Value;
 
-/// The maximum number of cached simple queries, and of cached prepared statements.
+/// The maximum number of cached simple queries, of their shapes, and of cached prepared statements.
 const TEXTS_MAX: usize = 256;
 /// A cache with at most this many texts is not cleared when memory is short, because it fits into the memory that every
 /// session is guaranteed.
@@ -47,8 +52,10 @@ pub(super) struct CompiledStatement {
     literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
     times_planned: AtomicU64,
-    /// The statement's execution statistics.
-    pub(super) counters: OnceLock<Arc<Counters>>,
+    /// Set for a simple query that may run the plan of its shape. `parsed` then has the syntax tree of the shape.
+    sharing: Option<SharingQuery>,
+    /// The statement's execution statistics, which all queries of one shape share.
+    pub(super) counters: Arc<OnceLock<Arc<Counters>>>,
 }
 
 impl CompiledStatement {
@@ -61,7 +68,8 @@ impl CompiledStatement {
             literal_format: None,
             plan: Mutex::new(None),
             times_planned: AtomicU64::new(0),
-            counters: OnceLock::new(),
+            sharing: None,
+            counters: Arc::default(),
         }
     }
 
@@ -138,7 +146,8 @@ impl CompiledStatement {
         self.times_planned.fetch_add(1, Ordering::Relaxed);
         let (parameters, literal_format) = (&self.explicit_types, self.format_if_changed(context.format()));
         let inputs = PlanInputs { parameters, as_of_snapshots, literal_format, scope: None, values };
-        let mut plan = Plan::new(&self.parsed, catalog, context, inputs)?;
+        let written = self.sharing.as_ref().map(|query| query.parse(context.database())).transpose()?;
+        let mut plan = Plan::new(written.as_ref().unwrap_or(&self.parsed), catalog, context, inputs)?;
         if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
             select.add_row_keys();
         }
@@ -166,6 +175,11 @@ impl CompiledStatement {
             *self.plan.lock() = Some((plan.clone(), memory));
         }
         Ok(plan)
+    }
+
+    /// The plan that the statement shares with others, and its constants as that plan's parameters.
+    pub(super) fn shared_plan(&self, context: &StatementContext) -> Option<(Arc<Plan>, Vec<Value>)> {
+        self.sharing.as_ref()?.plan(context)
     }
 
     /// The plan to run with these parameter values. It needs no other privileges than the `generic` one.
@@ -265,6 +279,8 @@ type ParameterTypes = Vec<Option<Type>>;
 pub(super) struct Cache {
     scripts: HashMap<Arc<str>, Entry<CompiledScript>>,
     prepared: HashMap<Arc<str>, Entry<(ParameterTypes, Arc<Prepared>)>>,
+    /// By [`Shape::text`]; `None` for a shape whose queries cannot share a statement.
+    shapes: HashMap<Arc<str>, Entry<Option<Arc<SharedStatement>>>>,
     /// The hashes of the texts that were seen recently.
     seen: HashSet<u64>,
     clock: u64,
@@ -287,14 +303,33 @@ impl Cache {
             entry.last_used = self.clock;
             return Ok(entry.value.clone());
         }
-        let statements: Arc<[Arc<CompiledStatement>]> = parse_in(sql, Some(database))?
-            .into_iter()
-            .map(|parsed| Arc::new(CompiledStatement::new(parsed, &[])))
-            .collect();
+        let statements: CompiledScript = match self.by_shape(sql, database) {
+            Some(statement) => Arc::new([Arc::new(statement)]),
+            None => parse_in(sql, Some(database))?
+                .into_iter()
+                .map(|parsed| Arc::new(CompiledStatement::new(parsed, &[])))
+                .collect(),
+        };
         if self.should_cache(sql) {
             insert_with_eviction(&mut self.scripts, sql, self.clock, statements.clone());
         }
         Ok(statements)
+    }
+
+    /// The statement of a simple query, if an earlier one differed from it at most in constants.
+    fn by_shape(&mut self, sql: &str, database: &str) -> Option<CompiledStatement> {
+        let shape = (sql.len() <= TEXT_BYTES_MAX).then(|| Shape::of(sql))??;
+        let shared = if let Some(entry) = self.shapes.get_mut(shape.text.as_str()) {
+            entry.last_used = self.clock;
+            entry.value.clone()
+        } else if self.should_cache(&shape.text) {
+            let shared = SharedStatement::new(&shape, sql, database);
+            insert_with_eviction(&mut self.shapes, &shape.text, self.clock, shared.clone());
+            shared
+        } else {
+            None
+        };
+        Some(shared.filter(|shared| shared.is_usable())?.for_query(sql, shape.constants))
     }
 
     /// A statement prepared before, from the same text with the same types.
@@ -321,7 +356,7 @@ impl Cache {
 
     /// Clears the cache if the session is close to being refused memory. Must be called before each lookup.
     fn clear_if_low_on_memory(&mut self) {
-        let holds_much = self.scripts.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
+        let holds_much = self.scripts.len() + self.shapes.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
         if holds_much && quorate_budget::admit(quorate_budget::limit() / 8).is_err() {
             self.clear();
         }
@@ -330,6 +365,7 @@ impl Cache {
     /// DISCARD PLANS.
     pub(super) fn clear(&mut self) {
         self.scripts.clear();
+        self.shapes.clear();
         self.prepared.clear();
     }
 }

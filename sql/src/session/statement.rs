@@ -516,7 +516,9 @@ pub(super) async fn plan(
     loop {
         let catalog = open.transaction.catalog().read().await?;
         let context = session_context.for_statement(&catalog, open.began);
-        let (mut planned, rights) = (compiled.plan(&catalog, &context, &snapshots), context.rights()?);
+        let (shared, constants) = compiled.shared_plan(&context).unzip();
+        let (mut planned, rights) =
+            (shared.map_or_else(|| compiled.plan(&catalog, &context, &snapshots), Ok), context.rights()?);
         if let Ok(plan) = &planned
             && (!rights.is_superuser || plan.uses_views())
             && let is_historical = (session_context.is_historical || !snapshots.is_empty())
@@ -524,18 +526,24 @@ pub(super) async fn plan(
         {
             planned = Err(error);
         }
-        let values = planned.as_ref().map_or(Ok(Vec::new()), |it| decoded(parameters, &it.parameters, &context.format));
-        let planned = match &values {
-            Ok(values) => planned.and_then(|generic| compiled.plan_for_values(generic, values, &context, &snapshots)),
-            Err(error) => Err(error.clone()),
-        };
+        let mut values = Vec::new();
+        let planned = planned.and_then(|plan| match constants {
+            Some(constants) => {
+                values = constants;
+                Ok(plan)
+            }
+            None => {
+                values = decoded(parameters, &plan.parameters, &context.format)?;
+                compiled.plan_for_values(plan, &values, &context, &snapshots)
+            }
+        });
         if planned.as_deref().is_ok_and(outlives_retries) {
             open.transaction.table_locks().uses_unplanned_tables();
         }
         if confirm_catalog(&planned, &mut *open.transaction).await? {
             let plan = planned?;
             compiled.check_result(&plan)?;
-            check_plan(&plan, parameters, &context)?;
+            check_plan(&plan, &values, &context)?;
             declare_dependencies(&plan, &mut *open.transaction);
             if plan.effects.locks || locks_tables || (!single_statement && open.transaction.has_written()) {
                 session_context.session_state.holds_tables.store(true, Ordering::Relaxed);
@@ -560,7 +568,7 @@ pub(super) async fn plan(
             return Ok(Box::new(Run {
                 plan,
                 context,
-                parameters: values?,
+                parameters: values,
                 init_plan_results: Vec::new(),
                 work_memory: session_context.session_state.work_memory,
                 materialized: Default::default(),

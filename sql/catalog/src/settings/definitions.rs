@@ -226,6 +226,12 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
         "The database's option SEQUENCES when the session began: ordered or per_instance.",
     ),
     setting(
+        "quorate.share_plans",
+        "on",
+        Kind::Bool,
+        "Whether short queries that differ only in constants share a plan.",
+    ),
+    setting(
         "quorate.table_locks",
         "postgresql",
         Kind::Enum(&["postgresql", "writers"]),

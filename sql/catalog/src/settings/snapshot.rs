@@ -115,6 +115,11 @@ impl SettingsSnapshot {
         self.0.plan_cache_mode
     }
 
+    /// `quorate.share_plans`.
+    pub fn shares_plans(&self) -> bool {
+        !self.0.plans_each_text
+    }
+
     /// `partial_results`.
     pub fn partial_results(&self) -> bool {
         self.0.partial_results

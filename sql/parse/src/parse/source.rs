@@ -18,6 +18,8 @@ const SHOWN_BYTES_MAX: usize = 1024;
 pub struct Source {
     text: Box<str>,
     is_truncated: bool,
+    /// `text` has parameters in place of its constants, because one of them may be a password.
+    hides_constants: bool,
     /// Equal for statements that differ only in constants, comments, whitespace and the case of keywords. Comparable
     /// only within one process.
     pub fingerprint: u64,
@@ -59,9 +61,22 @@ impl Source {
         if tokens.iter().any(|token| super::is_word(token, "PASSWORD"))
             && !matches!(super::first_word(tokens), Keyword::SELECT | Keyword::INSERT | Keyword::UPDATE)
         {
-            (source.text, source.is_truncated) = (source.normalised().into(), false);
+            (source.text, source.is_truncated, source.hides_constants) = (source.normalised().into(), false, true);
         }
         source
+    }
+
+    /// The source of a statement that differs from this one only in its constants.
+    #[must_use]
+    pub fn with_other_constants(&self, text: &str) -> Source {
+        let text = if self.hides_constants { &*self.text } else { text };
+        let shown = if self.hides_constants { text } else { &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)] };
+        Source {
+            text: shown.into(),
+            is_truncated: shown.len() < text.len(),
+            memory_charge: RetainedMemory::default(),
+            ..*self
+        }
     }
 
     /// Its beginning, but for the password of a role.

@@ -132,8 +132,8 @@ fn follows_for_values(wanted: &Expr, given: &Expr) -> bool {
     follows
 }
 
-/// Whether `predicate` holds wherever all `conditions` do, as far as simple rules can prove. In the optimizer, the proof
-/// may use the values of parameters, and then becomes an assumption of the plan.
+/// Whether `predicate` holds wherever all `conditions` do, as far as simple rules can prove. In the optimizer, the
+/// proof may use the values of parameters, and then becomes an assumption of the plan.
 pub(crate) fn implies(conditions: &[Expr], predicate: &Option<Expr>) -> bool {
     let mut unproved = conjuncts(predicate.clone());
     unproved.retain(|wanted| !conditions.iter().any(|given| follows_from(wanted, given)));

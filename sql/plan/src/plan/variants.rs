@@ -14,10 +14,6 @@ use crate::context::EvalContext;
 use crate::error::Error;
 use crate::logical::assumptions::TOLERANCE;
 use crate::logical::expression::Scope;
-use crate::physical::access::{Access, Path};
-use crate::physical::operator::Operator;
-use crate::physical::select::{SelectPlan, Source};
-use crate::physical::statement::Body;
 use crate::settings::PlanCacheMode;
 use crate::value::Value;
 
@@ -93,44 +89,4 @@ impl Plan {
         }
         fits(self).then(|| self.clone())
     }
-
-    /// Whether it finds all its rows by unique keys, so that no values could lead to a much better plan.
-    pub(crate) fn reads_only_by_key(&self) -> bool {
-        // The optimizer reads statistics for every other access path.
-        if self.statistics.is_empty() {
-            return true;
-        }
-        let is_by_key = match &self.body {
-            Body::Select(query) => query_is_by_key(query),
-            Body::Change(change) => {
-                change.source_query.as_deref().map_or_else(|| access_is_by_key(&change.access), query_is_by_key)
-            }
-            _ => false,
-        };
-        is_by_key && self.init_plans.is_empty() && self.ctes.is_empty()
-    }
-}
-
-fn access_is_by_key(access: &Access) -> bool {
-    match &access.path {
-        Path::Keys(_) => true,
-        Path::Index(path) => path.is_unique(),
-        Path::Range(_) | Path::Union(_) => false,
-    }
-}
-
-fn query_is_by_key(query: &SelectPlan) -> bool {
-    let mut pending = vec![query];
-    while let Some(query) = pending.pop() {
-        match &query.source {
-            Source::Table(access) if access_is_by_key(access) => {}
-            Source::Subquery(input, _) => pending.push(input),
-            Source::Locked(locked) => pending.push(&locked.rows),
-            Source::Operator(operator) if matches!(**operator, Operator::NestedLoop(_) | Operator::HashJoin(_)) => {
-                pending.extend(operator.inputs());
-            }
-            _ => return false,
-        }
-    }
-    true
 }
