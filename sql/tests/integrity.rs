@@ -9,11 +9,13 @@ mod first_rows;
 mod inverted;
 mod key_conditions;
 mod pace;
+mod parameter_values;
 mod partitions;
 mod races;
 mod repeated_work;
 mod reports;
 mod rows_read;
+mod shared_plans;
 mod spilling;
 mod windows;
 

@@ -1,25 +1,34 @@
 //! Prepared statements, their cached plans, and the session's cache of parsed query texts.
 
+mod shape;
+mod shared;
+
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use quorate_budget::RetainedMemory;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::shape::Shape;
+use self::shared::{SharedStatement, SharingQuery};
 use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
 use crate::format::FormatSettings;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::physical::statement::Body;
-use crate::plan::Plan;
+use crate::plan::{Plan, PlanFor};
+use crate::planner::PlanInputs;
 use crate::response::Column;
 use crate::statistics::Counters;
 use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
+use crate::value::Value;
 
-/// The maximum number of cached simple queries, and of cached prepared statements.
+/// The maximum number of cached simple queries, of their shapes, and of cached prepared statements.
 const TEXTS_MAX: usize = 256;
 /// A cache with at most this many texts is not cleared when memory is short, because it fits into the memory that every
 /// session is guaranteed.
@@ -29,7 +38,7 @@ const SEEN_MAX: usize = 4 * TEXTS_MAX;
 /// Longer texts are not cached: they usually contain data, and are sent only once.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// One parsed statement with its newest plan.
+/// One parsed statement with its newest generic plan.
 #[derive(Debug)]
 pub(super) struct CompiledStatement {
     pub(super) parsed: Parsed,
@@ -42,8 +51,11 @@ pub(super) struct CompiledStatement {
     /// The session's settings at PREPARE, which determine how the statement's literals are parsed.
     literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
-    /// The statement's execution statistics.
-    pub(super) counters: OnceLock<Arc<Counters>>,
+    times_planned: AtomicU64,
+    /// Set for a simple query that may run the plan of its shape. `parsed` then has the syntax tree of the shape.
+    sharing: Option<SharingQuery>,
+    /// The statement's execution statistics, which all queries of one shape share.
+    pub(super) counters: Arc<OnceLock<Arc<Counters>>>,
 }
 
 impl CompiledStatement {
@@ -55,7 +67,9 @@ impl CompiledStatement {
             with_row_keys: false,
             literal_format: None,
             plan: Mutex::new(None),
-            counters: OnceLock::new(),
+            times_planned: AtomicU64::new(0),
+            sharing: None,
+            counters: Arc::default(),
         }
     }
 
@@ -114,7 +128,33 @@ impl CompiledStatement {
         cached.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
     }
 
-    /// The plan for `catalog`: the cached one if it is still valid, or else a new one.
+    /// Whether the statement would still be given this plan.
+    fn is_current(&self, plan: &Plan, catalog: &Catalog, context: &dyn EvalContext) -> bool {
+        // A session whose role was dropped has no search path, and must still be able to prepare RESET ROLE.
+        context.search_path().is_ok_and(|path| plan.is_valid_for(catalog, &path))
+            && plan.has_current_statistics(context)
+            && !(plan.reads_literals_at_run && self.format_if_changed(context.format()).is_some())
+    }
+
+    fn new_plan(
+        &self,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
+        values: PlanFor<'_>,
+    ) -> Result<Plan, Error> {
+        self.times_planned.fetch_add(1, Ordering::Relaxed);
+        let (parameters, literal_format) = (&self.explicit_types, self.format_if_changed(context.format()));
+        let inputs = PlanInputs { parameters, as_of_snapshots, literal_format, scope: None, values };
+        let written = self.sharing.as_ref().map(|query| query.parse(context.database())).transpose()?;
+        let mut plan = Plan::new(written.as_ref().unwrap_or(&self.parsed), catalog, context, inputs)?;
+        if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
+            select.add_row_keys();
+        }
+        Ok(plan)
+    }
+
+    /// The generic plan for `catalog`: the cached one if it is still valid, or else a new one.
     ///
     /// # Errors
     /// The planner's errors.
@@ -124,27 +164,38 @@ impl CompiledStatement {
         context: &dyn EvalContext,
         snapshots: &[Arc<dyn HistoricalSnapshot>],
     ) -> Result<Arc<Plan>, Error> {
-        let literal_format = self.format_if_changed(context.format());
-        // A session whose role was dropped has no search path, and must still be able to prepare RESET ROLE.
-        if let Some(plan) = context.search_path().ok().and_then(|path| self.valid_plan(catalog, &path))
-            && plan.has_current_statistics(context)
-            && (literal_format.is_none() || !plan.reads_literals_at_run)
-        {
+        if let Some(plan) = self.last_plan().filter(|plan| self.is_current(plan, catalog, context)) {
             return Ok(plan);
         }
-        let (plan, memory) = RetainedMemory::of(|| {
-            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit_types, snapshots, literal_format)?;
-            if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
-                select.add_row_keys();
-            }
-            Ok::<_, Error>(Arc::new(plan))
-        });
+        let (plan, memory) =
+            RetainedMemory::of(|| self.new_plan(catalog, context, snapshots, PlanFor::AnyValues).map(Arc::new));
         let plan = plan?;
         // AS OF SYSTEM TIME may resolve to another snapshot next time, so such a plan is not cached.
         if self.parsed.positions.as_of().is_empty() {
             *self.plan.lock() = Some((plan.clone(), memory));
         }
         Ok(plan)
+    }
+
+    /// The plan that the statement shares with others, and its constants as that plan's parameters.
+    pub(super) fn shared_plan(&self, context: &StatementContext) -> Option<(Arc<Plan>, Vec<Value>)> {
+        self.sharing.as_ref()?.plan(context)
+    }
+
+    /// The plan to run with these parameter values. It needs no other privileges than the `generic` one.
+    ///
+    /// # Errors
+    /// The planner's errors.
+    pub(super) fn plan_for_values(
+        &self,
+        generic: Arc<Plan>,
+        values: &[Value],
+        context: &StatementContext,
+        snapshots: &[Arc<dyn HistoricalSnapshot>],
+    ) -> Result<Arc<Plan>, Error> {
+        let is_current = |plan: &Plan| self.is_current(plan, &context.catalog, context);
+        let make = |values: PlanFor<'_>| self.new_plan(&context.catalog, context, snapshots, values);
+        generic.for_values(values, context.settings.plan_cache_mode(), context, &is_current, &make)
     }
 }
 
@@ -186,6 +237,11 @@ impl Prepared {
         same_wire_columns(self.columns.as_deref().unwrap_or_default(), columns)
     }
 
+    /// The number of plans that were made for the statement, including the one that described it.
+    pub fn times_planned(&self) -> u64 {
+        self.compiled.as_ref().map_or(0, |compiled| compiled.times_planned.load(Ordering::Relaxed))
+    }
+
     /// Whether the query text contained no statement.
     pub fn is_empty(&self) -> bool {
         self.compiled.is_none()
@@ -223,6 +279,8 @@ type ParameterTypes = Vec<Option<Type>>;
 pub(super) struct Cache {
     scripts: HashMap<Arc<str>, Entry<CompiledScript>>,
     prepared: HashMap<Arc<str>, Entry<(ParameterTypes, Arc<Prepared>)>>,
+    /// By [`Shape::text`]; `None` for a shape whose queries cannot share a statement.
+    shapes: HashMap<Arc<str>, Entry<Option<Arc<SharedStatement>>>>,
     /// The hashes of the texts that were seen recently.
     seen: HashSet<u64>,
     clock: u64,
@@ -245,14 +303,33 @@ impl Cache {
             entry.last_used = self.clock;
             return Ok(entry.value.clone());
         }
-        let statements: Arc<[Arc<CompiledStatement>]> = parse_in(sql, Some(database))?
-            .into_iter()
-            .map(|parsed| Arc::new(CompiledStatement::new(parsed, &[])))
-            .collect();
+        let statements: CompiledScript = match self.by_shape(sql, database) {
+            Some(statement) => Arc::new([Arc::new(statement)]),
+            None => parse_in(sql, Some(database))?
+                .into_iter()
+                .map(|parsed| Arc::new(CompiledStatement::new(parsed, &[])))
+                .collect(),
+        };
         if self.should_cache(sql) {
             insert_with_eviction(&mut self.scripts, sql, self.clock, statements.clone());
         }
         Ok(statements)
+    }
+
+    /// The statement of a simple query, if an earlier one differed from it at most in constants.
+    fn by_shape(&mut self, sql: &str, database: &str) -> Option<CompiledStatement> {
+        let shape = (sql.len() <= TEXT_BYTES_MAX).then(|| Shape::of(sql))??;
+        let shared = if let Some(entry) = self.shapes.get_mut(shape.text.as_str()) {
+            entry.last_used = self.clock;
+            entry.value.clone()
+        } else if self.should_cache(&shape.text) {
+            let shared = SharedStatement::new(&shape, sql, database);
+            insert_with_eviction(&mut self.shapes, &shape.text, self.clock, shared.clone());
+            shared
+        } else {
+            None
+        };
+        Some(shared.filter(|shared| shared.is_usable())?.for_query(sql, shape.constants))
     }
 
     /// A statement prepared before, from the same text with the same types.
@@ -279,7 +356,7 @@ impl Cache {
 
     /// Clears the cache if the session is close to being refused memory. Must be called before each lookup.
     fn clear_if_low_on_memory(&mut self) {
-        let holds_much = self.scripts.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
+        let holds_much = self.scripts.len() + self.shapes.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
         if holds_much && quorate_budget::admit(quorate_budget::limit() / 8).is_err() {
             self.clear();
         }
@@ -288,6 +365,7 @@ impl Cache {
     /// DISCARD PLANS.
     pub(super) fn clear(&mut self) {
         self.scripts.clear();
+        self.shapes.clear();
         self.prepared.clear();
     }
 }
