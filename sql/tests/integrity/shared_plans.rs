@@ -72,6 +72,8 @@ const STATEMENTS: &[&str] = &[
     "SELECT id, current_query() FROM item WHERE id = 1 AND code = ?",
     "SELECT id FROM item WHERE id = 1 AND ratio = ? OR id = 2 AND price >= ?",
     "SELECT ratio = ?, price < ? FROM item WHERE id = 3",
+    "SELECT id FROM item WHERE id = 3 AND name::int > 1 AND price = ?",
+    "SELECT id FROM item WHERE id = 3 AND name::int > 1 AND ratio = ?",
     "SELECT day = ? FROM item WHERE id = 3",
     "SELECT mood <> ? FROM item WHERE id = 3",
     "SELECT id FROM item WHERE small = 3 AND name = ?",

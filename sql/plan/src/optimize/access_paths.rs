@@ -11,6 +11,7 @@ use super::key_path::choose_path;
 use super::selectivity::{Distribution, Estimator, table_rows};
 use crate::bind::row_security::visible_statistics;
 use crate::catalog::{Role, Table};
+use crate::logical::assumptions;
 use crate::logical::conditions::{conjuncts, is_row_independent, same};
 use crate::logical::expression::Expr;
 use crate::logical::query::SortKey;
@@ -197,10 +198,18 @@ impl Optimizer<'_, '_> {
                 estimate,
             });
         }
-        // A parameter may select far fewer rows than an average value does, so it keeps its index.
+        // An unknown value may select far fewer rows than an average one does, so it keeps its index.
+        let is_unknown = |condition: &Expr| {
+            condition.needs_execution()
+                && assumptions::values().is_none_or(|values| {
+                    let mut known = condition.clone();
+                    known.substitute(&values);
+                    known.needs_execution()
+                })
+        };
         let is_cheap = scanned > LONG_SCAN_ROWS
             && (access.lock.is_none() && !access.with_key && order.goal.is_none() && ordered == 0)
-            && !(has_index && filter.iter().any(Expr::needs_execution))
+            && !(has_index && filter.iter().any(is_unknown))
             && filter.first().is_none_or(|first| can_push_down(first, SessionInputs::Nothing));
         let further = if is_cheap { scanned - LONG_SCAN_ROWS } else { 0.0 };
         let each = FILTERED_ROW + SHIPPED_ROW * (passing / scanned.max(1.0)).min(1.0);

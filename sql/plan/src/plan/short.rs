@@ -72,6 +72,15 @@ impl Plan {
             && !self.tables.iter().any(|table| table.is_partitioned())
     }
 
+    /// Whether its plan for some values could be [short](Plan::is_short).
+    pub fn may_be_short(&self) -> bool {
+        match &self.body {
+            Body::Select(query) => reads_only(query, |_| true),
+            Body::Change(change) => change.source_query.is_none(),
+            _ => self.is_short(),
+        }
+    }
+
     /// Whether it inserts given rows, or finds few rows and all of them by equalities.
     pub fn is_short(&self) -> bool {
         match &self.body {

@@ -111,7 +111,10 @@ impl SharingQuery {
             has_failed.store(true, Ordering::Relaxed);
             return None;
         };
-        if generic.parameters.len() != self.constants.len() || !generic.may_stand_for_constants() {
+        if generic.parameters.len() != self.constants.len()
+            || !generic.may_stand_for_constants()
+            || !generic.may_be_short()
+        {
             return None;
         }
         let values = self.constants.iter().zip(&generic.parameters).map(|(it, ty)| parameter_value(it, ty, context));

@@ -6,7 +6,21 @@
 
 use crate::functions::BinaryOp;
 use crate::logical::expression::Expr;
+use crate::types::Type;
 use crate::value::Value;
+
+/// Whether it is a constant or a parameter. A parameter that stands for a literal in a shared plan keeps the cast that
+/// the literal would have lost, and must get the same place.
+fn is_known(value: &Expr) -> bool {
+    match value {
+        Expr::Constant(_) | Expr::Parameter(_) => true,
+        Expr::Cast(cast) if matches!(cast.1, Expr::Parameter(_)) => {
+            let is_number = cast.0.from.is_integer() || matches!(cast.0.from, Type::Numeric(_));
+            is_number && matches!(cast.0.to, Type::Numeric(None) | Type::Float8)
+        }
+        _ => false,
+    }
+}
 
 /// Whether it only compares columns, constants and parameters, or matches a column against a valid LIKE pattern.
 fn is_safe(condition: &Expr) -> bool {
@@ -19,8 +33,7 @@ fn is_safe(condition: &Expr) -> bool {
     let mut is_safe = condition.uses_columns() && condition.is_leakproof();
     // A part without columns is leakproof even if it can fail.
     condition.walk(&mut |part| {
-        let is_known = matches!(part, Expr::Constant(_) | Expr::Parameter(_));
-        is_safe &= is_known || (!matches!(part, Expr::Outer { .. }) && part.uses_columns());
+        is_safe &= is_known(part) || (!matches!(part, Expr::Outer { .. }) && part.uses_columns());
     });
     is_safe
 }
