@@ -211,7 +211,9 @@ impl Session {
         self.spool_cursors(|cursor| is_ddl || !cursor.rows.calls_volatile()).await?;
         if is_ddl {
             for name in self.state.routines.suspended_cursors() {
-                self.compute_cursor_rows(&name, u64::MAX).await?;
+                if self.compute_cursor_rows(&name, u64::MAX).await? {
+                    self.note_locks_ahead(0);
+                }
             }
         } else if let Some(open) = &mut self.open {
             self.state.routines.mark_suspended(&mut *open.transaction);
@@ -247,8 +249,11 @@ impl Session {
             };
             cursor.rows.set_deadline(deadline);
             let (visible, is_watched) = (cursor.rows.columns().len(), cursor.locks && !cursor.hold);
-            let mut spool = self.state.cursor_spool();
+            let (locks_since, mut spool) = (cursor.rows.locks_since(), self.state.cursor_spool());
             while let Some(batch) = self.rows_with_keys(&name, usize::MAX).await? {
+                if let Some(opened) = locks_since {
+                    self.note_locks_ahead(opened);
+                }
                 let keys = batch.iter().filter(|_| is_watched).flat_map(|row| row_keys(row, visible));
                 keys.for_each(|key| self.state.cursor_rows.watch(key));
                 if let Err(error) = spool.extend(batch) {

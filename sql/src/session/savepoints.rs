@@ -3,6 +3,9 @@
 //! A savepoint has a name, a number for the storage transaction, and a copy of the session's state. While a block has a
 //! savepoint, an error does not end the storage transaction, which keeps its locks and waits for ROLLBACK TO.
 //!
+//! A cursor or portal returns only rows that are still locked. If it has locked rows ahead of its client, a ROLLBACK TO
+//! that it survives therefore releases no row locks.
+//!
 //! Some errors do end the storage transaction: a serialization conflict, or a replica set without a leader. ROLLBACK TO
 //! still succeeds then, as clients expect. But any use of the transaction, including the commit, fails with the same
 //! error again.
@@ -30,6 +33,8 @@ pub(super) struct Savepoint {
     pub(super) read_only: bool,
     deferred: DeferredMark,
     coordination: coordination::Mark,
+    /// Since the savepoint, an older query has locked rows before the client fetched them.
+    keeps_row_locks: bool,
 }
 
 impl Session {
@@ -120,8 +125,15 @@ impl Session {
             read_only: self.settings.read_only(),
             deferred: self.state.deferred().mark(),
             coordination: self.state.coordination.mark(),
+            keeps_row_locks: false,
         });
         Ok(CommandTag::plain("SAVEPOINT"))
+    }
+
+    /// Records that a query locks rows ahead of its client. `opened` is the savepoint count when the query began.
+    pub(super) fn note_locks_ahead(&mut self, opened: u64) {
+        let later = self.savepoints.iter_mut().rev().take_while(|savepoint| savepoint.number > opened);
+        later.for_each(|savepoint| savepoint.keeps_row_locks = true);
     }
 
     /// RELEASE.
@@ -143,10 +155,10 @@ impl Session {
     pub(super) async fn roll_back_to(&mut self, name: &str) -> Result<CommandTag, Error> {
         self.refuse_outside_block("ROLLBACK TO SAVEPOINT")?;
         let index = self.find_savepoint(name)?;
-        let number = self.savepoints[index].number;
+        let Savepoint { number, keeps_row_locks, .. } = self.savepoints[index];
         if let Some(open) = &mut self.open {
             open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;
-            if !self.settings.snapshot().strict_locks() {
+            if !keeps_row_locks && !self.settings.snapshot().strict_locks() {
                 open.transaction.row_locks().release_row_locks().await?;
             }
             open.transaction.table_locks().release_table_locks().await?;
@@ -161,6 +173,13 @@ impl Session {
         self.block = Block::Open;
         self.portal_cutoff = Some(self.portal_cutoff.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);
+        if let Some(open) = self.open.as_mut().filter(|_| keeps_row_locks) {
+            // Move the savepoint past the kept locks, so that the next rollback to it releases only newer ones.
+            let renewed = self.state.routines.next_savepoint();
+            open.transaction.release(number);
+            open.transaction.savepoint(renewed);
+            (self.savepoints[index].number, self.savepoints[index].keeps_row_locks) = (renewed, false);
+        }
         Ok(CommandTag::plain("ROLLBACK"))
     }
 

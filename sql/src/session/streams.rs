@@ -80,6 +80,8 @@ pub struct RowStream {
     /// Spooled rows, which are returned after `ready` and before `remaining`. The last spool is read first.
     spooled: Vec<SpoolReader>,
     remaining: Option<Box<(Run, SelectStream, SuspendedStatement)>>,
+    /// If the query in `remaining` locks rows, the session's savepoint count when it began.
+    locks_since: Option<u64>,
     returned: u64,
     /// For FETCH, the cursor's name and the number of rows that remain to be returned.
     cursor: Option<(String, u64)>,
@@ -95,6 +97,7 @@ impl RowStream {
             ready: rows.into_iter(),
             spooled: Vec::new(),
             remaining: None,
+            locks_since: None,
             returned: 0,
             cursor: None,
             tag,
@@ -115,6 +118,7 @@ impl RowStream {
         suspended: SuspendedStatement,
     ) -> RowStream {
         let mut result = RowStream::from_rows(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0));
+        result.locks_since = run.plan.effects.locks.then(|| run.context.session_state.routines.savepoint_count());
         result.remaining = Some(Box::new((run, stream, suspended)));
         result
     }
@@ -188,6 +192,9 @@ impl RowStream {
             let batch = Box::pin(batch).await?;
             match batch {
                 Some(batch) => {
+                    if let Some(opened) = self.locks_since.filter(|_| batch.len() > max_rows) {
+                        session.note_locks_ahead(opened);
+                    }
                     self.ready = batch.into_iter();
                     self.remaining = Some(query);
                 }
@@ -257,6 +264,9 @@ impl RowStream {
     pub(super) async fn spool_all(&mut self, session: &mut Session) -> Result<(), Error> {
         let mut spool = session.state.cursor_spool();
         while let Some(batch) = self.next_from_query(session, usize::MAX).await? {
+            if let Some(opened) = self.locks_since {
+                session.note_locks_ahead(opened);
+            }
             if let Err(error) = spool.extend(batch) {
                 session.fail(&error).await;
                 return Err(error);
@@ -269,6 +279,11 @@ impl RowStream {
     /// Whether the query has ended, so that all remaining rows are in memory or spooled.
     pub(super) fn is_query_finished(&self) -> bool {
         self.remaining.is_none()
+    }
+
+    /// If the query locks rows as they are fetched, the session's savepoint count when it began.
+    pub(super) fn locks_since(&self) -> Option<u64> {
+        self.locks_since
     }
 
     /// Whether the query is in progress and calls a VOLATILE routine.
@@ -489,10 +504,12 @@ impl Script {
 
 impl Session {
     /// Computes the next `count` rows of a cursor that a routine has opened, if it does not have them yet.
-    pub(super) async fn compute_cursor_rows(&mut self, name: &str, count: u64) -> Result<(), Error> {
-        let movement = CursorMove::Forward(count);
+    /// Returns whether that may have locked rows.
+    pub(super) async fn compute_cursor_rows(&mut self, name: &str, count: u64) -> Result<bool, Error> {
+        let (movement, mut has_locked) = (CursorMove::Forward(count), false);
         while let Some((mut query, missing)) = self.state.routines.take_cursor_query::<Suspended>(name, movement)? {
             let Suspended { run, stream, read_view: view } = &mut *query;
+            has_locked |= run.plan.effects.locks;
             run.context.top_level = Arc::new(TopLevel::new(self.settings.mark()));
             let mut suspended = SuspendedStatement {
                 serial: self.open.as_ref().map_or(0, |open| open.serial),
@@ -510,7 +527,7 @@ impl Session {
             *view = suspended.read_view;
             self.state.routines.add_cursor_rows(name, query, rows)?;
         }
-        Ok(())
+        Ok(has_locked)
     }
 
     /// Continues a suspended statement in its transaction.
