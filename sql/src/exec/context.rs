@@ -6,6 +6,7 @@
 mod cursor_rows;
 pub(crate) mod cursors;
 pub(crate) mod deferred;
+mod new_keys;
 pub(crate) mod read_points;
 pub(crate) mod routine_runner;
 pub(crate) mod routine_state;

@@ -85,6 +85,7 @@ impl Session {
             rows.spool_all(self).await?;
         }
         let (savepoints, hold) = (self.savepoint_count(), declare.hold);
+        let shared = self.state.routines.reserve_cursor_name(&declare.name, rows.storage_ids());
         self.cursors.insert(
             declare.name.clone(),
             Cursor {
@@ -94,7 +95,7 @@ impl Session {
                 is_persisted: single_statement,
                 failed: false,
                 locks: declare.query.has_locking_clause(),
-                shared: self.state.routines.reserve_cursor_name(&declare.name),
+                shared,
             },
         );
         if ends && !single_statement {
@@ -289,7 +290,7 @@ impl Session {
     }
 }
 
-fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {
+pub(super) fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {
     row.iter().skip(visible).filter_map(|value| if let Value::Bytes(key) = value { Some(&key[..]) } else { None })
 }
 

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 
 use super::Session;
 use super::api::CopyFormat;
+use super::cursors::row_keys;
 use super::prepared::CompiledStatement;
 use super::set_loss::partial_notice;
 use super::statement::{CommitMode, interrupt_error};
@@ -24,6 +25,7 @@ use crate::exec::routines::Suspended;
 use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::validate_error;
 use crate::exec::{Frame, Reader, Run, SelectStream};
+use crate::key;
 use crate::physical::statement::Body;
 use crate::response::{Column, CommandTag};
 use crate::storage::{Declarations, DetachedReadView};
@@ -279,6 +281,15 @@ impl RowStream {
     /// Whether the query has ended, so that all remaining rows are in memory or spooled.
     pub(super) fn is_query_finished(&self) -> bool {
         self.remaining.is_none()
+    }
+
+    /// For a cursor that has returned no row yet: the storage ids that its rows' keys may have.
+    pub(super) fn storage_ids(&self) -> Vec<u32> {
+        if let Some(query) = &self.remaining {
+            return query.0.plan.tables.iter().map(|table| table.storage_id).collect();
+        }
+        let keys = self.ready.as_slice().iter().flat_map(|row| row_keys(row, self.columns.len()));
+        keys.filter_map(key::storage_id).collect()
     }
 
     /// If the query locks rows as they are fetched, the session's savepoint count when it began.

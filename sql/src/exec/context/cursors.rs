@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::RoutineState;
+use super::new_keys::NewKeys;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -41,8 +42,6 @@ pub(crate) enum Position {
     NoRow,
     /// The keys of the stored rows that the current row was made of.
     Row(Vec<Value>),
-    /// Another row now has the key of the current one.
-    Replaced,
     /// The cursor has outlived its transaction.
     Held,
 }
@@ -52,6 +51,8 @@ pub(crate) enum Position {
 pub(crate) struct DeclaredCursor {
     name: String,
     position: Mutex<Position>,
+    /// The session's savepoint count when the cursor was declared.
+    savepoints: u64,
 }
 
 impl DeclaredCursor {
@@ -78,8 +79,6 @@ struct Cursor {
     lazy: Option<Arc<Mutex<LazyRows>>>,
     /// The current row, counted from 1. Zero is before the first, and `rows.len() + 1` is after the last.
     position: usize,
-    /// The cursor's position at the time when another row took over the key of its current row.
-    replaced_at: Option<usize>,
     may_scroll: bool,
     /// The session's savepoint count when the cursor was opened.
     savepoints: u64,
@@ -159,16 +158,14 @@ impl Cursors {
         self.declared(name).is_some()
     }
 
-    fn position(&mut self, name: &str) -> Result<Position, Error> {
+    /// A cursor's position, and the savepoint count when it was opened.
+    fn position(&mut self, name: &str) -> Result<(Position, u64), Error> {
         if let Some(declared) = self.declared(name) {
-            return Ok(declared.position.lock().clone());
+            return Ok((declared.position.lock().clone(), declared.savepoints));
         }
-        let Cursor { columns, rows, position, replaced_at, .. } = self.find(name)?;
-        if *replaced_at == Some(*position) {
-            return Ok(Position::Replaced);
-        }
+        let Cursor { columns, rows, position, savepoints, .. } = self.find(name)?;
         let current = position.checked_sub(1).and_then(|index| rows.get(index));
-        Ok(current.map_or(Position::NoRow, |row| Position::Row(row[columns.len()..].to_vec())))
+        Ok((current.map_or(Position::NoRow, |row| Position::Row(row[columns.len()..].to_vec())), *savepoints))
     }
 
     fn refuse_duplicate(&self, name: &str) -> Result<(), Error> {
@@ -189,9 +186,11 @@ impl Cursors {
 }
 
 impl RoutineState {
-    /// Reserves the name of a cursor that DECLARE creates, until the returned value is dropped.
-    pub(crate) fn reserve_cursor_name(&self, name: &str) -> Arc<DeclaredCursor> {
-        let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), position: Mutex::default() });
+    /// Reserves the name of a cursor that DECLARE creates, until the returned value is dropped. `storage_ids` are
+    /// those of the tables that it reads.
+    pub(crate) fn reserve_cursor_name(&self, name: &str, storage_ids: Vec<u32>) -> Arc<DeclaredCursor> {
+        let savepoints = self.watch_new_keys(storage_ids);
+        let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), position: Mutex::default(), savepoints });
         let declared = &mut self.state().cursors.declared;
         declared.retain(|cursor| cursor.strong_count() > 0);
         declared.push(Arc::downgrade(&cursor));
@@ -199,14 +198,13 @@ impl RoutineState {
     }
 
     /// The key of the row of `table`, or of one of its partitions or child tables, that a cursor is on. Errors: 34000,
-    /// 24000.
+    /// 24000, 54000.
     pub(crate) fn cursor_key(&self, name: &str, table: &Table, catalog: &Catalog) -> Result<Arc<[u8]>, Error> {
         let invalid = |state: &str| Error::new(SqlState::new("24000"), format!("cursor \"{name}\" {state}"));
-        let position = self.state().cursors.position(name)?;
+        let (position, opened) = self.state().cursors.position(name)?;
         let keys = match position {
             Position::Row(keys) => keys,
             Position::NoRow => return Err(invalid("is not positioned on a row")),
-            Position::Replaced => return Err(invalid("is on a row whose primary key now belongs to another")),
             Position::Held => return Err(invalid("is held from a previous transaction")),
         };
         let descendants = catalog.tables_below(table);
@@ -216,6 +214,9 @@ impl RoutineState {
             _ => None,
         });
         match (keys.next(), keys.next()) {
+            (Some(key), None) if self.state().new_keys.is_assigned_after(opened, &key)? => {
+                Err(invalid("is on a row whose primary key now belongs to another"))
+            }
             (Some(key), None) => Ok(key),
             (Some(_), Some(_)) => {
                 Err(invalid(&format!("has multiple FOR UPDATE/SHARE references to table \"{}\"", table.name)))
@@ -225,23 +226,27 @@ impl RoutineState {
         }
     }
 
-    /// Records that the transaction is assigning `key` to a row. A cursor whose current row had that key must not
-    /// mistake the new row for its current one.
+    /// Records that the transaction is assigning `key` to a row, which a cursor must not mistake for the row that had
+    /// that key before.
     pub(crate) fn note_new_key(&self, key: &[u8]) {
-        let Some(mut state) = self.state_if_used() else { return };
-        let has_key = |keys: &[Value]| keys.iter().any(|other| matches!(other, Value::Bytes(other) if **other == *key));
-        for cursor in state.cursors.declared.iter().filter_map(Weak::upgrade) {
-            let mut position = cursor.position.lock();
-            if matches!(&*position, Position::Row(keys) if has_key(keys)) {
-                *position = Position::Replaced;
-            }
+        if let Some(mut state) = self.state_if_used()
+            && (!state.cursors.open.is_empty() || state.cursors.has_declared())
+        {
+            state.new_keys.add(key, self.savepoint_count());
         }
-        for cursor in state.cursors.open.values_mut() {
-            let current = cursor.position.checked_sub(1).and_then(|index| cursor.rows.get(index));
-            if current.is_some_and(|row| has_key(&row[cursor.columns.len()..])) {
-                cursor.replaced_at = Some(cursor.position);
-            }
-        }
+    }
+
+    /// Takes the new keys, if routines have open cursors that need them in the next transaction.
+    pub(crate) fn take_new_keys(&self) -> Option<NewKeys> {
+        let mut state = self.state_if_used().filter(|state| !state.cursors.open.is_empty())?;
+        Some(std::mem::take(&mut state.new_keys))
+    }
+
+    /// Records the new keys under these storage ids from now on. Returns the savepoint count, and raises it to tell
+    /// later keys from earlier ones.
+    fn watch_new_keys(&self, storage_ids: impl IntoIterator<Item = u32>) -> u64 {
+        self.state().new_keys.watch(storage_ids);
+        self.next_savepoint() - 1
     }
 
     /// The columns of a cursor that a routine has opened.
@@ -310,19 +315,21 @@ impl RoutineState {
         self.state().cursors.refuse_duplicate(name)
     }
 
-    /// Registers a cursor with its first `rows` and the query for the `rest`. Returns its name, which is generated if
-    /// none is given.
+    /// Registers a cursor over `tables` with its first `rows` and the query for the `rest`. Returns its name, which is
+    /// generated if none is given.
     pub(crate) fn add_cursor(
         &self,
         name: Option<&str>,
         may_scroll: bool,
         columns: Arc<[Column]>,
+        tables: &[Arc<Table>],
         rows: Vec<Row>,
         rest: Option<Box<dyn Any + Send>>,
     ) -> Result<String, Error> {
         let lazy = rest.map(|query| Arc::new(Mutex::new(LazyRows { query: Some(query), ..LazyRows::default() })));
         let rows = Arc::new(rows);
-        let (savepoints, cursors) = (self.savepoint_count(), &mut self.state().cursors);
+        let savepoints = self.watch_new_keys(tables.iter().map(|table| table.storage_id));
+        let cursors = &mut self.state().cursors;
         if cursors.open.len() >= CURSORS_MAX {
             let message = format!("routines may have at most {CURSORS_MAX} open cursors");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint("Close unused cursors."));
@@ -335,7 +342,7 @@ impl RoutineState {
             str::to_owned,
         );
         cursors.refuse_duplicate(&name)?;
-        let cursor = Cursor { columns, rows, lazy, position: 0, replaced_at: None, may_scroll, savepoints };
+        let cursor = Cursor { columns, rows, lazy, position: 0, may_scroll, savepoints };
         cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }
@@ -382,7 +389,6 @@ mod tests {
             rows: Arc::new(vec![Row::new(); 3]),
             lazy: None,
             position: 0,
-            replaced_at: None,
             may_scroll,
             savepoints: 0,
         }

@@ -10,6 +10,7 @@ use quorate_budget::RetainedMemory;
 
 use super::TransactionChain;
 use super::cursors::Cursors;
+use super::new_keys::NewKeys;
 use super::read_points::{ReadPoint, ReadPoints};
 use crate::catalog::{Catalog, Rights, Routine};
 use crate::error::Error;
@@ -96,6 +97,7 @@ pub(crate) struct RoutineState {
 pub(crate) struct State {
     pub points: ReadPoints,
     pub cursors: Cursors,
+    pub new_keys: NewKeys,
     /// The number of writing statements that routines have begun.
     pub writes: u64,
     /// The notices that have not been sent to the client yet.
@@ -171,6 +173,7 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points.roll_back_to(savepoint, transaction);
             state.cursors.close_since(savepoint);
+            state.new_keys.roll_back_to(savepoint);
         }
     }
 
@@ -179,6 +182,7 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points = ReadPoints::default();
             state.cursors.close_since(0);
+            state.new_keys = NewKeys::default();
             self.is_used.store(!state.notices.is_empty() || state.cursors.has_declared(), Ordering::Relaxed);
         }
     }

@@ -1,6 +1,6 @@
 //! OPEN, FETCH, MOVE and CLOSE in routines. The session keeps the [cursors](crate::exec::context::cursors).
 
-use super::{Invocation, NestedStatement, Suspended};
+use super::{Executed, Invocation, NestedStatement, Suspended};
 use crate::bind::variables::RoutineScope;
 use crate::error::Error;
 use crate::exec::context::cursors::{CursorMove, Moved};
@@ -17,8 +17,15 @@ impl Invocation<'_> {
         name.into_iter().try_for_each(|name| self.routines().require_unused_cursor_name(name))?;
         statement.use_for_cursor();
         let columns = self.columns_to_open(statement, scope).await?;
-        let (rows, rest) = self.start_cursor(statement, scope).await?;
-        self.routines().add_cursor(name, scroll != Some(false), columns, rows, rest.map(|query| query as _))
+        let (Executed { rows, plan, .. }, rest) = self.start_cursor(statement, scope).await?;
+        self.routines().add_cursor(
+            name,
+            scroll != Some(false),
+            columns,
+            &plan.tables,
+            rows,
+            rest.map(|query| query as _),
+        )
     }
 
     /// Runs a suspended cursor's query until it has produced the rows that `movement` needs.

@@ -253,12 +253,11 @@ impl Invocation<'_> {
         &mut self,
         statement: &NestedStatement,
         scope: RoutineScope<'_>,
-    ) -> Result<(Vec<Row>, Option<Box<Suspended>>), Error> {
+    ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
         let (plan, nesting) = (self.plan(statement, scope).await?, &self.context.nesting);
         let may_suspend = !(nesting.shares_snapshot || nesting.has_no_tables);
         let wanted = if may_suspend && plan.effects.calls_volatile { FetchMode::Nothing } else { FetchMode::All };
-        let (executed, rest) = Box::pin(self.run(statement, scope, wanted)).await?;
-        Ok((executed.rows, rest))
+        Box::pin(self.run(statement, scope, wanted)).await
     }
 
     /// The next row of an open statement; `None` after the last one.

@@ -87,8 +87,12 @@ impl Invocation<'_> {
         chain.id.store(0, Ordering::Relaxed);
         // Keep the routines' cursors open across the reset. All their rows have been computed above.
         let cursors = session_state.routines.checkpoint();
+        let new_keys = session_state.routines.take_new_keys();
         session_state.reset_transaction_state();
         session_state.routines.rewind(&cursors);
+        if let Some(new_keys) = new_keys {
+            session_state.routines.state().new_keys = new_keys;
+        }
         if session_state.coordination.is_used() {
             Box::pin(session_state.coordination.release_unused()).await;
         }
