@@ -176,6 +176,11 @@ impl Coordination {
         }
     }
 
+    /// A number that rises with each effect of the running statement that a rollback to a savepoint does not undo.
+    pub(crate) fn lasting_effects(&self) -> usize {
+        self.state_if_used().map_or(0, |state| state.locks.changes + state.slots.completed_calls())
+    }
+
     /// Undoes the running statement's session-level effects, before it is retried.
     pub(crate) fn undo_statement(&self) {
         if let Some(mut state) = self.state_if_used() {

@@ -35,6 +35,8 @@ pub(super) struct Locks {
     transaction_locks: Vec<AdvisoryLock>,
     /// The previous values of the `session_counts` that the running statement has changed.
     counts_before_statement: BTreeMap<AdvisoryLock, u64>,
+    /// How often `session_counts` has been changed.
+    pub(super) changes: usize,
     /// The registered locks that may no longer be needed.
     release_candidates: BTreeSet<AdvisoryLock>,
     /// When the locks' rows were last checked, in Unix seconds.
@@ -49,6 +51,7 @@ impl Locks {
     fn change(&mut self, lock: AdvisoryLock, count: u64) {
         let before = self.count(lock);
         self.counts_before_statement.entry(lock).or_insert(before);
+        self.changes += 1;
         self.set(lock, count);
     }
 

@@ -34,6 +34,10 @@ pub(super) struct SlotState {
 }
 
 impl SlotState {
+    pub(super) fn completed_calls(&self) -> usize {
+        self.completed.len()
+    }
+
     pub(super) fn undo_statement(&mut self) {
         self.completed.drain(..).rev().for_each(|call| self.to_replay.push_front(call));
     }

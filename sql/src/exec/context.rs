@@ -3,6 +3,7 @@
 //! A [`StatementContext`] is created for each statement. It shares the [`SessionState`], which lasts as long as the
 //! session, and the [`TopLevel`], which lasts for one attempt of the client's statement.
 
+pub(crate) mod attempts;
 mod cursor_rows;
 pub(crate) mod cursors;
 pub(crate) mod deferred;
@@ -98,6 +99,8 @@ pub(crate) struct SessionState {
     pub runner: &'static dyn RoutineRunner,
     /// The result of `pg_export_snapshot()`.
     pub exported_snapshot: Mutex<Option<String>>,
+    /// The settings as of the last COMMIT in the running procedure. They stay even if the statement fails.
+    pub committed_settings: Mutex<Option<crate::settings::Mark>>,
     pub scratch: Arc<Scratch>,
     /// The memory limit of each stage of a statement, in bytes.
     pub work_memory: usize,
@@ -131,6 +134,7 @@ impl SessionState {
             routines: RoutineState::default(),
             runner,
             exported_snapshot: Mutex::default(),
+            committed_settings: Mutex::default(),
             scratch,
             work_memory,
             cursor_space: OnceLock::new(),

@@ -1,13 +1,15 @@
 //! Runs user-defined routines, DO and CALL.
 //!
 //! A routine runs in its caller's transaction, inside an [`Invocation`]. The interpreter of its language runs the body,
-//! and hands each SQL statement back to the invocation. Only the top-level statement is ever retried.
+//! and hands each SQL statement back to the invocation. A conflict makes the top-level statement run again, or the
+//! nested one where that is impossible.
 
 mod cursors;
 mod fewer_yields;
 mod invocation;
 mod nested;
 mod plpgsql;
+mod retry;
 mod session_statements;
 mod sql_body;
 mod transaction_control;

@@ -5,7 +5,8 @@
 //! | Transaction | The client has seen none of its results | 40001, 40P01 | `Session::run_buffered` |
 //! | Statement | READ COMMITTED | 40001 | [`run_with_retries`] |
 //! | Statement | Any isolation level | An unavailable advisory lock | [`run_with_retries`] |
-//! | Deferred checks | A READ COMMITTED block | 40001 | [`check_deferred`] |
+//! | Nested statement | READ COMMITTED, if the client's cannot run again | 40001 | `exec::routines::retry` |
+//! | Deferred checks | READ COMMITTED, if the transaction cannot run again | 40001 | [`check_deferred`] |
 //!
 //! An unknown outcome (40003) is never retried, because the commit may have succeeded. Neither is an error that a
 //! routine has raised, or a statement in which a routine has committed.
@@ -16,7 +17,6 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::prepared::CompiledStatement;
 use super::statement::{AttemptResult, HELD_BACK_BYTES_MAX, SessionContext, finish, plan};
@@ -24,33 +24,25 @@ use super::transaction::OpenTransaction;
 use crate::error::Error;
 use crate::exec::Run;
 use crate::exec::context::TopLevel;
+use crate::exec::context::attempts::Attempts;
 use crate::exec::dml::deferred::run_deferred;
 use crate::exec::statement::{Outcome, perform, validate_error};
 use crate::storage::{Declarations, Isolation, Transaction};
 use crate::value::Value;
 
-/// The attempts after which a conflict is reported to the client.
-const ATTEMPTS_MAX: u32 = 20;
-/// The first retry is immediate. Later pauses double from `PAUSE_MIN` up to `PAUSE_MAX`.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
-
 /// Counts the retries of a transaction, a statement or its deferred checks.
 #[derive(Default)]
-pub(super) struct Retries(u32);
+pub(super) struct Retries(Attempts);
 
 impl Retries {
     pub(super) fn are_left(&self) -> bool {
-        self.0 + 1 < ATTEMPTS_MAX
+        self.0.are_left()
     }
 
     /// Counts a retry, marks the context as retried, and pauses.
     pub(super) async fn back_off(&mut self, session_context: &mut SessionContext) {
-        (self.0, session_context.is_retry) = (self.0 + 1, true);
-        if let Some(doublings) = self.0.checked_sub(2) {
-            let pause = PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX);
-            session_context.session_state.coordination.timer.sleep(pause).await;
-        }
+        session_context.is_retry = true;
+        self.0.back_off(&*session_context.session_state.coordination.timer).await;
     }
 }
 
@@ -134,14 +126,16 @@ pub(super) async fn run_with_retries(
     }
 }
 
-/// Checks the deferred constraints and fires the deferred triggers. In a READ COMMITTED transaction block, this step is
-/// retried like a statement. Returns the triggers' changes to the session.
+/// Checks the deferred constraints and fires the deferred triggers. At READ COMMITTED, this step is retried like a
+/// statement, unless the whole transaction can be. Returns the triggers' changes to the session.
 pub(super) async fn check_deferred(
     mut session_context: SessionContext,
     open: &mut OpenTransaction,
 ) -> Result<Arc<TopLevel>, Error> {
     let (savepoint, restore_session_state) = (session_context.savepoint, save_session_state(&session_context));
-    let is_retried = !open.single_statement && is_read_committed(&session_context);
+    let follows_commit = session_context.session_state.committed_settings.lock().is_some();
+    let is_retried =
+        (!open.single_statement || open.has_streamed || follows_commit) && is_read_committed(&session_context);
     if is_retried {
         open.transaction.savepoint(savepoint);
     }

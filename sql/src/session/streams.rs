@@ -558,6 +558,7 @@ impl Session {
             .declare(Declarations { allows_partial: Some(suspended.partial), ..Default::default() });
         open.transaction.marks().read_as_of(suspended.read_point.as_ref().and_then(|point| point.mark()));
         suspended.top_level.settings.rebase(self.settings.mark());
+        suspended.top_level.set_retries_nested_statements(true);
         if let Some(view) = &mut suspended.read_view {
             open.transaction.statement().swap_read_view(&mut **view);
         }

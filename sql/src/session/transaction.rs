@@ -170,7 +170,7 @@ impl Session {
             self.persist_holdable_cursors();
         }
         self.leave_block();
-        self.settings.end_transaction(result.is_ok());
+        self.end_settings(result.is_ok());
         self.return_sequence_values().await;
         if must_be_durable && result.is_ok() {
             return Box::pin(self.epoch_for_commit(wants_epoch)).await;
@@ -204,7 +204,16 @@ impl Session {
         }
         self.count_transaction(false);
         self.leave_block();
-        self.settings.end_transaction(false);
+        self.end_settings(false);
+    }
+
+    /// Ends the transaction's settings. Those that a procedure has committed stay in any case.
+    fn end_settings(&mut self, has_committed: bool) {
+        let kept = self.state.committed_settings.lock().take().filter(|_| !has_committed);
+        if let Some(settings) = &kept {
+            self.settings.restore(settings);
+        }
+        self.settings.end_transaction(has_committed || kept.is_some());
     }
 
     fn leave_block(&mut self) {

@@ -76,6 +76,7 @@ mod probes;
 mod psql;
 mod pushdown;
 mod queries;
+mod read_committed;
 mod recovery;
 mod released;
 mod replication;

@@ -64,12 +64,22 @@ pub(crate) struct TopLevel {
     pub settings: SharedSettings,
     has_catalog_changed: AtomicBool,
     catalog: Mutex<Option<Arc<Catalog>>>,
+    retries_nested_statements: AtomicBool,
 }
 
 impl TopLevel {
     pub(crate) fn new(settings: Mark) -> TopLevel {
-        let (has_catalog_changed, catalog) = Default::default();
-        TopLevel { settings: SharedSettings::new(settings), has_catalog_changed, catalog }
+        let (has_catalog_changed, catalog, retries_nested_statements) = Default::default();
+        TopLevel { settings: SharedSettings::new(settings), has_catalog_changed, catalog, retries_nested_statements }
+    }
+
+    /// Whether the statements inside this one are retried by themselves, because this one can no longer run again.
+    pub(crate) fn retries_nested_statements(&self) -> bool {
+        self.retries_nested_statements.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_retries_nested_statements(&self, retries: bool) {
+        self.retries_nested_statements.store(retries, Ordering::Relaxed);
     }
 
     /// The transaction's catalog, if it has changed since the statement was planned.

@@ -38,9 +38,10 @@ pub(crate) struct Invocation<'a> {
     clauses: Option<(Arc<Routine>, AppliedClauses)>,
 }
 
-/// The state that is restored before an exception handler runs. It may be dropped while an error propagates.
+/// The state that is restored before an exception handler runs, or a statement is retried. It may be dropped while an
+/// error propagates.
 pub(crate) struct Subtransaction {
-    number: u64,
+    pub(super) number: u64,
     settings: settings::Mark,
     deferred: DeferredMark,
     coordination: coordination::Mark,
@@ -182,7 +183,13 @@ impl<'a> Invocation<'a> {
 
     /// Starts a block that has exception handlers.
     pub(crate) fn begin_subtransaction(&mut self) -> Subtransaction {
-        let (number, context) = (self.routines().next_savepoint(), &mut self.context);
+        let subtransaction = self.savepoint();
+        self.context.nesting.in_subtransaction = true;
+        subtransaction
+    }
+
+    pub(super) fn savepoint(&mut self) -> Subtransaction {
+        let (number, context) = (self.routines().next_savepoint(), &self.context);
         self.transaction.savepoint(number);
         let deferred = context.deferred().mark();
         Subtransaction {
@@ -191,7 +198,7 @@ impl<'a> Invocation<'a> {
             deferred,
             coordination: context.session_state.coordination.mark(),
             catalog: context.catalog.clone(),
-            is_inside_another: std::mem::replace(&mut context.nesting.in_subtransaction, true),
+            is_inside_another: context.nesting.in_subtransaction,
         }
     }
 
@@ -201,7 +208,7 @@ impl<'a> Invocation<'a> {
         self.context.nesting.in_subtransaction = subtransaction.is_inside_another;
     }
 
-    /// Whether an exception handler may catch `error`. An error that it may not catch makes the top-level statement
+    /// Whether an exception handler may catch `error`. An error that it may not catch makes an enclosing statement
     /// fail or be retried.
     pub(crate) fn may_catch(&self, error: &Error) -> bool {
         let lacks_tables = self.context.nesting.has_no_tables && error.code == SqlState::FEATURE_NOT_SUPPORTED;
@@ -213,23 +220,40 @@ impl<'a> Invocation<'a> {
     /// because the failed statement has already validated them.
     pub(crate) async fn roll_back(&mut self, subtransaction: Subtransaction, caught: &mut Error) -> Result<(), Error> {
         redact_error(caught, &self.context.catalog, self.context.rights().ok().as_deref());
-        let (context, number) = (&self.context, subtransaction.number);
-        if let Err(error) = self.transaction.rollback_to(number).await {
+        if let Err(error) = self.transaction.rollback_to(subtransaction.number).await {
             return Err(error.with_context(format!(
                 "while handling error {}: {}",
                 caught.code.as_str(),
                 caught.message
             )));
         }
-        if !context.settings.strict_locks() {
+        self.release_locks().await?;
+        self.restore_session_state(&subtransaction);
+        self.restore_catalog(&subtransaction).await?;
+        self.release(subtransaction);
+        self.refresh();
+        Ok(())
+    }
+
+    /// Releases the locks that were first taken since the savepoint just rolled back to.
+    pub(super) async fn release_locks(&mut self) -> Result<(), Error> {
+        if !self.context.settings.strict_locks() {
             self.transaction.row_locks().release_row_locks().await?;
         }
-        self.transaction.table_locks().release_table_locks().await?;
-        context.session_state.routines.roll_back_to(number, self.transaction);
+        self.transaction.table_locks().release_table_locks().await
+    }
+
+    pub(super) fn restore_session_state(&mut self, subtransaction: &Subtransaction) {
+        let context = &self.context;
+        context.session_state.routines.roll_back_to(subtransaction.number, self.transaction);
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);
         context.session_state.coordination.restore(subtransaction.coordination);
-        // Failed DDL may have moved the transaction to a newer catalog, or left the session's `DdlScope` set.
+    }
+
+    /// Failed DDL may have moved the transaction to a newer catalog, or left the session's `DdlScope` set.
+    pub(super) async fn restore_catalog(&mut self, subtransaction: &Subtransaction) -> Result<(), Error> {
+        let context = &self.context;
         if !context.nesting.has_no_tables && !context.nesting.within_ddl {
             context.session_state.temporary.set_scope(Default::default());
             let catalog = self.transaction.catalog().read().await?;
@@ -239,8 +263,6 @@ impl<'a> Invocation<'a> {
             }
             self.adopt_catalog(catalog)?;
         }
-        self.release(subtransaction);
-        self.refresh();
         Ok(())
     }
 

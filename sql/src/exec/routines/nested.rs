@@ -44,6 +44,8 @@ pub(crate) struct NestedStatement {
     /// Whether the statement is the query of a cursor. If so, each result row carries the storage keys of the table
     /// rows that it came from.
     is_of_cursor: AtomicBool,
+    /// The statement is the text of EXECUTE. As in PostgreSQL, a procedure that it calls cannot end the transaction.
+    is_dynamic: bool,
 }
 
 /// The result of a completed statement.
@@ -76,7 +78,7 @@ pub(crate) struct Suspended {
 
 /// How much of a query's result is read when the query starts.
 #[derive(Clone, Copy)]
-enum FetchMode {
+pub(super) enum FetchMode {
     All,
     First(usize),
     /// All rows are counted, and none is kept.
@@ -89,7 +91,12 @@ enum FetchMode {
 
 impl NestedStatement {
     pub(crate) fn new(parsed: Parsed) -> NestedStatement {
-        NestedStatement { parsed, plan: Mutex::new(None), is_of_cursor: AtomicBool::new(false) }
+        NestedStatement { parsed, plan: Mutex::new(None), is_of_cursor: AtomicBool::new(false), is_dynamic: false }
+    }
+
+    /// A statement of EXECUTE.
+    pub(crate) fn dynamic(parsed: Parsed) -> NestedStatement {
+        NestedStatement { is_dynamic: true, ..NestedStatement::new(parsed) }
     }
 
     /// Marks the statement as the query of a cursor. It must not be used in any other way afterwards.
@@ -299,11 +306,27 @@ impl Invocation<'_> {
         scope: RoutineScope<'_>,
         wanted: FetchMode,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
+        if self.is_retried_alone(statement) {
+            return Box::pin(self.run_with_retries(statement, scope, wanted)).await;
+        }
+        self.attempt(statement, scope, wanted, false).await
+    }
+
+    pub(super) async fn attempt(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+        wanted: FetchMode,
+        is_retry: bool,
+    ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
         self.check_limits()?;
         let plan = self.plan(statement, scope).await?;
         self.check_allowed(&plan)?;
         check_writable(&plan, &self.context)?;
-        let run = self.execution_of(&plan, scope.variables)?;
+        let mut run = self.execution_of(&plan, scope.variables)?;
+        if statement.is_dynamic {
+            run.context.nesting.chain = None;
+        }
         let shares_snapshot = self.context.nesting.shares_snapshot;
         let mark = if shares_snapshot { self.caller_mark() } else { None };
         self.transaction.marks().read_as_of(mark);
@@ -316,7 +339,11 @@ impl Invocation<'_> {
         let chain = self.context.nesting.chain.clone();
         let transactions_ended = || chain.as_ref().map(|chain| chain.ended());
         let ended_before = transactions_ended();
-        let result = self.run_in_read_view(run, wanted, outer_view.is_some()).await;
+        let pinned = if is_retry && outer_view.is_some() { Box::pin(self.pin_read_view()).await } else { Ok(()) };
+        let result = match pinned {
+            Ok(()) => self.run_in_read_view(run, wanted, outer_view.is_some()).await,
+            Err(error) => Err(error),
+        };
         let result = self.validated(result, outer_view.is_some()).await;
         // A procedure may have ended the transaction that the view belongs to.
         if let Some(mut view) = outer_view.filter(|_| transactions_ended() == ended_before) {

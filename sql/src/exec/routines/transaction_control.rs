@@ -2,7 +2,7 @@
 //!
 //! Both are allowed only if the top-level statement is the only statement of its transaction, and every call from that
 //! statement down to the routine is a CALL or DO. The transaction is replaced by a new one while the top-level
-//! statement keeps running. After that the statement is never retried.
+//! statement keeps running. After a COMMIT, only the statements inside it can be retried.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -109,7 +109,9 @@ impl Invocation<'_> {
         outcome?;
         if commits {
             session_state.coordination.set_waits_inline(true);
+            context.top_level.set_retries_nested_statements(true);
             context.top_level.settings.commit();
+            *session_state.committed_settings.lock() = Some(context.top_level.settings.mark());
         } else {
             context.top_level.settings.restore(chain.state.lock().settings.clone());
         }

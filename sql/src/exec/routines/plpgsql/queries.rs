@@ -233,7 +233,7 @@ impl Interpreter<'_, '_> {
         }
         Ok(DynamicSql {
             text: text.into(),
-            statements: parsed.into_iter().map(NestedStatement::new).collect(),
+            statements: parsed.into_iter().map(NestedStatement::dynamic).collect(),
             using: values,
         })
     }
