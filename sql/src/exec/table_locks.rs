@@ -1,26 +1,37 @@
-//! LOCK TABLE, and the function with which VACUUM and ANALYZE wait for such locks.
+//! LOCK TABLE, and the function with which VACUUM, ANALYZE and some DDL wait for such locks.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::query::Run;
 use crate::bind::names::find_table;
-use crate::catalog::Table;
+use crate::catalog::{Catalog, Rights, Table};
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::key;
+use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::{LockTables, TableLock};
 use crate::storage::system_rows::SystemRow;
 use crate::storage::{IfLocked, LockStrength, Placement, ReadMode, RowLock, Transaction};
 
-/// Errors: 55P03.
+/// Errors: 55P03, 42501.
 pub(crate) async fn lock_tables(
     statement: &LockTables,
     run: &Run,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let (catalog, mut tables) = (&run.context.catalog, Vec::new());
+    let rights = run.context.rights()?;
     for name in &statement.tables {
         let table = find_table(catalog, &run.context, name)?;
         tables.extend([table].into_iter().chain(catalog.tables_below(table)));
+        for base in relations_of_view(table, statement.mode, catalog, &rights)? {
+            for table in [base].into_iter().chain(catalog.tables_below(base)) {
+                transaction.catalog().uses_table(table);
+                tables.push(table);
+            }
+        }
     }
     for table in tables {
         if table.is_temporary() {
@@ -35,6 +46,46 @@ pub(crate) async fn lock_tables(
         })?;
     }
     Ok(())
+}
+
+/// The tables and views that a view reads, directly or through other views; none for any other relation. The owner of
+/// each view needs the privilege to lock them, or the session's user if it is a `security_invoker` view.
+fn relations_of_view<'c>(
+    relation: &'c Arc<Table>,
+    mode: TableLock,
+    catalog: &'c Catalog,
+    user: &Rights,
+) -> Result<Vec<&'c Arc<Table>>, Error> {
+    let (mut found, mut next) = (vec![relation], 0);
+    while let Some(table) = found.get(next).copied() {
+        next += 1;
+        let Some(view) = table.view.as_ref().filter(|view| !view.is_materialized) else { continue };
+        let owner = table.acl.owner.as_deref().unwrap_or(user.first_superuser());
+        let owner = if view.security_invoker == Some(true) { None } else { Some(user.for_role(owner)?) };
+        let bases = view.names.relations.iter().filter_map(|name| catalog.table_by_id(name.oid));
+        for base in bases.filter(|base| base.view.as_ref().is_none_or(|view| !view.is_materialized)) {
+            owner.as_ref().unwrap_or(user).require(
+                &base.acl,
+                privileges_to_lock(mode),
+                ObjectKind::Table,
+                &base.name,
+            )?;
+            if found.iter().all(|known| known.id != base.id) {
+                found.push(base);
+            }
+        }
+    }
+    Ok(found.split_off(1))
+}
+
+/// The privileges of which a role needs one to lock a relation below a view.
+fn privileges_to_lock(mode: TableLock) -> Privileges {
+    let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE | Privileges::MAINTAIN;
+    match mode {
+        TableLock::AccessShare => Privileges::SELECT | Privileges::MAINTAIN,
+        TableLock::RowExclusive => changes | Privileges::INSERT,
+        _ => changes,
+    }
 }
 
 /// Waits for the transactions that have locked a table in SHARE UPDATE EXCLUSIVE or a stronger mode.

@@ -6,6 +6,7 @@
 
 use super::Editor;
 use crate::error::Error;
+use crate::exec::table_locks::wait_for_maintenance_lock;
 use crate::parse::ddl::{
     AlterOperation, Change, CommentTarget, PartitionAction, PublicationStatement, RoutineName, RoutineStatement, Rule,
     TriggerAction, TypeName, TypeStatement,
@@ -72,6 +73,7 @@ impl Editor<'_> {
             self.authorize(change)?;
             let targets = self.targets(change);
             if targets == locked || targets.is_empty() {
+                self.wait_for_locked_parents(change).await?;
                 let affected = self.affected_tables(change, targets);
                 let readers = self.excluded_readers(ddl, &affected);
                 self.transaction
@@ -83,6 +85,30 @@ impl Editor<'_> {
             self.context.catalog = locked_catalog(self.transaction, &targets).await?;
             (self.published_stamp, locked) = (self.context.catalog.stamp(), targets);
         }
+    }
+
+    /// A new partition or child table is no conflict for the parent's writers. But it adds rows to the parent, so it
+    /// must wait for LOCK TABLE.
+    async fn wait_for_locked_parents(&mut self, change: &Change) -> Result<(), Error> {
+        let parents = match change {
+            Change::CreateTable(create) => {
+                create.partition_of.iter().map(|it| &it.parent).chain(&create.inherits).collect()
+            }
+            Change::AlterTable { name, operations, .. } => match &operations[..] {
+                [AlterOperation::Partition(PartitionAction::Attach(..))] => vec![name],
+                [AlterOperation::Inherit(parent)] => vec![parent],
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        };
+        let parents = Vec::from_iter(parents.into_iter().filter_map(|name| self.find_table(name).ok()));
+        for id in parents {
+            let parent = self.table(id);
+            if !parent.is_temporary() {
+                wait_for_maintenance_lock(&parent, self.transaction).await?;
+            }
+        }
+        Ok(())
     }
 
     fn excluded_readers(&self, ddl: &Ddl, affected: &[u32]) -> ExcludedReaders {
