@@ -23,7 +23,12 @@ pub struct Build {
 
 /// Begins a transaction that counts as the youngest, so that the builder is the one to abort in a lock conflict.
 pub(crate) fn begin_builder(database: &dyn Database) -> Result<Box<dyn Transaction>, Error> {
-    database.begin(&TransactionOptions { retry_age: Some(u64::MAX), ..Default::default() })
+    database.begin(&builder_options())
+}
+
+/// The options of [`begin_builder`].
+pub(crate) fn builder_options() -> TransactionOptions {
+    TransactionOptions { retry_age: Some(u64::MAX), ..Default::default() }
 }
 
 impl Build {

@@ -55,6 +55,7 @@ mod large_scans;
 mod lifecycle;
 mod limits;
 mod lock_transfer;
+mod lock_waits;
 mod long_computations;
 mod lost_replica_sets;
 mod management;

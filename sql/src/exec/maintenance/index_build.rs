@@ -26,7 +26,7 @@ use super::old_rows::reword_for_existing_row;
 use crate::catalog::{Catalog, Index, ObjectDescriptor, Table};
 use crate::corrections::Semantics;
 use crate::error::Error;
-use crate::exec::build_progress::{Build, begin_builder};
+use crate::exec::build_progress::{Build, begin_builder, builder_options};
 use crate::exec::context::StatementContext;
 use crate::exec::dml::row_writer::shadow_row;
 use crate::exec::query::source::fetch;
@@ -157,7 +157,10 @@ impl Build {
 
     /// Locks rows and writes their entries. Errors: 23505, and those of the index's expressions.
     pub(crate) async fn add(&self, rows: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
-        let mut transaction = begin_builder(&*context.database)?;
+        // The step may wait for row locks. Deadlock detection must know that the session waits with it, because the
+        // session may hold advisory locks.
+        let id = Some(context.session_state.coordination.registry_entry.transaction.clone());
+        let mut transaction = context.database.begin(&TransactionOptions { id, ..builder_options() })?;
         let Some(table) = self.table_in_progress(&mut *transaction).await? else { return Ok(()) };
         match add_entries(&table, self.index, rows, context, &mut *transaction).await {
             Ok(()) => transaction.commit().await,
