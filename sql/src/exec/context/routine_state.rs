@@ -10,6 +10,7 @@ use quorate_budget::RetainedMemory;
 
 use super::TransactionChain;
 use super::cursors::Cursors;
+use super::new_keys::NewKeys;
 use super::read_points::{ReadPoint, ReadPoints};
 use crate::catalog::{Catalog, Rights, Routine};
 use crate::error::Error;
@@ -63,12 +64,22 @@ pub(crate) struct TopLevel {
     pub settings: SharedSettings,
     has_catalog_changed: AtomicBool,
     catalog: Mutex<Option<Arc<Catalog>>>,
+    retries_nested_statements: AtomicBool,
 }
 
 impl TopLevel {
     pub(crate) fn new(settings: Mark) -> TopLevel {
-        let (has_catalog_changed, catalog) = Default::default();
-        TopLevel { settings: SharedSettings::new(settings), has_catalog_changed, catalog }
+        let (has_catalog_changed, catalog, retries_nested_statements) = Default::default();
+        TopLevel { settings: SharedSettings::new(settings), has_catalog_changed, catalog, retries_nested_statements }
+    }
+
+    /// Whether the statements inside this one are retried by themselves, because this one can no longer run again.
+    pub(crate) fn retries_nested_statements(&self) -> bool {
+        self.retries_nested_statements.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_retries_nested_statements(&self, retries: bool) {
+        self.retries_nested_statements.store(retries, Ordering::Relaxed);
     }
 
     /// The transaction's catalog, if it has changed since the statement was planned.
@@ -96,6 +107,7 @@ pub(crate) struct RoutineState {
 pub(crate) struct State {
     pub points: ReadPoints,
     pub cursors: Cursors,
+    pub new_keys: NewKeys,
     /// The number of writing statements that routines have begun.
     pub writes: u64,
     /// The notices that have not been sent to the client yet.
@@ -171,6 +183,7 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points.roll_back_to(savepoint, transaction);
             state.cursors.close_since(savepoint);
+            state.new_keys.roll_back_to(savepoint);
         }
     }
 
@@ -179,6 +192,7 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points = ReadPoints::default();
             state.cursors.close_since(0);
+            state.new_keys = NewKeys::default();
             self.is_used.store(!state.notices.is_empty() || state.cursors.has_declared(), Ordering::Relaxed);
         }
     }
