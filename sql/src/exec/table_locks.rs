@@ -1,11 +1,11 @@
-//! LOCK TABLE, and the function with which VACUUM, ANALYZE and some DDL wait for such locks.
+//! LOCK TABLE, and the functions with which VACUUM, ANALYZE and some DDL wait for such locks.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::query::Run;
-use crate::bind::names::find_table;
+use crate::bind::names::{find_table, row_type_entry};
 use crate::catalog::{Catalog, Rights, Table};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
@@ -62,7 +62,9 @@ fn relations_of_view<'c>(
         let Some(view) = table.view.as_ref().filter(|view| !view.is_materialized) else { continue };
         let owner = table.acl.owner.as_deref().unwrap_or(user.first_superuser());
         let owner = if view.security_invoker == Some(true) { None } else { Some(user.for_role(owner)?) };
-        let bases = view.names.relations.iter().filter_map(|name| catalog.table_by_id(name.oid));
+        // The view does not read a table that only gives a function its row type.
+        let read = view.names.relations.iter().filter(|name| name.name != row_type_entry(name.oid));
+        let bases = read.filter_map(|name| catalog.table_by_id(name.oid));
         for base in bases.filter(|base| base.view.as_ref().is_none_or(|view| !view.is_materialized)) {
             owner.as_ref().unwrap_or(user).require(
                 &base.acl,
@@ -92,6 +94,13 @@ fn privileges_to_lock(mode: TableLock) -> Privileges {
 pub(crate) async fn wait_for_maintenance_lock(table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
     let SystemRow { placement, key } = SystemRow::gate(table.id, 2);
     transaction.get(&[(placement, key)], ReadMode::EXCLUSIVE).await.map(drop)
+}
+
+/// The same without SHARE mode. Callers do not exclude each other, so they cannot deadlock over this lock.
+pub(crate) async fn wait_for_exclusive_lock(table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let SystemRow { placement, key } = SystemRow::gate(table.id, 2);
+    let shared = RowLock { strength: LockStrength::Share, ..RowLock::EXCLUSIVE };
+    transaction.get(&[(placement, key)], ReadMode::Lock(shared)).await.map(drop)
 }
 
 /// Reproduces PostgreSQL's lock conflict table with three *gates* and a range lock on the table's rows. A gate is a key

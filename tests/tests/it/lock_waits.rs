@@ -21,7 +21,7 @@ async fn lock_table_holds_off_writers_below_a_view_and_new_partitions() {
     let cases = [
         ("v IN EXCLUSIVE MODE", "INSERT INTO t VALUES (1)"),
         ("p", "ALTER TABLE p ATTACH PARTITION p1 FOR VALUES IN (1)"),
-        ("p IN SHARE MODE", "CREATE TABLE p2 PARTITION OF p FOR VALUES IN (2)"),
+        ("p IN EXCLUSIVE MODE", "CREATE TABLE p2 PARTITION OF p FOR VALUES IN (2)"),
         ("t IN SHARE UPDATE EXCLUSIVE MODE", "ALTER TABLE child INHERIT t"),
     ];
     for (lock, statement) in cases {

@@ -210,3 +210,9 @@ pub fn no_table(name: &TableName) -> Error {
     };
     Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{written}\" does not exist")).located(name.position)
 }
+
+/// The name under which a stored text records a table whose row type it uses. No identifier is this long, so the entry
+/// hides no name of the text.
+pub fn row_type_entry(table: u32) -> String {
+    format!("{table:064}")
+}

@@ -245,7 +245,13 @@ impl RoutineState {
     /// Records the new keys under these storage ids from now on. Returns the savepoint count, and raises it to tell
     /// later keys from earlier ones.
     fn watch_new_keys(&self, storage_ids: impl IntoIterator<Item = u32>) -> u64 {
-        self.state().new_keys.watch(storage_ids);
+        {
+            let mut state = self.state();
+            if state.cursors.open.is_empty() && !state.cursors.has_declared() {
+                state.new_keys = NewKeys::default();
+            }
+            state.new_keys.watch(storage_ids);
+        }
         self.next_savepoint() - 1
     }
 

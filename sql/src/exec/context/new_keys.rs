@@ -23,6 +23,8 @@ pub(crate) struct NewKeys {
     log: Vec<(u64, u64)>,
     /// The entries of `log`.
     by_hash: BTreeSet<(u64, u64)>,
+    /// The number of entries of `log` that a procedure has committed.
+    committed: usize,
     /// When the keys were last dropped because there were too many.
     dropped_at: u64,
 }
@@ -60,6 +62,14 @@ impl NewKeys {
         }
         let hash = hash(key);
         Ok(self.by_hash.range((hash, time + 1)..=(hash, u64::MAX)).next().is_some())
+    }
+
+    /// Keeps or forgets the keys of a procedure's transaction.
+    pub(crate) fn end_transaction(&mut self, commits: bool) {
+        while let Some(entry) = (!commits && self.log.len() > self.committed).then(|| self.log.pop()).flatten() {
+            self.by_hash.remove(&entry);
+        }
+        self.committed = self.log.len();
     }
 
     /// Forgets the keys that were assigned after a savepoint.

@@ -6,7 +6,7 @@
 
 use super::Editor;
 use crate::error::Error;
-use crate::exec::table_locks::wait_for_maintenance_lock;
+use crate::exec::table_locks::wait_for_exclusive_lock;
 use crate::parse::ddl::{
     AlterOperation, Change, CommentTarget, PartitionAction, PublicationStatement, RoutineName, RoutineStatement, Rule,
     TriggerAction, TypeName, TypeStatement,
@@ -71,9 +71,10 @@ impl Editor<'_> {
         // After a wait, a name may refer to a different object, so resolve the names again.
         loop {
             self.authorize(change)?;
+            // Before the catalog's locks, which the holder of a table lock may need for its own DDL.
+            self.wait_for_locked_parents(change).await?;
             let targets = self.targets(change);
             if targets == locked || targets.is_empty() {
-                self.wait_for_locked_parents(change).await?;
                 let affected = self.affected_tables(change, targets);
                 let readers = self.excluded_readers(ddl, &affected);
                 self.transaction
@@ -91,6 +92,7 @@ impl Editor<'_> {
     /// must wait for LOCK TABLE.
     async fn wait_for_locked_parents(&mut self, change: &Change) -> Result<(), Error> {
         let parents = match change {
+            Change::CreateTable(create) if create.if_not_exists && self.is_name_taken(&create.name) => Vec::new(),
             Change::CreateTable(create) => {
                 create.partition_of.iter().map(|it| &it.parent).chain(&create.inherits).collect()
             }
@@ -104,11 +106,17 @@ impl Editor<'_> {
         let parents = Vec::from_iter(parents.into_iter().filter_map(|name| self.find_table(name).ok()));
         for id in parents {
             let parent = self.table(id);
-            if !parent.is_temporary() {
-                wait_for_maintenance_lock(&parent, self.transaction).await?;
+            if !parent.is_temporary() && self.rights.owns(&parent.acl) {
+                wait_for_exclusive_lock(&parent, self.transaction).await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether a relation of this name exists in the schema in which it would be created.
+    fn is_name_taken(&self, name: &TableName) -> bool {
+        let schema = self.creation_schema(name.schema.as_deref());
+        schema.is_ok_and(|schema| self.context.catalog.relation(schema.id, &name.name).is_some())
     }
 
     fn excluded_readers(&self, ddl: &Ddl, affected: &[u32]) -> ExcludedReaders {

@@ -90,7 +90,8 @@ impl Invocation<'_> {
         let new_keys = session_state.routines.take_new_keys();
         session_state.reset_transaction_state();
         session_state.routines.rewind(&cursors);
-        if let Some(new_keys) = new_keys {
+        if let Some(mut new_keys) = new_keys {
+            new_keys.end_transaction(commits);
             session_state.routines.state().new_keys = new_keys;
         }
         if session_state.coordination.is_used() {

@@ -288,8 +288,7 @@ impl<'a> Binder<'a> {
         let catalog: &'a Catalog = self.catalog;
         let table = catalog.table_by_id(ty.oid() & !row_type(0)).filter(|table| row_type(table.id) == ty.oid());
         let Some(table) = table.filter(|_| self.mode.records_names) else { return Ok(None) };
-        // No identifier is this long, so the entry hides no name of the text.
-        let name = TableName { schema: None, name: format!("{:064}", table.id), position: None };
+        let name = TableName { schema: None, name: crate::bind::names::row_type_entry(table.id), position: None };
         self.record_relation(&name, Some(Resolved::Stored(table.kind(), table.id)))?;
         let named = ReferencedColumns::default();
         named.record((0..table.columns.len()).filter(|_| by_position));
