@@ -1,13 +1,32 @@
 //! Finds the end of embedded SQL, parses it, and reads the INTO and USING clauses around it.
 
-use sqlparser::ast::SetExpr;
+use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr};
 
 use super::lexer::Kind;
-use super::{BodyParser, IntoClause, Query, Sql, SqlId, StatementKind, Target, TypeClass};
+use super::{BodyParser, IntoClause, Query, Slot, Sql, SqlId, StatementKind, Target, TypeClass};
 use crate::error::Error;
-use crate::parse::{Statement, parse_in};
+use crate::parse::{Statement, fold, parse_in};
 
 const SELECT: &str = "SELECT ";
+
+/// The name in an expression of the form `name || x` or `array_append(name, x)`.
+fn appended_name(statement: &Statement) -> Option<&ast::Ident> {
+    let Statement::Query(query) = statement else { return None };
+    let SetExpr::Select(select) = &*query.body else { return None };
+    let ([SelectItem::UnnamedExpr(expr)], []) = (&select.projection[..], &select.from[..]) else { return None };
+    let first = match expr {
+        Expr::BinaryOp { left, op: ast::BinaryOperator::StringConcat, .. } => &**left,
+        Expr::Function(ast::Function { name, args: FunctionArguments::List(list), .. }) => {
+            let ([name], [FunctionArg::Unnamed(FunctionArgExpr::Expr(first)), _]) = (&name.0[..], &list.args[..])
+            else {
+                return None;
+            };
+            (fold(name.as_ident()?) == "array_append").then_some(first)?
+        }
+        _ => return None,
+    };
+    if let Expr::Identifier(name) = first { Some(name) } else { None }
+}
 
 impl<'a> BodyParser<'a> {
     /// Advances to the first of `ends` outside parentheses, and returns the index of the first lexeme passed.
@@ -57,7 +76,17 @@ impl<'a> BodyParser<'a> {
             return Err(Error::syntax("syntax error in expression").with_hint(hint).at(position));
         }
         let scope = self.scope;
-        self.sql.push(Sql { text, parsed, prefix: skipped, is_expression, variable: None, scope, line, position });
+        self.sql.push(Sql {
+            text,
+            parsed,
+            prefix: skipped,
+            is_expression,
+            variable: None,
+            appends_to: None,
+            scope,
+            line,
+            position,
+        });
         Ok(self.sql.len() - 1)
     }
 
@@ -68,8 +97,25 @@ impl<'a> BodyParser<'a> {
         let is_keyword = !crate::keywords::can_name_a_table(&self.peek().text.to_lowercase());
         let variable = self.peek_variable().filter(|(_, length)| first + length == end && !is_keyword);
         self.sql[id].variable = variable.map(|(slot, _)| slot);
+        self.sql[id].appends_to = self.appended_variable(id, first..end);
         self.next = end;
         Ok(id)
+    }
+
+    /// See [`Sql::appends_to`]. Leaves the parser somewhere among the `lexemes` of the expression.
+    fn appended_variable(&mut self, id: SqlId, lexemes: std::ops::Range<usize>) -> Option<Slot> {
+        let Sql { parsed, text, scope, .. } = &self.sql[id];
+        let name = fold(appended_name(&parsed.statement)?);
+        let (slot, _) = self.namespace.resolve(*scope, &[name.as_str()], |_| false)?;
+        // A parameter's number, or a name with Unicode escapes, may mean the variable too.
+        if text.contains('$') || text.contains("&\"") {
+            return None;
+        }
+        let mentions = lexemes.filter(|at| {
+            self.next = *at;
+            self.peek_variable().is_some_and(|(named, _)| named == slot)
+        });
+        (mentions.count() == 1).then_some(slot)
     }
 
     pub(super) fn query_from(&mut self, first: usize) -> Result<SqlId, Error> {

@@ -53,6 +53,8 @@ pub struct Sql {
     pub is_expression: bool,
     /// Set if the expression is only the name of a variable, and so needs no plan.
     pub variable: Option<Slot>,
+    /// Set if the expression is `variable || x` or `array_append(variable, x)`, and `x` does not name that variable.
+    pub appends_to: Option<Slot>,
     pub scope: Scope,
     pub line: u32,
     /// Its start in the body.

@@ -8,7 +8,7 @@ use super::Interpreter;
 use super::compile::DeclaredType;
 use super::convert::non_composite;
 use super::variables::field_of;
-use crate::cast::{CastContext, can_cast};
+use crate::cast::{CastContext, can_cast, cast};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
 use crate::format::decode_text;
@@ -17,6 +17,9 @@ use crate::parse::plpgsql::{Accessor, Slot, SqlId, Target};
 use crate::response::Column;
 use crate::types::{Field, Type};
 use crate::value::{Array, Row, SliceBounds, Value};
+
+/// Copying a shorter array costs less than appending to it in place.
+const LONG_ARRAY: usize = 32;
 
 /// One step of an assignment's path: it selects a part of a value.
 enum PathStep {
@@ -80,6 +83,13 @@ fn owned_array(value: Value, ty: &Type) -> Result<Array, Error> {
     })
 }
 
+/// Whether the elements of an array of type `own` stay as they are if it is cast to `common` and back.
+fn survives_cast(own: &Type, common: &Type) -> bool {
+    let (Some(own), Some(common)) = (own.element(), common.element()) else { return false };
+    let is_text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_));
+    own.same_base(common) || (own.is_integer() && common.is_integer()) || (is_text(own) && is_text(common))
+}
+
 fn mismatch(message: impl Into<String>) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, message)
 }
@@ -112,6 +122,44 @@ impl Interpreter<'_, '_> {
             self.state.shapes[slot] = if let Value::Record(record) = &value { Some(record.ty().clone()) } else { None };
         }
         self.state.values[slot] = value;
+        Ok(())
+    }
+
+    /// Whether an expression only appends to the long array in a variable, with the built-in operator or function.
+    pub(super) fn can_append(&self, slot: Slot, id: SqlId) -> bool {
+        let catalog = &self.invocation.context().catalog;
+        let is_overloaded = |name: &&str| catalog.schemas().any(|it| catalog.routines_in(it.id, name).next().is_some());
+        self.compiled.program.sql[id].appends_to == Some(slot)
+            && self.compiled.declared[slot].domain.is_none()
+            && matches!(&self.state.values[slot], Value::Array(it) if it.is_plain() && it.values().len() >= LONG_ARRAY)
+            && !["||", "array_append"].iter().any(is_overloaded)
+    }
+
+    /// Assigns an expression that [`Self::can_append`] accepts, without copying the array. With an empty array in the
+    /// variable, the expression gives the new elements.
+    pub(super) async fn append(&mut self, slot: Slot, id: SqlId) -> Result<(), Error> {
+        let compiled = self.compiled;
+        let declared = &compiled.declared[slot];
+        let empty = owned_array(Value::Null, &declared.ty)?.into();
+        let whole = std::mem::replace(&mut self.state.values[slot], empty);
+        let evaluated = self.evaluate(id).await;
+        self.state.values[slot] = whole;
+        let (added, ty) = evaluated?;
+        let Value::Array(elements) = &added else { return self.assign(slot, added, &ty).await };
+        if !(elements.is_plain() && survives_cast(&declared.ty, &ty)) {
+            let whole = self.state.values[slot].clone();
+            let whole = cast(self.invocation.context(), whole, &declared.ty, &ty, CastContext::Implicit)?;
+            let both = whole.as_array()?.concat(elements)?.into();
+            return self.assign(slot, both, &ty).await;
+        }
+        let added = self.convert(added, &ty, declared).await?;
+        let (length, added) = (self.state.values[slot].as_array()?.values().len(), added.as_array()?.values());
+        if !added.is_empty() {
+            Array::admit(length + added.len())?;
+            let bounds = SliceBounds { lower: Some(length as i32 + 1), upper: Some((length + added.len()) as i32) };
+            let whole = std::mem::replace(&mut self.state.values[slot], Value::Null);
+            self.state.values[slot] = owned_array(whole, &declared.ty)?.with_slice(&[bounds], added)?.into();
+        }
         Ok(())
     }
 

@@ -64,6 +64,9 @@ impl Interpreter<'_, '_> {
     async fn statement(&mut self, statement: &Statement) -> Result<Flow, Error> {
         match &statement.kind {
             StatementKind::Block(block) => return Box::pin(self.block(block)).await,
+            StatementKind::Assign { slot, path, value } if path.is_empty() && self.can_append(*slot, *value) => {
+                Box::pin(self.append(*slot, *value)).await?;
+            }
             StatementKind::Assign { slot, path, value } => {
                 let (value, ty) = self.evaluate(*value).await?;
                 if path.is_empty() {
