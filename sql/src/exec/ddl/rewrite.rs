@@ -78,7 +78,8 @@ impl Editor<'_> {
         new.indexes.iter_mut().for_each(|index| index.building = true);
         let (ty, using, semantics) = (new.columns[column].ty.clone(), using.to_owned(), self.semantics);
         self.edit(new.id, |table| {
-            // The new default is valid under both types.
+            // The new default and checks are valid under both types.
+            table.checks.clone_from(&new.checks);
             table.columns[column].default.clone_from(&new.columns[column].default);
             table.shadow_table = Some(ShadowTable {
                 storage_id: new.storage_id,

@@ -4,9 +4,10 @@ use super::Editor;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Address, Column, Part, Table, check_key_types};
 use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
 use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
-use crate::parse::ddl::{SequenceOptions, TypeChange};
+use crate::parse::ddl::{Indexed, SequenceOptions, TypeChange};
 use crate::parse::stored;
 use crate::parse::type_references::stored_name;
 use crate::types::Type;
@@ -55,8 +56,9 @@ impl Editor<'_> {
             changes.iter().map(|change| self.retype(&old, &mut table, change)).collect::<Result<Vec<_>, _>>()?;
         self.check_column_expressions(&table)?;
         check_key_types("a primary key", table.key_columns().iter().map(|column| &table.columns[*column].ty))?;
+        self.keep_operand_types(&old, &mut table)?;
         table.indexes =
-            old.indexes.iter().map(|index| self.typed_index(&table, index.clone())).collect::<Result<_, _>>()?;
+            table.indexes.iter().map(|index| self.typed_index(&table, index.clone())).collect::<Result<_, _>>()?;
         let orders = |table: &Table| {
             Vec::from_iter(table.indexes.iter().flat_map(|index| &index.keys).map(|key| key.order.clone()))
         };
@@ -185,6 +187,38 @@ impl Editor<'_> {
                 self.retype_default(&old.columns[position], &mut table.columns[position]).map(|()| (position, value))
             }
         }
+    }
+
+    /// Writes the types of literals and the implicit casts into those checks and indexes of `table` whose text would
+    /// get other ones from the new column types. As in PostgreSQL, only the operators are resolved again.
+    fn keep_operand_types(&self, old: &Table, table: &mut Table) -> Result<(), Error> {
+        let is_text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_));
+        let is_alike =
+            |(was, new): (&Column, &Column)| was.ty.same_base(&new.ty) || (is_text(&was.ty) && is_text(&new.ty));
+        if old.columns.iter().zip(&table.columns).all(is_alike) {
+            return Ok(());
+        }
+        // Other date styles print abbreviations of time zones, which may be read as other zones.
+        let context = StatementContext { format: self.context.format.with_iso_dates(), ..self.context.clone() };
+        let (binder, new) = (context.binder(), table.clone());
+        let checks = table.checks.iter_mut().map(|check| (Clause::Check, &mut check.expression));
+        let of_indexes = table.indexes.iter_mut().flat_map(|index| {
+            let keys = index.keys.iter_mut().filter_map(|key| match &mut key.indexed {
+                Indexed::Expression(text) => Some(text),
+                Indexed::Column(_) => None,
+            });
+            keys.chain(&mut index.predicate).map(|text| (Clause::Index, text))
+        });
+        for (clause, text) in checks.chain(of_indexes) {
+            if let Some(typed) = binder.deparse(old, text, None, false)
+                // Without strings and casts there is nothing to keep, and ON CONFLICT matches the written form best.
+                && (typed.contains('\'') || typed.contains("::") || text.contains('\''))
+                && binder.deparse(&new, text, None, false).as_ref() != Some(&typed)
+            {
+                *text = binder.to_store(old, clause, &typed)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adapts a default to its column's new type. The expression keeps its old type, and its value is cast.

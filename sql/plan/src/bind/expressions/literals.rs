@@ -63,10 +63,8 @@ impl Binder<'_> {
             _ => return Err(Error::syntax("only SECOND takes a precision in an interval")),
         };
         let Some(first) = &interval.leading_field else {
-            return Ok(TypedExpr::new(
-                self.coerce(unknown(text), &Type::INTERVAL, CastContext::Explicit)?,
-                Type::INTERVAL,
-            ));
+            let literal = TypedExpr { at: self.position_of_expr(&interval.value), ..unknown(text) };
+            return Ok(TypedExpr::new(self.coerce(literal, &Type::INTERVAL, CastContext::Explicit)?, Type::INTERVAL));
         };
         let fields = interval_fields(first, interval.last_field.as_ref()).ok_or_else(|| {
             let last = interval.last_field.iter().map(|last| format!(" TO {last}"));
