@@ -276,7 +276,12 @@ impl Binder<'_> {
         let mut columns = Vec::with_capacity(types.len());
         for ((a, b), ty) in left.columns.iter().zip(right.columns.iter()).zip(&types) {
             let merged = Collation::of_column(a.collation.as_ref()).merge(&Collation::of_column(b.collation.as_ref()));
-            columns.push(Column { collation: merged.for_column(), ..Column::plain(a.name.clone(), ty.clone()) });
+            let domain = a.domain.filter(|_| a.domain == b.domain);
+            columns.push(Column {
+                collation: merged.for_column(),
+                domain,
+                ..Column::plain(a.name.clone(), ty.clone())
+            });
         }
         if !(all && kind == SetKind::Union) {
             types.iter().try_for_each(|ty| crate::functions::require_comparable(ty, "an equality operator"))?;

@@ -133,7 +133,9 @@ impl Binder<'_> {
         for n in 0..width {
             let ty = common_type("VALUES", &distinct_runs(bound.iter().map(|row| &row[n].ty)))?;
             let collation = Collation::of_all(bound.iter().map(|row| &row[n])).for_column();
-            columns.push(Column { collation, ..Column::plain(format!("column{}", n + 1), ty) });
+            let mut domains = bound.iter().map(|row| row[n].declaration.domain());
+            let domain = domains.next().flatten().filter(|first| domains.all(|other| other == Some(*first)));
+            columns.push(Column { collation, domain, ..Column::plain(format!("column{}", n + 1), ty) });
         }
         let convert = |row: Vec<TypedExpr>| {
             let mut converted = Vec::with_capacity(width);
