@@ -197,7 +197,7 @@ impl Editor<'_> {
         table.column_feature_of_level_3().map_or(Ok(()), |feature| self.require_descriptors(feature))?;
         table.version += 1;
         table.check()?;
-        self.record_routine_uses(&mut table);
+        self.record_uses(&mut table);
         table.prune_comments();
         let is_captured = self.context.catalog.captures_changes() && table.is_publishable();
         self.store(match self.context.catalog.type_definition(table.id) {
@@ -207,9 +207,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn record_routine_uses(&self, table: &mut Table) {
-        if self.context.catalog.has_routines() {
-            self.context.binder().record_routine_uses(table);
+    fn record_uses(&self, table: &mut Table) {
+        if self.allows_descriptors() || self.context.catalog.has_routines() {
+            self.context.binder().record_uses(table);
         }
     }
 

@@ -400,11 +400,7 @@ impl<'a> Binder<'a> {
                     if *target == crate::types::Extended::JsonPath.ty() {
                         self.require_level_to_store(read.feature_level(), "this JSON path")?;
                     }
-                    if let Some(name) = self.qualified_literal(&value, &read, target)
-                        && let (true, Some(at)) = (self.mode.records_literals, at)
-                    {
-                        self.recorded.literals.push((at, Value::text(name)));
-                    }
+                    self.record_named_object(at, &value, &read, target);
                     return Ok(if cast.is_immutable() {
                         Expr::Constant(read)
                     } else {

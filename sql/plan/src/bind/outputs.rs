@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::names::NameLookups;
 use super::privileges::RequiredPrivilege;
-use crate::catalog::{PinnedNames, Routine, Table};
+use crate::catalog::{Address, PinnedNames, Routine, Table};
 use crate::response::Column;
 use crate::types::Type;
 use crate::value::Value;
@@ -18,6 +18,8 @@ pub(crate) struct Dependencies {
     /// The ids of the tables that are used only through a parent. A stored definition does not depend on them.
     pub(crate) implicit_child_tables: Vec<u32>,
     pub(crate) routines: Vec<Arc<Routine>>,
+    /// The objects that literals such as `'t'::regclass` name.
+    pub(crate) named_objects: Vec<Address>,
     pub(crate) names: NameLookups,
     pub(crate) required_privileges: Vec<RequiredPrivilege>,
     /// Whether the result shows the contents of the catalog.
@@ -36,7 +38,7 @@ pub(crate) struct Recorded {
     pub(crate) grouped_by_key: Vec<u32>,
     /// With `records_literals`: the positions and values of the literals that depend on the session.
     pub(crate) literals: Vec<(u32, Value)>,
-    /// With `records_literals`: the positions of its calls and field selections.
+    /// With `records_literals`: the positions of its calls, field selections and literals that name objects.
     pub(crate) references: Vec<(u32, Reference)>,
 }
 
@@ -65,4 +67,16 @@ pub(crate) enum Reference {
     Field(u32, String),
     /// A literal of a user-defined type.
     Literal(Value),
+    /// A literal that names an object.
+    Object(NamedObject),
+}
+
+/// The meaning of a `regclass`, `regtype`, `regproc` or `regprocedure` literal, by OID.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NamedObject {
+    Relation(u32),
+    Type(u32),
+    Routine(u32),
+    /// A routine that is named with the types of its parameters.
+    Signature(u32),
 }

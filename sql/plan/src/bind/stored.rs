@@ -4,6 +4,7 @@ pub(crate) mod references;
 
 mod compatibility;
 mod definitions;
+mod named_objects;
 
 use super::binder::{Binder, TypedExpr};
 use super::expressions::text_results::or_with_text_results;

@@ -22,6 +22,12 @@ pub(crate) const JSON_OBJECT_AS_TEXT: u32 = 4;
 pub(crate) const ROW_VERSIONS: u32 = 4;
 /// Replicas apply ORDER BY with LIMIT during a scan.
 pub(crate) const TOP_N_PUSHDOWN: u32 = 4;
+/// Views and policies pin the OIDs of `regproc` and similar literals, which lower levels would print as numbers.
+pub(crate) const PINNED_OBJECT_LITERALS: u32 = 5;
+/// The row of a child table is converted to the row type of its parent.
+pub(crate) const PARENT_ROW_CASTS: u32 = 5;
+/// A sort key with an aggregate or a window function matches the same expression in a list of DISTINCT.
+pub(crate) const REPEATED_CALLS: u32 = 5;
 
 fn of_cast(cast: &Cast) -> u32 {
     cast.from.feature_level().max(cast.to.feature_level())

@@ -1,7 +1,8 @@
 //! Prints stored expressions as PostgreSQL does: with the types of literals, implicit casts, and its parentheses. Tools
 //! compare such text to detect schema changes.
 //!
-//! The text is for display only. Forms that are not known here are printed as they were written.
+//! Dumps and `ALTER COLUMN … TYPE` read the text again, so it must mean the same. Forms that are not known here are
+//! printed as they were written.
 
 use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
 
@@ -21,7 +22,7 @@ use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
 use crate::parse::sql_json::json_form;
 use crate::parse::{fold, parse_expression};
-use crate::types::{Category, Type};
+use crate::types::{Category, Extended, Type};
 use crate::value::Value;
 
 /// Each level binds what is below it again, so deeper ones are printed as they were written.
@@ -77,15 +78,8 @@ impl Binder<'_> {
 
 fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> PrintedExpr {
     let settings = FormatSettings::default();
-    if *ty == Type::Regclass
-        && let Some(name) = value.as_str().and_then(|oid| binder.context.relation_name(oid.parse().ok()?))
-    {
-        return (format!("'{}'::regclass", name.replace('\'', "''")), Precedence::Atom);
-    }
-    if *ty == Type::Regtype
-        && let Some(name) = named_type(binder, value)
-    {
-        return (format!("'{}'::regtype", name.replace('\'', "''")), Precedence::Atom);
+    if let Some(name) = object_name(binder, value, ty) {
+        return (format!("'{}'::{ty}", name.replace('\'', "''")), Precedence::Atom);
     }
     // Words are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
     let is_time = ty.category() == Category::DateTime;
@@ -106,19 +100,31 @@ fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> PrintedExpr {
     (text, Precedence::Atom)
 }
 
-/// The session's name for the type that a `regtype` literal names.
-fn named_type(binder: &Binder<'_>, literal: &Value) -> Option<String> {
-    let cast = resolve_cast(&Type::Unknown, &Type::Regtype, CastContext::Explicit).ok()?;
-    let Value::Oid(oid) = cast.apply(binder.context, literal.clone()).ok()? else { return None };
-    match binder.catalog.type_by_oid(oid) {
-        Some(found) => Some(binder.catalog.visible_type_name(&binder.context.search_path().ok()?, found)),
-        None => Some(Type::from_oid(oid)?.regtype_name()),
+/// The session's name for the object that a literal of `regclass` or a similar type names.
+fn object_name(binder: &Binder<'_>, literal: &Value, ty: &Type) -> Option<String> {
+    let read =
+        || resolve_cast(&Type::Unknown, ty, CastContext::Explicit).ok()?.apply(binder.context, literal.clone()).ok();
+    let oid = || if let Value::Oid(oid) = read()? { Some(oid) } else { None };
+    let text = literal.as_str();
+    match ty {
+        Type::Regclass => binder.context.relation_name(text?.parse().ok().or_else(oid)?),
+        Type::Regtype => {
+            let oid = oid()?;
+            match binder.catalog.type_by_oid(oid) {
+                Some(found) => Some(binder.catalog.visible_type_name(&binder.context.search_path().ok()?, found)),
+                None => Some(Type::from_oid(oid)?.regtype_name()),
+            }
+        }
+        Type::Extended(Extended::Regproc | Extended::Regprocedure, _) => {
+            text.and_then(|_| read()).map(|routine| to_text(&routine, &FormatSettings::default()))
+        }
+        _ => None,
     }
 }
 
 fn type_name(binder: &Binder<'_>, ty: &Type) -> String {
     // Without quotes, `bit` means `bit(1)`.
-    if *ty == crate::types::Extended::Bit.ty() { "\"bit\"".to_owned() } else { binder.visible_type_name(ty) }
+    if *ty == Extended::Bit.ty() { "\"bit\"".to_owned() } else { binder.visible_type_name(ty) }
 }
 
 /// The extension that provides the overload of a function for these argument types.

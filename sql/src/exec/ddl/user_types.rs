@@ -151,7 +151,7 @@ impl Editor<'_> {
                 self.define_domain(&mut shape, value, checks).await.map(|()| TypeKind::Domain)?
             }
         };
-        self.record_routine_uses(&mut shape);
+        self.record_uses(&mut shape);
         self.store(ObjectDescriptor::Type(TypeDefinition { shape, kind }));
         Ok(())
     }

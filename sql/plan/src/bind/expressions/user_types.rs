@@ -106,27 +106,6 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that
-    /// stored text does not depend on the search path. `read` is the value of the literal.
-    pub(crate) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
-        if !self.mode.records_literals {
-            return None;
-        }
-        if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {
-            let found = self.catalog.type_by_oid(*oid)?;
-            return Some(
-                qualified_name(found.schema_name(), found.object.name()) + if found.is_array { "[]" } else { "" },
-            );
-        }
-        let arguments = match ty.extended()? {
-            Extended::Regproc => "",
-            Extended::Regprocedure => written.as_str().and_then(|text| text.get(text.find('(')?..))?,
-            _ => return None,
-        };
-        let routine = self.catalog.routine(read.datum::<NamedOid>().ok()?.oid)?;
-        Some(qualified_name(&routine.schema.name, &routine.name) + arguments)
-    }
-
     /// The session's name for the domain that `written` names, if it names one.
     pub(crate) fn visible_domain_name(&mut self, written: &ast::DataType) -> Option<String> {
         let found = self.catalog_type(&type_or_reference(written).ok()?).ok()??;

@@ -6,6 +6,7 @@ use crate::bind::binder::Binder;
 use crate::bind::name_scope::Clause;
 use crate::bind::writes::triggers::trigger_level;
 use crate::cast::CastContext;
+use crate::catalog::temporary::IDS;
 use crate::catalog::{Address, IndexKey, Object, Part, Table};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
@@ -29,7 +30,11 @@ impl Binder<'_> {
             .map(|table| table.id)
             .filter(|id| !self.dependencies.implicit_child_tables.contains(id));
         let ids = tables.chain(self.sequences.iter().map(|sequence| sequence.id));
+        // Views become temporary with what they use, and routines are refused. Others would outlive the object.
+        let may_be_temporary = self.mode.records_names || self.mode.variables.is_some();
+        let named = self.dependencies.named_objects.iter().filter(|it| may_be_temporary || !IDS.contains(&it.object));
         let wholes = ids.chain(self.dependencies.names.rows().filter(is_provider)).map(Address::whole);
+        let wholes = wholes.chain(named.copied());
         BTreeSet::from_iter(
             wholes.chain(self.dependencies.required_privileges.iter().flat_map(|privilege| privilege.columns())),
         )
@@ -43,29 +48,37 @@ impl Binder<'_> {
         columns.map(|column| Address { object: table.id, part: Part::Column(column.id) }).chain(self.uses()).collect()
     }
 
-    /// Records in `table` the routines that its defaults, checks and indexes call. A part keeps its edges if it cannot
-    /// be bound, as happens while names are being changed.
-    pub fn record_routine_uses(&self, table: &mut Table) {
-        let defaults =
-            table.columns.iter().map(|column| (Part::Default(column.id), Vec::from_iter(column.default.as_deref())));
-        let checks = table.checks.iter().map(|check| (Part::Constraint(check.id), vec![check.expression.as_str()]));
+    /// Records in `table` the routines that its defaults, checks and indexes call, and the objects that their literals
+    /// name. A part keeps its edges if it cannot be bound, as happens while names are being changed.
+    pub fn record_uses(&self, table: &mut Table) {
+        let defaults = table
+            .columns
+            .iter()
+            .map(|column| (Part::Default(column.id), Vec::from_iter(column.default.as_deref()), Some(&column.ty)));
+        let checks =
+            table.checks.iter().map(|check| (Part::Constraint(check.id), vec![check.expression.as_str()], None));
         let indexes = table.indexes.iter().map(|index| {
             (
                 Part::Index(index.id),
                 index.keys.iter().filter_map(IndexKey::expression).chain(index.predicate.as_deref()).collect(),
+                None,
             )
         });
-        let routines = |(part, texts): (Part, Vec<&str>)| {
+        let uses = |(part, texts, ty): (Part, Vec<&str>, Option<&Type>)| {
             let mut used = Vec::new();
-            for text in texts {
+            for text in texts.into_iter().filter(|text| self.catalog.has_routines() || text.contains('\'')) {
                 let mut binder = self.for_table(table, Clause::Check);
-                binder.stored(text).ok()?;
-                used.extend(binder.uses());
+                let typed = binder.stored(text).ok()?;
+                used.extend(binder.uses().into_iter().filter(|used| self.catalog.routine(used.object).is_some()));
+                if let Some(ty) = ty {
+                    binder.coerce(typed, ty, CastContext::Assignment).ok()?;
+                }
+                let named = binder.dependencies.named_objects.into_iter().filter(|it| it.object != table.id);
+                used.extend(named.filter(|it| table.is_temporary() || !IDS.contains(&it.object)));
             }
-            used.retain(|used| self.catalog.routine(used.object).is_some());
             Some((part, used))
         };
-        for (part, used) in Vec::from_iter(defaults.chain(checks).chain(indexes).filter_map(routines)) {
+        for (part, used) in Vec::from_iter(defaults.chain(checks).chain(indexes).filter_map(uses)) {
             table.set_uses(part, used);
         }
     }

@@ -81,7 +81,7 @@ fn renamed_column(was: &Table, now: &Table, name: &str) -> Option<String> {
 }
 
 /// A type as stored text names it in a cast.
-fn cast_name(catalog: &Catalog, oid: u32) -> Option<String> {
+pub(super) fn cast_name(catalog: &Catalog, oid: u32) -> Option<String> {
     match catalog.type_by_oid(oid) {
         Some(found) => Some(found.stored_name() + if found.is_array { "[]" } else { "" }),
         None => {
@@ -135,6 +135,7 @@ impl BoundText<'_> {
                 let Object::Table(was) = self.catalog.type_by_oid(*ty)?.object else { return None };
                 renamed_column(was, after.table_by_id(was.id)?, field).map(|name| quote_ident(&name))
             }
+            Reference::Object(object) => object.new_literal(self.catalog, after),
             Reference::Literal(value) => {
                 let ty = user_type_of(value)?;
                 let new = text_in_new_version(value, &ty, &after.current_type(&ty));

@@ -12,6 +12,7 @@ use super::{Parameters, RETURN, as_query, declared_types, result_type, statement
 use crate::bind::binder::Binder;
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::mode::BindMode;
+use crate::bind::outputs::{NamedObject, Reference};
 use crate::bind::queries::with::materialization::WithOwner;
 use crate::bind::routine_result::ResultType;
 use crate::bind::views::pinned::{pin, with_oids};
@@ -51,6 +52,8 @@ struct BindResult {
     names: PinnedNames,
     /// The values of the string constants that depend on the session or on labels, by their ordinals.
     literals: BTreeMap<usize, Value>,
+    /// The objects that string constants name, by the same ordinals.
+    objects: BTreeMap<usize, NamedObject>,
 }
 
 /// The differences between pinned names and a catalog.
@@ -169,8 +172,12 @@ impl<'a> Definition<'a> {
             let (positions, resolved_literals) = (string_positions(text)?, binder.recorded.literals);
             let literals =
                 resolved_literals.into_iter().filter_map(|(at, it)| Some((positions.binary_search(&at).ok()?, it)));
+            let objects = binder.recorded.references.into_iter().filter_map(|(at, reference)| match reference {
+                Reference::Object(object) => Some((positions.binary_search(&at).ok()?, object)),
+                _ => None,
+            });
             let names = PinnedNames { routines, ..binder.recorded.names };
-            Ok(BindResult { names, literals: literals.collect() })
+            Ok(BindResult { names, literals: literals.collect(), objects: objects.collect() })
         })
     }
 
@@ -192,14 +199,30 @@ impl<'a> Definition<'a> {
         texts.iter().enumerate().try_for_each(|(index, text)| self.bind(text, self.names_of(index), None).map(drop))
     }
 
-    fn body_with_literals(&self, new_text: &dyn Fn(&Value) -> Option<String>) -> Result<RoutineBody, Error> {
+    /// The body with other values for the string constants of each statement, by their ordinals.
+    fn body_with_strings(&self, values: &dyn Fn(BindResult) -> BTreeMap<usize, String>) -> Result<RoutineBody, Error> {
         let mut body = self.routine.body.clone();
         for (index, (written, text)) in written_mut(&mut body).iter_mut().zip(texts(&self.routine.body)).enumerate() {
-            let literals = self.bind(&text, self.names_of(index), None)?.literals;
-            let values = literals.iter().filter_map(|(ordinal, value)| Some((*ordinal, new_text(value)?)));
-            *written = with_strings(written, &values.collect())?;
+            *written = with_strings(written, &values(self.bind(&text, self.names_of(index), None)?))?;
         }
         Ok(body)
+    }
+
+    fn body_with_literals(&self, new_text: &dyn Fn(&Value) -> Option<String>) -> Result<RoutineBody, Error> {
+        self.body_with_strings(&|bound| {
+            bound.literals.iter().filter_map(|(ordinal, value)| Some((*ordinal, new_text(value)?))).collect()
+        })
+    }
+
+    /// The body with the names that the objects in its literals have in the catalog `after`.
+    ///
+    /// # Errors
+    /// The errors of binding.
+    pub fn body_with_object_names_of(&self, after: &Catalog) -> Result<RoutineBody, Error> {
+        self.body_with_strings(&|bound| {
+            let objects = bound.objects.into_iter();
+            objects.filter_map(|(ordinal, it)| Some((ordinal, it.new_literal(self.catalog, after)?))).collect()
+        })
     }
 
     /// The body with those literals written out that depend on the session's settings or on the clock.

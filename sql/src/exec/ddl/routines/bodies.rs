@@ -117,6 +117,13 @@ impl Editor<'_> {
             };
             pinned.names = names;
         }
+        if changes.needs_recheck
+            && self.can_pin_bodies()
+            && old.body == new.body
+            && let Some(body) = if_binds(was.body_with_object_names_of(&after))?
+        {
+            pinned.body = body;
+        }
         let now = Definition::new(&pinned, &after, &self.context);
         if !self.can_pin_bodies() {
             return if now.is_valid_unpinned() { Ok(()) } else { Err(self.changed_meaning(new)) };
