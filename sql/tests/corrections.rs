@@ -116,6 +116,45 @@ fn an_outdated_index_keeps_its_results_and_answers_no_query_until_it_is_rebuilt(
 }
 
 #[test]
+fn an_index_on_lower_in_the_collation_c_keeps_its_letters_until_it_is_rebuilt() {
+    let mut client = Client::at_level(4);
+    client.run("create table t (id int primary key, c text collate \"C\" check (upper(c) <> 'X'), d text)");
+    client.run("create function low(text) returns text immutable language sql as 'select lower($1 collate \"C\")'");
+    client.run("create unique index names on t (lower(c)); create index called on t (low(d))");
+    client.run("create index unaffected on t (lower(d))");
+    client.run("create table p (c text collate \"C\") partition by list (lower(c))");
+    client.run("create table accented partition of p for values in ('é'); insert into p values ('É')");
+    client.run("insert into t values (1, 'É', 'É'), (2, 'Ä', 'Ä')");
+    assert_eq!(client.refused("insert into t values (3, 'é', 'é')"), SqlState::UNIQUE_VIOLATION);
+    let query = "select id from t where lower(c) = 'É' and low(d) = 'É'";
+    assert_eq!(client.run(query), "1");
+
+    client.database.set_feature_level(5);
+    assert_eq!(client.outdated(), "called,names,t_c_check");
+    client.run("delete from t where id = 2");
+    assert_eq!(client.entries(), [1, 1, 1]);
+    for name in ["names", "called"] {
+        let build = client.begin_rebuild(name).unwrap();
+        assert_eq!(client.finish(build), Ok(true));
+    }
+    client.run("insert into t values (3, 'é', 'é'); insert into p values ('É')");
+    assert_eq!((client.entries(), client.run(query)), (vec![2, 2, 2], "1".to_owned()));
+    assert_eq!(client.run("select count(*) from p where lower(c) = 'É'"), "2", "rows stay in their partitions");
+}
+
+#[test]
+fn reindex_concurrently_replaces_the_entries_of_a_large_index() {
+    let mut client = Client::at_level(4);
+    client.run("create table t (id int primary key, c text collate \"C\"); create unique index names on t (lower(c))");
+    client.run("insert into t select i, 'É' || i from generate_series(1, 600) i");
+    client.database.set_feature_level(5);
+    assert_eq!(client.outdated(), "names");
+    client.run("reindex index concurrently names");
+    assert_eq!((client.outdated(), client.entries()), (String::new(), vec![600]));
+    assert_eq!(client.run("select indexname from pg_indexes where tablename = 't' order by 1"), "names,t_pkey");
+}
+
+#[test]
 fn an_index_on_a_product_keeps_38_digits_until_it_is_rebuilt() {
     let mut client = Client::at_level(2);
     client.run("create table t (id int primary key, a numeric); create unique index squares on t ((a * a))");

@@ -114,6 +114,7 @@ pub(crate) async fn run(
         Change::Truncate { names, only, restart_identity, cascade } => {
             editor.truncate(names, only, *restart_identity, *cascade).await?
         }
+        Change::Reindex(name) if ddl.concurrently => Box::pin(editor.reindex_concurrently(name)).await?,
         Change::Reindex(name) => editor.reindex(name).await?,
         Change::Hint { feature, table } => {
             if let Some(name) = table {

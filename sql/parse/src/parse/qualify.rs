@@ -41,6 +41,20 @@ pub fn with_schemas(
     })
 }
 
+/// Writes each unqualified operator for whose symbol `schema_of` has a schema as `OPERATOR(schema.symbol)`.
+///
+/// # Errors
+/// 42601.
+pub fn with_operator_schemas(text: &str, schema_of: &dyn Fn(&str) -> Option<String>) -> Result<String, Error> {
+    with_tokens(text, &mut |tokens, at, _| {
+        let is_qualified = tokens[..at].last().is_some_and(|before| matches!(before.token, Token::Period));
+        let symbol = tokens[at].token.to_string();
+        let schema = schema_of(&symbol).filter(|_| !is_qualified)?;
+        let gap = if at > 0 && tokens[at - 1].span.end == tokens[at].span.start { " " } else { "" };
+        Some(Edit::Replace(format!("{gap}OPERATOR({}.{symbol})", quote_ident(&schema))))
+    })
+}
+
 /// The positions of the string constants in a text, in order.
 ///
 /// # Errors
@@ -72,6 +86,8 @@ enum Edit {
     Prefix(String),
     /// The value of a string constant that replaces the token.
     String(String),
+    /// Text that replaces the token.
+    Replace(String),
 }
 
 /// Chooses the edit of the token with an index and a position.
@@ -87,6 +103,7 @@ fn with_tokens(text: &str, edit: &mut Editing<'_>) -> Result<String, Error> {
         let (new, replaced) = match edit(&tokens, at, start) {
             Some(Edit::Prefix(prefix)) => (prefix, 0),
             Some(Edit::String(value)) => (format!("'{}'", value.replace('\'', "''")), end - start),
+            Some(Edit::Replace(new)) => (new, end - start),
             None => continue,
         };
         result.extend(characters.by_ref().take((start - next) as usize));

@@ -60,11 +60,16 @@ impl Reader<'_> {
                 None => return self.create_index(),
             },
             "TRUNCATE" => ("TRUNCATE TABLE", self.truncate()?),
-            "REINDEX" if (self.word("TABLE") || self.word("INDEX")) && !self.peek_word("CONCURRENTLY") => {
+            "REINDEX" if self.word("INDEX") => {
+                concurrently = self.word("CONCURRENTLY");
+                ("REINDEX", Change::Reindex(self.table_name()?))
+            }
+            "REINDEX" if self.word("TABLE") && !self.peek_word("CONCURRENTLY") => {
                 ("REINDEX", Change::Reindex(self.table_name()?))
             }
             "REINDEX" => {
-                return Err(Error::unsupported("this form of REINDEX", "Use REINDEX TABLE or REINDEX INDEX.").into());
+                let hint = "Use REINDEX TABLE, REINDEX INDEX or REINDEX INDEX CONCURRENTLY.";
+                return Err(Error::unsupported("this form of REINDEX", hint).into());
             }
             _ => match self.kind_with_tags() {
                 None => return self.unexpected(),

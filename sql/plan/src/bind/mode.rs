@@ -51,6 +51,8 @@ pub(crate) struct BindMode<'a> {
     pub(crate) selects_fields: bool,
     /// In a subquery that is bound for one column of a row comparison.
     pub(crate) is_in_compared_subquery: bool,
+    /// In a key of ORDER BY or DISTINCT ON, whose aggregates and window functions may repeat earlier ones.
+    pub(crate) is_in_sort_key: bool,
 }
 
 /// The variables that one statement can see, each known by its slot.

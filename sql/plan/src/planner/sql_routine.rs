@@ -20,8 +20,9 @@ use crate::catalog::definition::qualified_name;
 use crate::catalog::{Address, Catalog, PinnedNames, Routine};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::functions::{BinaryOp, listed_operators};
 use crate::parse::ddl::{RoutineBody, RoutineKind, is_temporary_schema};
-use crate::parse::qualify::with_schemas;
+use crate::parse::qualify::{with_operator_schemas, with_schemas};
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::plan::Plan;
 use crate::types::{Field, Type};
@@ -279,6 +280,17 @@ pub fn pinned_relations(routine: &Routine, catalog: &Catalog) -> Vec<Address> {
     relations.filter(|it| catalog.object(it.oid).is_some()).map(|it| Address::whole(it.oid)).collect()
 }
 
+/// The schema of the user-defined operators with this symbol among `uses`, if every occurrence of the symbol can be
+/// given that schema. A built-in symbol may mean both kinds, and has another precedence than `OPERATOR(…)`.
+fn operator_schema(symbol: &str, uses: &[Address], catalog: &Catalog) -> Option<String> {
+    let routines = uses.iter().filter_map(|used| catalog.routine(used.object));
+    let mut schemas = routines.filter(|it| it.kind == RoutineKind::Operator && it.name == symbol).map(|it| &it.schema);
+    let first = schemas.next()?;
+    let is_built_in = !matches!(BinaryOp::from_symbol(symbol), None | Some(BinaryOp::Other(_)))
+        || listed_operators().iter().any(|it| it.name == symbol);
+    (!is_built_in && schemas.all(|other| other == first)).then(|| first.name.to_string())
+}
+
 /// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified and pinned names, and
 /// literals that every session parses identically. The objects that it uses are added to [`Routine::uses`].
 ///
@@ -298,8 +310,9 @@ pub fn validate(routine: &mut Routine, catalog: &Arc<Catalog>, context: &dyn Eva
         RoutineBody::Return(text) => (std::slice::from_mut(text), true),
         RoutineBody::Atomic(texts) => (&mut texts[..], false),
     };
-    for (written, Bound { text, found, .. }) in written.iter_mut().zip(&bound) {
-        let mut qualified = with_schemas(text, found, relation)?;
+    for (written, Bound { text, uses, found }) in written.iter_mut().zip(&bound) {
+        let qualified = with_schemas(text, found, relation)?;
+        let mut qualified = with_operator_schemas(&qualified, &|symbol| operator_schema(symbol, uses, catalog))?;
         if is_expression {
             qualified.replace_range(..=SELECT.len(), "");
         } else if **text != **written {
@@ -309,7 +322,10 @@ pub fn validate(routine: &mut Routine, catalog: &Arc<Catalog>, context: &dyn Eva
     }
     if bind(routine, catalog, context, true)?.iter().any(|bound| !bound.found.is_empty()) {
         let feature = "this form of an unqualified name in an unquoted SQL function body";
-        return Err(Error::unsupported(feature, "Write the schema of each function and relation."));
+        return Err(Error::unsupported(
+            feature,
+            "Write the schema of each function and relation, and operators as OPERATOR(schema.+).",
+        ));
     }
     routine.body = Definition::new(routine, catalog, context).body_with_fixed_literals()?;
     routine.names = Definition::new(routine, catalog, context).current_names()?;

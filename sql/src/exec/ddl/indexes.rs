@@ -5,7 +5,7 @@ use crate::bind::name_scope::Clause;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, check_key_types};
 use crate::error::{Error, SqlState};
 use crate::exec::dml::exclusion::Exclusion;
-use crate::exec::maintenance::index_build::ExternalSort;
+use crate::exec::maintenance::index_build::{ExternalSort, replacement};
 use crate::exec::maintenance::old_rows::reword_for_existing_row;
 use crate::logical::expression::Scope;
 use crate::parse::TableName;
@@ -247,6 +247,31 @@ impl Editor<'_> {
             }
         }
         Ok(())
+    }
+
+    /// REINDEX INDEX CONCURRENTLY. It builds a replacement online, unless the index was not built that way either.
+    pub(super) async fn reindex_concurrently(&mut self, name: &TableName) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let Some((table, old)) = catalog.index(self.find(name)?.1) else {
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not an index", name.name)));
+        };
+        if table.is_partitioned() {
+            let hint = "Rebuild the index of each partition.";
+            return Err(Error::unsupported("REINDEX CONCURRENTLY for a partitioned index", hint));
+        }
+        if old.building || table.indexes.iter().any(|other| other.replaces == Some(old.id)) {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, format!("index \"{}\" is being built", old.name))
+                .with_hint("Retry when the build no longer appears in pg_stat_progress_create_index."));
+        }
+        let is_replaceable =
+            matches!(old.role, Role::Plain | Role::Unique) && !old.is_checked_by_scan() && !old.stores_nothing();
+        if !is_replaceable || !self.should_build_online(table).await? {
+            return self.reindex(name).await;
+        }
+        let id = self.transaction.catalog().new_storage_id().await?;
+        let new = replacement(old.into_owned(), id, self.semantics, table, &catalog);
+        self.edit(table.id, |table| table.indexes.push(new))?;
+        self.begin_build(table.id, id).await
     }
 
     /// REINDEX of one index, or of all of a table.

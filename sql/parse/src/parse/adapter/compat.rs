@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use super::marker::Marker;
 use super::strings;
-use super::words::{is_word, keyword};
+use super::words::{first_word, is_word, keyword};
 
 /// Whether a locking clause is FOR NO KEY UPDATE or FOR KEY SHARE, and the names after its OF, if it has any.
 pub fn split_lock_clause(clause: &sqlparser::ast::LockClause) -> (bool, Option<&[sqlparser::ast::ObjectNamePart]>) {
@@ -35,6 +35,11 @@ fn takes_row(token: &Token) -> bool {
     matches!(token, Token::DoubleColon | Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq)
 }
 
+/// Whether the statement may store its text in the catalog, where instances of the previous release must parse it.
+fn is_stored(tokens: &[TokenWithSpan]) -> bool {
+    matches!(first_word(tokens), Keyword::CREATE | Keyword::ALTER)
+}
+
 /// Appends the next token of a statement, rewriting it or the tokens before it.
 pub(in crate::parse) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
     strings::normalize_token(&mut token, tokens);
@@ -58,6 +63,29 @@ pub(in crate::parse) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: Token
     }
     let span = token.span;
     match (&tokens[..], &token.token) {
+        // `$1.*` becomes `($1).*`.
+        ([.., parameter, period], Token::Mul)
+            if matches!(parameter.token, Token::Placeholder(_))
+                && period.token == Token::Period
+                && !is_stored(tokens) =>
+        {
+            let (at, span) = (tokens.len() - 2, parameter.span);
+            tokens.insert(at + 1, TokenWithSpan::new(Token::RParen, span));
+            tokens.insert(at, TokenWithSpan::new(Token::LParen, span));
+            token.token = Marker::AllFields.token();
+        }
+        // The query `TABLE ONLY t` becomes `SELECT * FROM ONLY t`.
+        ([.., table], Token::Word(_))
+            if keyword(table) == Keyword::TABLE
+                && keyword(&token) == Keyword::ONLY
+                && !is_stored(tokens)
+                && !matches!(first_word(tokens), Keyword::LOCK | Keyword::TRUNCATE) =>
+        {
+            let span = table.span;
+            tokens.pop();
+            let words = [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")];
+            tokens.extend(words.map(|word| TokenWithSpan::new(word, span)));
+        }
         // `(record).*` becomes the selection of a field named `*`.
         ([.., close, period], Token::Mul)
             if matches!(close.token, Token::RParen | Token::RBracket) && period.token == Token::Period =>
@@ -207,6 +235,7 @@ mod tests {
             ("SELECT a FROM t, u FOR KEY SHARE OF t, u", r#"SELECT a FROM t, u FOR SHARE OF "".t.u"#),
             ("SELECT a FROM t, u FOR UPDATE OF t, u", "SELECT a FROM t, u FOR UPDATE OF t.u"),
             ("SELECT (a).*, (b)[1].*", r#"SELECT (a)."*", (b)[1]."*""#),
+            ("SELECT $1.*", r#"SELECT ($1)."*""#),
             ("SELECT f(1, variadic a)", "SELECT f(1, VARIADIC => a)"),
             ("SELECT * FROM f(1) AS (a INT)", r#"SELECT * FROM f(1) AS "" (a INT)"#),
             ("SELECT a>-1", "SELECT a > -1"),

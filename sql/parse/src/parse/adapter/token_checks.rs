@@ -3,6 +3,7 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::words::keyword;
 use crate::error::{Error, SqlState};
 
 /// The most operators between two commas. Each is a level of the syntax tree, which is walked recursively.
@@ -23,10 +24,15 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
     let mut total = 0;
     // The binder reads the operands of AND and OR in a loop, so only the limit in `depth` applies to them. But earlier
     // releases, which count them, must be able to read every stored definition.
-    let is_definition = matches!(tokens.first().map(super::words::keyword), Some(Keyword::CREATE | Keyword::ALTER));
+    let is_definition = matches!(tokens.first().map(keyword), Some(Keyword::CREATE | Keyword::ALTER));
+    let mut previous = None;
     for token in tokens {
         let chain = chains.last_mut().expect("the outermost level stays");
         let before = chain.depth();
+        // The parts of CASE lie side by side, like the items of a list. Earlier releases added up their operators.
+        let is_label =
+            previous.replace(token).is_some_and(|it| it.token == Token::Period || keyword(it) == Keyword::AS);
+        let word = if is_definition || is_label { Keyword::NoKeyword } else { keyword(token) };
         match &token.token {
             Token::LParen | Token::LBracket => {
                 chains.push(Chain::default());
@@ -39,6 +45,16 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
                 }
                 continue;
             }
+            _ if word == Keyword::CASE => {
+                chains.push(Chain { is_case: true, ..Chain::default() });
+                continue;
+            }
+            _ if chain.is_case && word == Keyword::END => {
+                total -= before;
+                chains.pop();
+                continue;
+            }
+            _ if chain.is_case && matches!(word, Keyword::WHEN | Keyword::THEN | Keyword::ELSE) => chain.operators = 0,
             Token::Comma => *chain = Chain::default(),
             Token::Number(..)
             | Token::SingleQuotedString(_)
@@ -74,9 +90,10 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
     Ok(())
 }
 
-/// Operators of one level of parentheses since the last comma.
+/// Operators of one level of parentheses since the last comma, or of one part of CASE.
 #[derive(Default)]
 struct Chain {
+    is_case: bool,
     /// Set operations, and AND and OR where they count.
     connectives: usize,
     /// The others, since the last AND or OR.
@@ -210,10 +227,6 @@ pub(in crate::parse) fn refuse_excessive_reparsing(tokens: &[TokenWithSpan]) -> 
 /// Finds a word that the library would misread: a clause's keyword where an operand is required (`SELECT 1 + FROM t`),
 /// or a table name after INSERT without INTO.
 pub(in crate::parse) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan> {
-    let keyword = |token: &TokenWithSpan| match &token.token {
-        Token::Word(word) => word.keyword,
-        _ => Keyword::NoKeyword,
-    };
     if let [first, second, ..] = tokens
         && keyword(first) == Keyword::INSERT
         && keyword(second) != Keyword::INTO

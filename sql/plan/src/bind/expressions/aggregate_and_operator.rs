@@ -202,7 +202,7 @@ impl Binder<'_> {
         let (schema, symbol) = written_operator(op);
         let mut operators = self.routines_named(schema.as_deref(), &symbol)?;
         operators.retain(|routine| routine.kind == RoutineKind::Operator);
-        let name = FunctionName { routines: operators, ..FunctionName::built_in(&symbol) };
+        let name = FunctionName { schema, routines: operators, ..FunctionName::built_in(&symbol) };
         match self.resolve_routine(&name, Vec::from(operands.map(TypedExpr::clone)).into(), RoutineKind::Operator)? {
             Resolution::BuiltIn(_) => Ok(None),
             // The text of a stored expression could not follow a change of the operator's schema.

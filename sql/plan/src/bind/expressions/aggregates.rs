@@ -44,6 +44,16 @@ impl Finalizer {
     }
 }
 
+/// Adds a call of an aggregate or a window function, and returns its number. With `may_repeat`, an equal one serves.
+pub(super) fn add_call<T: std::fmt::Debug>(calls: &mut Vec<T>, call: T, may_repeat: bool) -> usize {
+    // As for expressions, the debug form names everything that matters.
+    let wanted = may_repeat.then(|| format!("{call:?}"));
+    wanted.and_then(|wanted| calls.iter().position(|known| format!("{known:?}") == wanted)).unwrap_or_else(|| {
+        calls.push(call);
+        calls.len() - 1
+    })
+}
+
 fn wrong_kind(message: String) -> Error {
     Error::new(SqlState::WRONG_OBJECT_TYPE, message)
 }
@@ -65,8 +75,9 @@ impl Binder<'_> {
             admitted?;
             let (call, finalizer) = bound?;
             let ty = call.function.result.clone();
-            self.level.aggregates.push(call);
-            return Ok(finalizer.apply(TypedExpr::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)));
+            let may_repeat = self.mode.is_in_sort_key && !call.parts().any(Expr::is_volatile);
+            let number = add_call(&mut self.level.aggregates, call, may_repeat);
+            return Ok(finalizer.apply(TypedExpr::new(Expr::Aggregate(number), ty)));
         };
         let (call, finalizer) = bound?;
         Ok(finalizer.apply(self.outer_aggregate(call, levels)?))

@@ -8,6 +8,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::calls::Arguments;
 use super::domains::Declaration;
+use super::parent_rows::is_row_of_descendant;
 use super::text_results::or_with_text_results;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::mode::BindMode;
@@ -346,7 +347,13 @@ impl Binder<'_> {
             (is_candidate && !name.excludes_built_ins).then(|| rank("pg_catalog"))
         };
         let reworded = |error| if kind == RoutineKind::Procedure { reword_for_procedure(error) } else { error };
-        match choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)? {
+        let chosen = choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)?;
+        if matches!(chosen, ChosenOverload::Nothing)
+            && let Some(values) = self.with_parent_rows(&given.values, &overloads)?
+        {
+            return self.resolve_routine(name, Arguments { values, ..given }, kind);
+        }
+        match chosen {
             ChosenOverload::Nothing if name.excludes_built_ins => {
                 Err(reworded(undefined_function(&name.written(), call)))
             }
@@ -371,6 +378,29 @@ impl Binder<'_> {
                 self.bind_routine(routine, values.collect(), is_spread).map(Resolution::Routine)
             }
         }
+    }
+
+    /// The arguments with the rows of child tables converted, where the overloads take the row type of exactly one
+    /// ancestor. `None` if there is no such argument.
+    fn with_parent_rows(
+        &mut self,
+        values: &[TypedExpr],
+        overloads: &[Overload<'_>],
+    ) -> Result<Option<Vec<TypedExpr>>, Error> {
+        let (mut converted, catalog) = (None, self.catalog);
+        for (at, value) in values.iter().enumerate() {
+            let declared = overloads.iter().flat_map(|overload| &overload.parameters);
+            let types = Vec::from_iter(
+                declared.filter_map(|it| if let Declared::Exact(ty) = &it.ty { Some(ty) } else { None }),
+            );
+            let mut ancestors = types.iter().filter(|ty| is_row_of_descendant(catalog, &value.ty, ty));
+            if let Some(ancestor) = ancestors.next().filter(|first| ancestors.all(|other| other == *first))
+                && !types.contains(&&value.ty)
+            {
+                converted.get_or_insert_with(|| values.to_vec())[at] = self.as_row_of_ancestor(value, ancestor)?;
+            }
+        }
+        Ok(converted)
     }
 
     fn depend_on_routine(&mut self, routine: &Arc<Routine>, position: Option<u32>) {

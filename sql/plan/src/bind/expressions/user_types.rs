@@ -3,18 +3,16 @@
 use sqlparser::ast;
 
 use super::domains::Declaration;
+use super::parent_rows::is_row_of_descendant;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
-use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, CatalogType, Object, Table, undefined_schema};
 use crate::error::{Error, SqlState};
-use crate::extended::reg::NamedOid;
 use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
 use crate::parse::fold;
 use crate::parse::qualified::check_parts;
 use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
-use crate::types::{Extended, Type};
-use crate::value::Value;
+use crate::types::Type;
 
 /// The composite type of a table's rows.
 pub(crate) fn row_type(table: &Table) -> Type {
@@ -90,7 +88,10 @@ impl<'a> Binder<'a> {
         let (target, domain) = self.type_and_domain(written)?;
         // A cast of a constant leaves no trace in the bound expression, but an older binary could not read its text.
         self.require_level_to_store(target.feature_level(), format_args!("the type {target}"))?;
-        let value = self.coerce(operand, &target, CastContext::Explicit)?;
+        let value = match is_row_of_descendant(self.catalog, &operand.ty, &target) {
+            true => self.as_row_of_ancestor(&operand, &target)?.expr,
+            false => self.coerce(operand, &target, CastContext::Explicit)?,
+        };
         let value = match domain {
             Some(id) => self.checked_by_domain(value, &target, id)?,
             None => value,

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use sqlparser::ast::{self, FunctionArgumentClause, FunctionArguments, NamedWindowExpr, WindowType};
 
-use super::aggregates::Finalizer;
+use super::aggregates::{Finalizer, add_call};
 use super::routine_lookup::FunctionName;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
@@ -47,8 +47,8 @@ impl Binder<'_> {
         let (call, finalizer) =
             self.in_scope(Clause::Window, |binder| binder.window_call(name, function, &spec, defined))?;
         let ty = call.ty.clone();
-        self.level.windows.push(call);
-        let result = TypedExpr::new(Expr::Window(self.level.windows.len() - 1), ty);
+        let may_repeat = self.mode.is_in_sort_key && !call.parts().any(Expr::is_volatile);
+        let result = TypedExpr::new(Expr::Window(add_call(&mut self.level.windows, call, may_repeat)), ty);
         Ok(match finalizer {
             Some(finalizer) => finalizer.apply(result),
             None => result,

@@ -7,11 +7,14 @@ use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::collation::{Collation, value_of_key};
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
+use crate::bind::mode::BindMode;
 use crate::bind::state::UntypedColumns;
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
 use crate::logical::conditions::same;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::logical::query::BoundQuery;
 use crate::logical::query::SortKey;
 use crate::logical::relational::Node;
@@ -67,6 +70,15 @@ impl Output {
 }
 
 impl Binder<'_> {
+    /// Binds a key of ORDER BY or DISTINCT ON so that it equals the same expression in the select list.
+    fn key_expression(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
+        // Every gateway must be able to bind a stored query.
+        let is_in_sort_key = !self.binds_new_expression()
+            || self.context.grid_semantics() >= Semantics::of_level(feature_level::REPEATED_CALLS);
+        let typed = self.in_mode(BindMode { is_in_sort_key, ..self.mode.clone() }, |binder| binder.expression(expr))?;
+        self.resolve_unknown(typed)
+    }
+
     /// The ordinals of DISTINCT ON's columns in the output. Missing ones are appended as hidden columns.
     pub(crate) fn distinct_on(&mut self, exprs: &[ast::Expr], output: &mut Output) -> Result<Vec<usize>, Error> {
         let mut ordinals = Vec::with_capacity(exprs.len());
@@ -74,8 +86,7 @@ impl Binder<'_> {
             let ordinal = match self.output_reference(expr, &output.columns, &output.exprs, "DISTINCT ON")? {
                 Some(ordinal) => ordinal,
                 None => {
-                    let typed = self.expression(expr)?;
-                    let typed = self.resolve_unknown(typed)?;
+                    let typed = self.key_expression(expr)?;
                     output.find_or_add(typed)
                 }
             };
@@ -154,8 +165,7 @@ impl Binder<'_> {
                 match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
                     Some(ordinal) => (ordinal, Collation::of_column(output.columns[ordinal].collation.as_ref())),
                     None => {
-                        let typed = self.expression(&key.expr)?;
-                        let typed = self.resolve_unknown(typed)?;
+                        let typed = self.key_expression(&key.expr)?;
                         let collation = typed.collation.clone();
                         (output.find_or_add(typed), collation)
                     }
