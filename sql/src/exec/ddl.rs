@@ -114,6 +114,7 @@ pub(crate) async fn run(
         Change::Truncate { names, only, restart_identity, cascade } => {
             editor.truncate(names, only, *restart_identity, *cascade).await?
         }
+        Change::Reindex(name) if ddl.concurrently => Box::pin(editor.reindex_concurrently(name)).await?,
         Change::Reindex(name) => editor.reindex(name).await?,
         Change::Hint { feature, table } => {
             if let Some(name) = table {
@@ -197,7 +198,7 @@ impl Editor<'_> {
         table.column_feature_of_level_3().map_or(Ok(()), |feature| self.require_descriptors(feature))?;
         table.version += 1;
         table.check()?;
-        self.record_routine_uses(&mut table);
+        self.record_uses(&mut table);
         table.prune_comments();
         let is_captured = self.context.catalog.captures_changes() && table.is_publishable();
         self.store(match self.context.catalog.type_definition(table.id) {
@@ -207,9 +208,9 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn record_routine_uses(&self, table: &mut Table) {
-        if self.context.catalog.has_routines() {
-            self.context.binder().record_routine_uses(table);
+    fn record_uses(&self, table: &mut Table) {
+        if self.allows_descriptors() || self.context.catalog.has_routines() {
+            self.context.binder().record_uses(table);
         }
     }
 

@@ -3,18 +3,16 @@
 use sqlparser::ast;
 
 use super::domains::Declaration;
+use super::parent_rows::is_row_of_descendant;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
-use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, CatalogType, Object, Table, undefined_schema};
 use crate::error::{Error, SqlState};
-use crate::extended::reg::NamedOid;
 use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
 use crate::parse::fold;
 use crate::parse::qualified::check_parts;
 use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
-use crate::types::{Extended, Type};
-use crate::value::Value;
+use crate::types::Type;
 
 /// The composite type of a table's rows.
 pub(crate) fn row_type(table: &Table) -> Type {
@@ -90,7 +88,10 @@ impl<'a> Binder<'a> {
         let (target, domain) = self.type_and_domain(written)?;
         // A cast of a constant leaves no trace in the bound expression, but an older binary could not read its text.
         self.require_level_to_store(target.feature_level(), format_args!("the type {target}"))?;
-        let value = self.coerce(operand, &target, CastContext::Explicit)?;
+        let value = match is_row_of_descendant(self.catalog, &operand.ty, &target) {
+            true => self.as_row_of_ancestor(&operand, &target)?.expr,
+            false => self.coerce(operand, &target, CastContext::Explicit)?,
+        };
         let value = match domain {
             Some(id) => self.checked_by_domain(value, &target, id)?,
             None => value,
@@ -104,27 +105,6 @@ impl<'a> Binder<'a> {
             (Some(found), Ok(path)) => self.catalog.visible_type_name(&path, found.with_modifier(ty.modifier())),
             _ => ty.to_string(),
         }
-    }
-
-    /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that
-    /// stored text does not depend on the search path. `read` is the value of the literal.
-    pub(crate) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
-        if !self.mode.records_literals {
-            return None;
-        }
-        if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {
-            let found = self.catalog.type_by_oid(*oid)?;
-            return Some(
-                qualified_name(found.schema_name(), found.object.name()) + if found.is_array { "[]" } else { "" },
-            );
-        }
-        let arguments = match ty.extended()? {
-            Extended::Regproc => "",
-            Extended::Regprocedure => written.as_str().and_then(|text| text.get(text.find('(')?..))?,
-            _ => return None,
-        };
-        let routine = self.catalog.routine(read.datum::<NamedOid>().ok()?.oid)?;
-        Some(qualified_name(&routine.schema.name, &routine.name) + arguments)
     }
 
     /// The session's name for the domain that `written` names, if it names one.
