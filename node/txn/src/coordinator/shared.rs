@@ -171,17 +171,7 @@ impl CoordinatorState {
     }
 
     async fn call_at(&self, link: &SetLink, clock: Timestamp, operation: Operation) -> Result<Response, CallError> {
-        let wait_ms = match &operation {
-            Operation::Read { wait_policy, .. } | Operation::ReadAtGlobalSnapshot { wait_policy, .. } => {
-                wait_policy.limit_ms
-            }
-            Operation::Lock { wait_policy, .. } | Operation::LockShared { wait_policy, .. } => wait_policy.limit_ms,
-            Operation::ValidatePredicate(request) => request.wait_policy.limit_ms,
-            Operation::LockRows(request) => request.wait_policy.limit_ms,
-            Operation::LockKeys(request) => request.0.wait_policy.limit_ms,
-            _ => 0,
-        };
-        let limit = self.config.response_timeout + Duration::from_millis(wait_ms.into());
+        let limit = self.config.response_timeout + wait_limit(&operation);
         let request = self.build_request(link, self.sender(), clock, operation);
         let result = tokio::time::timeout(limit, self.router.call(link.set, request)).await;
         link.down.store(matches!(result, Ok(Err(CallError::Unavailable(_)))), Ordering::Relaxed);
@@ -223,7 +213,7 @@ impl CoordinatorState {
     }
 
     /// Sends an idempotent operation, and retries until it gets a result or the set has been unavailable for
-    /// `replica_set_timeout`.
+    /// `replica_set_timeout`. A wait for a lock does not count towards that time.
     pub(crate) async fn request_with_retry(
         &self,
         link: &SetLink,
@@ -242,7 +232,7 @@ impl CoordinatorState {
                 | Operation::ValidatePredicate(_)
         );
         loop {
-            let sent_at = Instant::now();
+            let (sent_at, sent_ms) = (Instant::now(), self.milliseconds());
             let response = match self.call(link, operation.clone()).await {
                 // Retry if a deposed leader granted the lock. The new leader does not know that lock, and the
                 // transaction's lock session may have begun at the new leader.
@@ -250,7 +240,7 @@ impl CoordinatorState {
                 Ok(response) => Some(response.result),
                 Err(CallError::Unavailable(_)) => return Err(unavailable),
                 Err(CallError::NotSent(_)) => {
-                    // The router spent the whole call searching for a leader, so that time counts too.
+                    // The router has searched for a leader during the call, so that time counts too.
                     failing_since.get_or_insert(sent_at);
                     None
                 }
@@ -265,6 +255,11 @@ impl CoordinatorState {
                     return Err(TxnError::Unavailable { set });
                 }
                 Some(Err(Failure::NotLeader { .. } | Failure::Unknown)) | None => {}
+            }
+            if let Some(since) = &mut failing_since {
+                // As long as a leader answered other requests, such as heartbeats, this one may have been in its queue.
+                let answered_ms = link.last_response_ms.load(Ordering::Relaxed).saturating_sub(sent_ms);
+                *since += Duration::from_millis(answered_ms).min(wait_limit(&operation));
             }
             let since = *failing_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= self.config.replica_set_timeout {
@@ -372,6 +367,21 @@ impl CoordinatorState {
             backoff.pause().await;
         }
     }
+}
+
+/// How long a leader may keep the request waiting for other transactions.
+fn wait_limit(operation: &Operation) -> Duration {
+    let limit_ms = match operation {
+        Operation::Read { wait_policy, .. } | Operation::ReadAtGlobalSnapshot { wait_policy, .. } => {
+            wait_policy.limit_ms
+        }
+        Operation::Lock { wait_policy, .. } | Operation::LockShared { wait_policy, .. } => wait_policy.limit_ms,
+        Operation::ValidatePredicate(request) => request.wait_policy.limit_ms,
+        Operation::LockRows(request) => request.wait_policy.limit_ms,
+        Operation::LockKeys(request) => request.0.wait_policy.limit_ms,
+        _ => 0,
+    };
+    Duration::from_millis(limit_ms.into())
 }
 
 pub(crate) fn unexpected(wanted: &str, got: &Reply) -> TxnError {
