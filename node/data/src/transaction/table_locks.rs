@@ -219,7 +219,8 @@ impl SessionTransaction {
         }
     }
 
-    /// Whether a READ COMMITTED transaction, or LOCK TABLE, knows of a newer catalog than its own.
+    /// Whether a transaction below SERIALIZABLE knows of a newer catalog than its own. At REPEATABLE READ it cannot
+    /// adopt that catalog, but must not lock rows in storage that their table has left.
     fn has_newer_catalog(&self) -> bool {
         let newest = || {
             self.database
@@ -227,7 +228,7 @@ impl SessionTransaction {
                 .announced_catalog_version()
                 .max(self.database.catalog_snapshot().version.version)
         };
-        (self.is_read_committed() || self.is_locking_tables()) && newest() > self.catalog_snapshot.version.version
+        self.weak.is_some() && newest() > self.catalog_snapshot.version.version
     }
 
     /// Whether compatible DDL may have stopped trying to notify this gateway.
