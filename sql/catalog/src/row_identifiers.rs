@@ -42,7 +42,7 @@ pub fn next_xmin() -> u32 {
     }
 }
 
-/// Both directions between `tid` values and rows. A row is named by its table's storage id followed by its key.
+/// Both directions between `tid` values and rows. A row is named by a value for its table, followed by its key.
 #[derive(Default)]
 pub struct RowIdentifiers {
     by_row: HashMap<Arc<[Value]>, Tid>,

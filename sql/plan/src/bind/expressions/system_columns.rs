@@ -10,13 +10,14 @@ use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::extended::tid::Tid;
 use crate::functions::{BinaryOp, Body, FunctionSig, Volatility, key_of_address, written_xmin, xmin_of_address};
+use crate::key::STORAGE_ID_LENGTH;
 use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::Expr;
 use crate::logical::feature_level;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
-/// The name of the function from a table's storage id and a row's key to its `ctid`.
+/// The name of the function from a table's [`key_space`] and a row's key to its `ctid`.
 const ROW_IDENTIFIER: &str = "row_identifier";
 
 pub(crate) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> TypedExpr {
@@ -32,13 +33,28 @@ fn identify(context: &dyn EvalContext, row: &[Value]) -> Result<Value, Error> {
     Ok(Value::of(identifiers.lock().identify(row)))
 }
 
-/// From a `tid`, a storage id and an ordinal to that part of the row's key; NULL if the table has no such row.
+/// From a `tid`, a [`key_space`] and an ordinal to that part of the row's key; NULL if the table has no such row.
 fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
     let (tid, ordinal) = (*arguments[0].datum::<Tid>()?, arguments[2].as_i64().unwrap_or(0) as usize);
     let part = context.row_identifiers().and_then(|identifiers| {
         identifiers.lock().row(tid).filter(|row| row[0] == arguments[1])?.get(ordinal).cloned()
     });
     Ok(part.unwrap_or(Value::Null))
+}
+
+/// Names the table and the form of its keys. Unlike the storage id, it stays the same when the table is moved.
+fn key_space(table: &Table) -> Value {
+    let columns = table.key_columns().iter().map(|position| &table.columns[*position]);
+    let parts = columns.flat_map(|column| [column.id as u32, column.ty.base().oid()]);
+    Value::bytes(Vec::from_iter(std::iter::once(table.id).chain(parts).flat_map(u32::to_be_bytes)))
+}
+
+/// From the key of a row to the part that a move of its table keeps.
+fn without_storage_id(_: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
+    match &arguments[0] {
+        Value::Bytes(key) => Ok(Value::bytes(key.get(STORAGE_ID_LENGTH..).unwrap_or_default())),
+        _ => Err(Error::internal("a row came without its key")),
+    }
 }
 
 /// The key of a row, from the column in which its scan gives a key or, if the statement reads `xmin`, an address.
@@ -54,7 +70,7 @@ pub(crate) fn row_xmin(ordinal: usize) -> (Expr, Type) {
 
 impl Level {
     fn ctid(&mut self, relation: usize, table: &Table, reads_xmin: bool, position: Option<u32>) -> TypedExpr {
-        let mut row = vec![(Expr::Constant(Value::Oid(table.storage_id)), Type::Oid)];
+        let mut row = vec![(Expr::Constant(key_space(table)), Type::Bytea)];
         for column in table.key_columns().iter().filter(|_| !table.needs_row_key()) {
             row.push((
                 Expr::Column(self.column_ordinal(relation, *column, position)),
@@ -63,7 +79,12 @@ impl Level {
         }
         if table.needs_row_key() {
             self.relations[relation].referenced.iter().for_each(|named| named.record(0..table.columns.len()));
-            row.push((row_key(self.key_ordinal(relation), reads_xmin), Type::Bytea));
+            let mut key = row_key(self.key_ordinal(relation), reads_xmin);
+            // The rows of different partitions or children may differ only in their storage ids.
+            if !table.is_partitioned() && !table.has_children() {
+                key = stable_call("row_id", vec![(key, Type::Bytea)], Type::Bytea, Body::Code(without_storage_id)).expr;
+            }
+            row.push((key, Type::Bytea));
         }
         stable_call(ROW_IDENTIFIER, row, Extended::Tid.ty(), Body::Code(identify))
     }
@@ -191,7 +212,7 @@ impl Binder<'_> {
         let mut conjuncts = Vec::new();
         for (ordinal, (column, ty)) in row.iter().zip(&function.arguments).enumerate().skip(1) {
             let ordinal = (Expr::Constant(Value::Int64(ordinal as i64)), Type::Int64);
-            let arguments = vec![(tid.clone(), Extended::Tid.ty()), (row[0].clone(), Type::Oid), ordinal];
+            let arguments = vec![(tid.clone(), Extended::Tid.ty()), (row[0].clone(), Type::Bytea), ordinal];
             let part = stable_call("row_key", arguments, ty.clone(), Body::Code(key_part));
             conjuncts.push(self.binary(BinaryOp::Equal, TypedExpr::new(column.clone(), ty.clone()), part)?.expr);
         }
