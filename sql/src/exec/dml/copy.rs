@@ -21,7 +21,7 @@ use crate::logical::statement::CopyInPlan;
 use crate::parse::ddl::TriggerEvent;
 use crate::physical::select::SelectPlan;
 use crate::response::Column;
-use crate::storage::Transaction;
+use crate::storage::{Isolation, Transaction};
 use crate::value::{Row, Value};
 
 /// A COPY FROM in progress.
@@ -58,8 +58,10 @@ impl CopyInState {
                 && !plan.columns.contains(column)
         };
         // With a savepoint, the statement itself must find duplicate keys: ROLLBACK TO cannot recover from an error at
-        // commit.
-        let check = if run.context.nesting.has_client_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
+        // commit. Below SERIALIZABLE, it must also wait for other writers of a key, which only the lookup does.
+        let is_checked =
+            run.context.nesting.has_client_savepoint || run.context.settings.isolation() != Isolation::Serializable;
+        let check = if is_checked { KeyCheck::Statement } else { KeyCheck::Storage };
         let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run)?;
         let triggers =
             Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context).filter(|_| partitions.is_none());

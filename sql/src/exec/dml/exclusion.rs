@@ -10,8 +10,6 @@
 //! pairs of those entries, even if the new entry has since been deleted, because that entry may have hidden a conflict
 //! between its neighbours.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use crate::catalog::definition::index_columns;
@@ -36,12 +34,29 @@ fn group_width(index: &Index) -> usize {
 
 /// The lock key of the group that these values belong to.
 pub(super) fn group_lock(table: &Table, index: &Index, values: &[Value]) -> Result<(Placement, Bytes), Error> {
-    let group = &values[..group_width(index)];
+    prefix_lock(table, index, &values[..group_width(index)])
+}
+
+/// The lock key that stands for all entries of an index that begin with `group`.
+pub(super) fn prefix_lock(table: &Table, index: &Index, group: &[Value]) -> Result<(Placement, Bytes), Error> {
     let placement = match Placement::of_all(table) {
         Placement::AllSlots => Placement::Slot(key::slot(group)?),
         everywhere => everywhere,
     };
     Ok((placement, index.prefix(group)?.into()))
+}
+
+/// Takes the locks of [`prefix_lock`], in key order.
+pub(super) async fn take_locks(
+    mut locks: Vec<(Placement, Bytes)>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    locks.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+    locks.dedup();
+    for keys in locks.chunks(KEYS_AT_ONCE) {
+        transaction.get(keys, ReadMode::UniqueCheck).await?;
+    }
+    Ok(())
 }
 
 /// One exclusion constraint. Its methods take the values of the index's keys, none of which may be NULL.
@@ -91,12 +106,8 @@ impl<'a> Exclusion<'a> {
 
     /// Locks the groups of these values, waiting for other transactions that write to those groups.
     pub(crate) async fn lock(&self, all: &[Row], transaction: &mut dyn Transaction) -> Result<(), Error> {
-        let locks = all.iter().map(|values| group_lock(self.table, self.index, values).map(|(p, key)| (key, p)));
-        let sorted: BTreeMap<Bytes, Placement> = locks.collect::<Result<_, _>>()?;
-        for keys in Vec::from_iter(sorted.into_iter().map(|(key, p)| (p, key))).chunks(KEYS_AT_ONCE) {
-            transaction.get(keys, ReadMode::UniqueCheck).await?;
-        }
-        Ok(())
+        let locks = all.iter().map(|values| group_lock(self.table, self.index, values));
+        take_locks(locks.collect::<Result<_, _>>()?, transaction).await
     }
 
     /// Returns the written values that are part of a conflict.

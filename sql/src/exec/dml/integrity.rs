@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 
 use super::children::{SearchPurpose, children};
-use super::exclusion::Exclusion;
+use super::exclusion::{Exclusion, prefix_lock, take_locks};
 use super::referenced_partitions::by_leaf;
 use super::referential_actions::{Actions, CycleDetector, Step, TriggerContext};
 use super::triggers::is_replica;
@@ -247,7 +247,14 @@ impl ConstraintCheck {
             Some((table, Constraint::Key(index))) if index.role == Role::Exclusion => {
                 Box::pin(Exclusion::new(table, &index, context)?.conflicting(values, transaction)).await?
             }
-            Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
+            Some((table, Constraint::Key(index))) => {
+                // Writers of one value wait for each other. Otherwise the second would fail validation, with 40001.
+                if context.settings.isolation() != Isolation::Serializable {
+                    let locks = values.iter().map(|values| prefix_lock(table, &index, values));
+                    take_locks(locks.collect::<Result<_, _>>()?, transaction).await?;
+                }
+                duplicated(table, &index, values, transaction).await?
+            }
             Some((_, Constraint::Foreign(key))) if key.is_unenforced => Vec::new(),
             Some(_) => {
                 let link = context.catalog.link(self.table, self.constraint)?;
