@@ -36,6 +36,8 @@ type Arbiter<'a> = (&'a Index, Placement, Bytes);
 
 /// The limit on how often a statement releases its locks to take them in the right order.
 const REORDERINGS_MAX: usize = 100;
+/// The limit on how often DO NOTHING releases the locks of a batch because it has lost a race for one of the keys.
+const RELEASES_MAX: usize = 3;
 
 pub(crate) struct Upserter<'a> {
     plan: &'a Upsert,
@@ -92,10 +94,17 @@ impl<'a> Upserter<'a> {
         } else {
             None
         };
-        let keys = keys_of(&arbiters);
+        let context = &changes.run.context;
+        let locks_only_unused_keys = self.plan.new_row.is_none()
+            && !is_optimistic
+            && context.settings.isolation() == Isolation::ReadCommitted
+            && context.database.feature_level() >= Feature::RowLockModes.level();
         let stored = match conflicting {
-            Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
-            None => transaction.get(&keys, ReadMode::EXCLUSIVE).await?,
+            Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, context, transaction)).await?,
+            None if locks_only_unused_keys => {
+                Box::pin(self.lock_unused_keys(&mut rows, &mut arbiters, context, transaction)).await?
+            }
+            None => transaction.get(&keys_of(&arbiters), ReadMode::EXCLUSIVE).await?,
         };
         // The optimistic read took no lock, so another transaction may hold the lock and be deleting the row.
         if is_optimistic
@@ -103,7 +112,7 @@ impl<'a> Upserter<'a> {
             && stored.iter().any(Option::is_some)
             && transaction
                 .row_locks()
-                .wait_for_deletes(&keys)
+                .wait_for_deletes(&keys_of(&arbiters))
                 .await?
                 .is_some_and(|newest| newest.iter().all(Option::is_none))
         {
@@ -237,6 +246,30 @@ impl<'a> Upserter<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// For DO NOTHING: locks the arbiter keys, and returns their values. If another transaction has inserted one since
+    /// the [precheck](Self::precheck), the locks are released and the precheck is repeated, so that the other
+    /// transaction's row does not stay locked.
+    async fn lock_unused_keys(
+        &self,
+        rows: &mut Vec<Row>,
+        arbiters: &mut Vec<Vec<Arbiter<'a>>>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let (savepoint, mut releases_left) = (context.session_state.routines.next_savepoint(), RELEASES_MAX);
+        transaction.savepoint(savepoint);
+        loop {
+            let stored = transaction.get(&keys_of(arbiters), ReadMode::EXCLUSIVE).await?;
+            if releases_left == 0 || stored.iter().all(Option::is_none) {
+                transaction.release(savepoint);
+                return Ok(stored);
+            }
+            transaction.rollback_to(savepoint).await?;
+            releases_left = if transaction.row_locks().release_row_locks().await? { releases_left - 1 } else { 0 };
+            self.precheck(rows, arbiters, transaction).await?;
+        }
     }
 
     /// The keys of the rows that the arbiter entries point to, given the stored `values` of those entries.
