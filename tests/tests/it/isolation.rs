@@ -174,3 +174,9 @@ async fn locks_end_as_on_postgresql_or_stricter() {
 async fn table_locks_end_as_on_postgresql_at_read_committed() {
     check("table_locks", &LEVELS[..1]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_same_rows_are_locked_as_on_postgresql_below_serializable() {
+    check("locked_rows", &LEVELS[..2]).await;
+}

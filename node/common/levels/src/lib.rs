@@ -148,6 +148,8 @@ features! {
     /// `dbDistribute -slots`.
     SlotMoves = 4,
 
+    /// A change of a row's key leaves a tombstone beside the old key. Older binaries ask the row's leader instead.
+    MoveTombstones = 5,
     /// Every replica set keeps a bound on the values of each sequence. Older binaries would draw values beyond it.
     SequenceBounds = 5,
     /// Transition tables on a partitioned table whose foreign keys have actions. Older binaries would leave them empty.

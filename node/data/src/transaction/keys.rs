@@ -4,7 +4,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use futures::future::join;
+use quorate_levels::Feature;
 use quorate_sql::error::Error;
+use quorate_sql::key::move_tombstone;
 use quorate_sql::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock};
 use quorate_txn::coordinator::{HELD_ROWS_MAX, IfHeld, LockParams, LockResult, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
@@ -130,7 +132,10 @@ impl SessionTransaction {
             LockStrength::Update if self.locks.has_lock_modes && (self.weak.is_some() || self.is_retry) => {
                 LockMode::Removal
             }
-            LockStrength::Move if self.locks.has_lock_modes => LockMode::Move,
+            LockStrength::Move if self.locks.has_lock_modes => {
+                let has_tombstones = self.database.feature_level() >= Feature::MoveTombstones.level();
+                if has_tombstones { LockMode::Removal } else { LockMode::Move }
+            }
             LockStrength::NoKeyUpdate | LockStrength::Update | LockStrength::Move => LockMode::Exclusive,
         }
     }
@@ -151,17 +156,28 @@ impl SessionTransaction {
         let is_client_read = is_client_read && !keys.iter().any(|(_, key)| is_system_key(key));
         let only_rows = how.only_existing_rows && is_client_read && self.locks.has_lock_modes && self.weak.is_some();
         let is_explicit = how.is_explicit && self.locks.has_lock_modes;
+        // At REPEATABLE READ, any newer row is an error.
+        let follows_moves = only_rows && how.if_locked != IfLocked::Skip && self.is_read_committed();
         let mut locking = LockParams {
             mode: self.lock_mode(how.strength),
             existing_only: only_rows,
             is_explicit,
+            found_at: self.weak.as_ref().filter(|_| follows_moves).and_then(|weak| weak.read_view.view.snapshot()),
             ..LockParams::default()
         };
         let mut by_set = self.by_set(keys, true).await?;
         // A consistent lock order avoids deadlocks.
         by_set.sort_unstable_by_key(|(set, _)| *set);
         let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);
-        let values = if skip || (is_client_read && is_repeatable) {
+        let is_held = |(set, positions): &(SetId, Vec<usize>)| {
+            positions.iter().all(|at| self.txn.holds_lock(*set, &keys[*at].1, locking))
+        };
+        let may_skip = skip && !by_set.iter().all(is_held);
+        let needs_own_order =
+            how.in_order && !skip && only_rows && self.statement.optimistic.is_none() && !is_usual_order(keys, &by_set);
+        let values = if needs_own_order {
+            Box::pin(self.lock_in_given_order(keys, by_set, locking)).await?
+        } else if may_skip || (is_client_read && is_repeatable) {
             if is_client_read {
                 self.validate_before_locking().await?;
             }
@@ -178,7 +194,9 @@ impl SessionTransaction {
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
-        if self.weak.as_ref().is_some_and(|weak| self.txn.take_row_moved_since(&weak.read_view.view)) && !skip {
+        if let Some(weak) = self.weak.as_ref().filter(|_| locking.found_at.is_some())
+            && self.txn.has_locked_moved_row(&weak.read_view.view, move_tombstone).await.map_err(self.fail())?
+        {
             return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
         }
         // The row may have moved, and a client that is told it does not exist may never commit.
@@ -302,6 +320,32 @@ impl SessionTransaction {
         Ok(locked.values)
     }
 
+    /// Locks the client's rows in the order of `keys`.
+    async fn lock_in_given_order(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        by_set: KeysBySet,
+        how: LockParams<'static>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.validate_before_locking().await?;
+        let mut order = Vec::new();
+        for (set, positions) in by_set {
+            self.note_write_in(set);
+            order.extend(positions.into_iter().map(|at| (at, set)));
+        }
+        order.sort_unstable();
+        let wanted = Vec::from_iter(order.iter().map(|(at, set)| (*set, keys[*at].1.clone())));
+        let repeatable = self.weak.as_ref().filter(|weak| weak.isolation == Isolation::RepeatableRead);
+        let locking = LockParams { read_view: repeatable.map(|weak| &weak.read_view.view), ..how };
+        let found = self.txn.lock_in_order(&wanted, locking).await.map_err(self.fail())?;
+        if let Some(weak) = &mut self.weak {
+            weak.locked_in = order.last().map(|(_, set)| *set);
+        }
+        let mut values = vec![None; keys.len()];
+        order.into_iter().zip(found).for_each(|((at, _), value)| values[at] = value);
+        Ok(values)
+    }
+
     /// Locks one set after the other, for locks that skip rows or that are checked against the view.
     async fn lock_sequentially(
         &mut self,
@@ -380,6 +424,12 @@ impl SessionTransaction {
                 .await?;
         Ok(newest.into_iter().map(|locked| if let LockResult::Value(value) = locked { value } else { None }).collect())
     }
+}
+
+/// Whether the keys are in the order in which locks are usually taken: by set, and in each set by key.
+fn is_usual_order(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> bool {
+    by_set.iter().flat_map(|(_, positions)| positions).is_sorted()
+        && by_set.iter().all(|(_, positions)| positions.is_sorted_by_key(|at| &keys[*at].1))
 }
 
 pub(super) fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<Bytes>)> {

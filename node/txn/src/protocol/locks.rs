@@ -52,6 +52,7 @@ pub enum LockMode {
     /// Like [`LockMode::Exclusive`], but also conflicts with [`LockMode::KeyShare`]. SQL's FOR UPDATE.
     Removal,
     /// Like [`LockMode::Removal`], for a row whose key changes. Later lock responses list the deleted row in `moved`.
+    /// Used only at feature level 4. From level 5 on, the writer leaves a tombstone instead.
     Move,
     /// Conflicts with [`LockMode::Removal`] and deletion. The row may be updated while the lock is held, so the row
     /// does not join the read set.

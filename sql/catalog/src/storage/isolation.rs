@@ -62,6 +62,8 @@ pub struct RowLock {
     pub only_existing_rows: bool,
     /// A locking clause or LOCK TABLE requests the lock, so the commit must fail if it is lost.
     pub is_explicit: bool,
+    /// The client has chosen the order of the rows. Below SERIALIZABLE, none is held during a wait for an earlier one.
+    pub in_order: bool,
 }
 
 impl RowLock {
@@ -71,11 +73,12 @@ impl RowLock {
         if_locked: IfLocked::Wait,
         only_existing_rows: false,
         is_explicit: false,
+        in_order: false,
     };
 
     /// For rows that a statement has named or found.
     pub const fn of_rows(strength: LockStrength) -> RowLock {
-        RowLock { strength, if_locked: IfLocked::Wait, only_existing_rows: true, is_explicit: false }
+        RowLock { strength, only_existing_rows: true, ..RowLock::EXCLUSIVE }
     }
 
     /// As UPDATE or DELETE locks its rows.

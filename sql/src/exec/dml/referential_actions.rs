@@ -420,6 +420,7 @@ impl ChildChanges<'_, '_> {
             return Ok(());
         }
         self.writer.change(Some(old), None, context, transaction).await?;
+        self.writer.write_move_tombstone(old, context, transaction).await?;
         self.writer.note_move(&old.row, &new, context)?;
         self.after_row(&versions, last.as_ref().map(|(_, row)| &row[..]), transaction).await?;
         if let Some((triggers, (step, row))) = self.triggers.as_mut().zip(last.as_ref()) {

@@ -244,6 +244,9 @@ impl RowWriter {
         if let (ChangeKind::Moved, Some(old)) = (change_kind, old) {
             self.capture.iter_mut().for_each(|capture| capture.keys.note_freed(&old.key));
             transaction.put(old.placement, old.key.clone(), None, false).await?;
+            if new.is_some() {
+                self.write_move_tombstone(old, context, transaction).await?;
+            }
         }
         let key = record
             .as_ref()
@@ -478,13 +481,27 @@ impl RowWriter {
         self.moved.bytes
     }
 
-    /// Takes the same lock on a row that moves to another partition as on one whose primary key changes.
+    /// Records that a row gets another key, so that a statement which has found it under this one runs again.
+    pub(super) async fn write_move_tombstone(
+        &self,
+        old: &FoundRow,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if self.target.table.is_temporary() || context.database.feature_level() < Feature::MoveTombstones.level() {
+            return Ok(());
+        }
+        transaction.put(old.placement, key::move_tombstone(&old.key), None, false).await
+    }
+
+    /// Locks and marks a row that moves to another partition like one whose primary key changes.
     pub(super) async fn lock_for_move(
         &mut self,
         old: &FoundRow,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
+        self.write_move_tombstone(old, context, transaction).await?;
         if !transaction.statement().may_skip_locks()
             && context.database.feature_level() >= Feature::RowLockModes.level()
         {

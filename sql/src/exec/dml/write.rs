@@ -27,7 +27,7 @@ use super::triggers::{Triggers, already_modified};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::exec::profile::Part;
-use crate::exec::query::locking::{lock_read_rows, row_to_compare, storage_key_of};
+use crate::exec::query::locking::{lock_matching_rows, lock_read_rows, row_to_compare, storage_key_of};
 use crate::exec::query::pushdown::condition;
 use crate::exec::query::reader::{KEYS_AT_ONCE, RangeReader, is_self_modified};
 use crate::exec::query::select::filter_rows;
@@ -546,6 +546,13 @@ async fn change_locked(
                 break;
             };
             found
+        } else if let (TableReader::Keys(keys, ReadMode::Lock(row_lock)), Some(filter)) = (&mut reader, &plan.filter) {
+            let keys = Vec::from_iter(keys.by_ref().take(KEYS_AT_ONCE));
+            if keys.is_empty() {
+                break;
+            }
+            Box::pin(lock_matching_rows(&plan.access, &keys, (*row_lock, filter), run, meter.as_ref(), transaction))
+                .await?
         } else {
             let access = search.map_or(&plan.access, |it| &it.access);
             let Some(mut found) = reader.next(access, run, &mut Reader::of(transaction, meter.as_ref())).await? else {

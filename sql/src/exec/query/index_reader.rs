@@ -171,10 +171,10 @@ impl IndexReader {
         if paths.len() > 1 {
             spans.sort_by_key(|span| !span.single);
         }
-        // Rows that are likely to fail the filter are not locked before it is checked. At READ COMMITTED that holds for
-        // all rows, because a row must match the filter both before and after a lock wait.
+        // Rows that are likely to fail the filter are not locked before it is checked. Below SERIALIZABLE that holds
+        // for all rows, because only those that match in the statement's snapshot may be waited for.
         let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
-            && frame.context.settings.isolation() != Isolation::ReadCommitted;
+            && frame.context.settings.isolation() == Isolation::Serializable;
         let is_single = matches!(spans[..], [Span { single: true, .. }]);
         let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
@@ -263,6 +263,10 @@ impl IndexReader {
         }
         let mut fetched = read_rows(access, &keys, self.mode, storage).await?;
         fetched.append(&mut found);
+        // The rows may be locked before they are sorted, and ORDER BY most often names the primary key.
+        if !access.ordered && access.lock.is_some_and(|lock| lock.in_order) {
+            fetched.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        }
         Ok(Some(fetched))
     }
 

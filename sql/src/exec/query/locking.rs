@@ -1,20 +1,26 @@
-//! Locks rows that a query has already read, for FOR UPDATE and for DML over joins.
+//! Locks rows that a query has already read, for FOR UPDATE and for DML over joins, and rows that are named by key.
+//!
+//! Below SERIALIZABLE, a statement neither waits for nor keeps the lock of a row that its condition rejects.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::reader::is_self_modified;
+use super::select::filter_rows;
 use super::source::{FoundRow, read_rows};
 use super::{Frame, Reader, Run, SelectStream};
 use crate::catalog::Table;
 use crate::error::Error;
+use crate::exec::profile::Meter;
 use crate::key;
+use crate::logical::expression::Expr;
 use crate::physical::access::Access;
 use crate::physical::select::LockedRows;
-use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock};
+use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// The storage key of `row`, which has all the table's columns. If the table is partitioned or has no primary key, the
@@ -55,8 +61,13 @@ pub(crate) async fn lock_read_rows(
     }
     let mut wanted =
         keys.iter().map(|key| Ok((Placement::of_key(table, key)?, key.clone()))).collect::<Result<Vec<_>, Error>>()?;
-    wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
-    wanted.dedup();
+    if lock.in_order {
+        let mut distinct = HashSet::with_capacity(wanted.len());
+        wanted.retain(|(_, key)| distinct.insert(key.clone()));
+    } else {
+        wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+        wanted.dedup();
+    }
     let locked = read_rows(access, &wanted, ReadMode::Lock(lock), storage).await?;
     let has_xmin = seen.first().is_some_and(|row| row.len() > access.columns.len());
     let keyed = |FoundRow { key, mut row, xmin, .. }| {
@@ -76,6 +87,49 @@ pub(crate) async fn lock_read_rows(
         _ => Ok(false),
     };
     keys.iter().zip(seen).map(exists).collect()
+}
+
+/// Locks the rows with these keys for which `filter` holds, and returns the newest versions that still pass it.
+///
+/// At SERIALIZABLE all the rows are locked, because a row that is read before a lock wait would fail validation. They
+/// are also if the filter is volatile, and so can be evaluated only once.
+pub(crate) async fn lock_matching_rows(
+    access: &Access,
+    keys: &[(Placement, Bytes)],
+    (lock, filter): (RowLock, &Expr),
+    frame: &Frame<'_>,
+    meter: Option<&Meter>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<FoundRow>, Error> {
+    let (context, isolation) = (&frame.context, frame.context.settings.isolation());
+    let locks_all = isolation == Isolation::Serializable
+        || filter.is_volatile()
+        || context.database.feature_level() < Feature::RowLockModes.level()
+        // An optimistic statement waits for no lock, and ends its transaction.
+        || (keys.len() == 1 && transaction.statement().is_optimistic());
+    let mut wanted = Cow::Borrowed(keys);
+    if !locks_all {
+        // The row is usually free and matches, which then takes one round trip, and no snapshot. A REPEATABLE READ
+        // block has its snapshot already, and must not fail on a newer version of a row that does not match.
+        if keys.len() == 1 && (isolation == Isolation::ReadCommitted || frame.commits) {
+            let savepoint = context.session_state.routines.next_savepoint();
+            transaction.savepoint(savepoint);
+            let if_free = ReadMode::Lock(RowLock { if_locked: IfLocked::Skip, ..lock });
+            let locked = read_rows(access, keys, if_free, &mut Reader::of(transaction, meter)).await?;
+            let matching = filter_rows(locked, filter, frame)?;
+            if !matching.is_empty() {
+                transaction.release(savepoint);
+                return Ok(matching);
+            }
+            transaction.rollback_to(savepoint).await?;
+            transaction.row_locks().release_row_locks().await?;
+            transaction.release(savepoint);
+        }
+        let seen = read_rows(access, keys, ReadMode::Client, &mut Reader::of(transaction, meter)).await?;
+        wanted = filter_rows(seen, filter, frame)?.into_iter().map(|found| (found.placement, found.key)).collect();
+    }
+    let locked = read_rows(access, &wanted, ReadMode::Lock(lock), &mut Reader::of(transaction, meter)).await?;
+    filter_rows(locked, filter, frame)
 }
 
 pub(crate) struct RowLocker {

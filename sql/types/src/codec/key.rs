@@ -122,6 +122,12 @@ pub fn prefix_range(prefix: Bytes) -> std::ops::Range<Bytes> {
     prefix..end
 }
 
+/// The key of the tombstone which records that the row with `key` has got another key. It is in the row's slot, and no
+/// row has it, because no key of a table is a prefix of another. Part of the on-disk format.
+pub fn move_tombstone(key: &[u8]) -> Bytes {
+    [key, &[END]].concat().into()
+}
+
 /// The slot of a row by the values of its distribution columns: `xxh3_64(their encodings) mod 4096`, without the
 /// storage id, so that rows with equal distribution keys share a slot in all tables.
 ///

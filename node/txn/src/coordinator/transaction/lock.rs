@@ -41,6 +41,8 @@ pub struct LockParams<'a> {
     pub existing_only: bool,
     /// The commit fails if the lock is lost. Must be false without [`super::Options::lock_sessions`].
     pub is_explicit: bool,
+    /// The snapshot of the view in which the rows were found. Needed for [`Transaction::has_locked_moved_row`].
+    pub found_at: Option<Timestamp>,
 }
 
 impl LockParams<'_> {
@@ -189,12 +191,6 @@ impl Transaction {
         self.record_locked(part_id, keys, params, response?, values).await
     }
 
-    /// Whether a lock request since the last call found a row absent because another transaction had changed the row's
-    /// key after the view's snapshot.
-    pub fn take_row_moved_since(&mut self, view: &ReadView) -> bool {
-        self.newest_move.take().is_some_and(|row| view.is_older_than(&row))
-    }
-
     /// Advances the snapshot to the rows of a response, adds their keys to the read set, and appends their values.
     pub(super) async fn record_locked(
         &mut self,
@@ -208,8 +204,9 @@ impl Transaction {
         if let Some(system_index) = system_index {
             self.parts[part_id].system_index = Some((safe_snapshot, system_index));
         }
-        let moved = moved.iter().filter_map(|position| rows.get(*position as usize)?.clone());
-        self.newest_move = moved.chain(self.newest_move.take()).max_by_key(|row| row.changed_at);
+        if let Some(found_at) = params.found_at {
+            self.move_suspects.record(set, keys, &rows, &moved, found_at);
+        }
         self.validated = false;
         self.has_unconfirmed_reads = true;
         let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
@@ -284,7 +281,7 @@ impl Transaction {
         Ok(())
     }
 
-    async fn request_keys(
+    pub(super) async fn request_keys(
         &mut self,
         part_id: usize,
         keys: &[Bytes],

@@ -131,11 +131,11 @@ impl Transaction {
     pub async fn lock_sets_with(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
-        LockParams { mode, existing_only, is_explicit, .. }: LockParams<'_>,
+        LockParams { mode, existing_only, is_explicit, found_at, .. }: LockParams<'_>,
         if_held: IfHeld,
     ) -> Result<LockedSets, TxnError> {
         self.check_writable()?;
-        let params = LockParams { mode, existing_only, is_explicit, ..LockParams::default() };
+        let params = LockParams { mode, existing_only, is_explicit, found_at, ..LockParams::default() };
         let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, params)).collect();
         let pending: Vec<usize> =
             (0..batch.len()).filter(|position| values[*position].len() < batch[*position].1.len()).collect();
@@ -183,6 +183,11 @@ impl Transaction {
             *values = self.lock_get(*set, keys).await?;
         }
         Ok(values)
+    }
+
+    /// Whether the key is known to be locked as `params` asks, so that [`Transaction::lock_sets`] would send nothing.
+    pub fn holds_lock(&self, set: SetId, key: &Bytes, params: LockParams<'_>) -> bool {
+        self.parts.iter().any(|part| part.link.set == set && part.value_held_in(key, params).is_some())
     }
 
     /// The values of the keys if all of them are known to be locked. Otherwise an empty list.

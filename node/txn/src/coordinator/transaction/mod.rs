@@ -16,9 +16,11 @@ mod key_shares;
 mod local;
 mod lock;
 mod lock_ahead;
+mod lock_in_order;
 mod lock_scanned;
 mod lock_sets;
 mod marks;
+mod moved_rows;
 mod partial_read;
 mod read;
 mod read_ahead;
@@ -56,7 +58,7 @@ use super::shared::CoordinatorState;
 use super::spans::SpanSet;
 use super::writes::WriteBuffer;
 use crate::clock::Timestamp;
-use crate::protocol::{LockedRow, LogIndex, SetId, TxnId, WaitPolicy};
+use crate::protocol::{LogIndex, SetId, TxnId, WaitPolicy};
 
 /// Options of a new transaction.
 #[derive(Clone, Debug, Default)]
@@ -146,8 +148,7 @@ pub struct Transaction {
     markers: Markers,
     /// The sequence number of the last [`crate::protocol::LockRelease`].
     last_release: u64,
-    /// See [`Transaction::take_row_moved_since`].
-    newest_move: Option<LockedRow>,
+    move_suspects: moved_rows::MoveSuspects,
     marks: Vec<marks::Mark>,
     /// The mark as of which reads see the transaction's writes.
     read_mark: Option<u64>,
@@ -226,7 +227,7 @@ impl Transaction {
             logs_reads: false,
             markers: Markers { default_marker: |_| None, overrides: Vec::new() },
             last_release: 0,
-            newest_move: None,
+            move_suspects: moved_rows::MoveSuspects::default(),
             marks: Vec::new(),
             read_mark: None,
             committing: false,

@@ -43,7 +43,8 @@ impl ReadView {
         self.0.snapshot.is_some()
     }
 
-    pub(super) fn snapshot(&self) -> Option<Timestamp> {
+    /// The snapshot that the view reads at, once it has one.
+    pub fn snapshot(&self) -> Option<Timestamp> {
         self.0.snapshot
     }
 

@@ -16,7 +16,8 @@ use crate::protocol::{LockMode, LockRelease, LockSessionId, Span, Term, TxnId};
 
 const MOVES_MAX: usize = 4096;
 
-/// The keys that were last locked in [`LockMode::Move`], each with the transaction that did so.
+/// The keys that were last locked in [`LockMode::Move`], each with the transaction that did so. Only a grid at feature
+/// level 4 has any.
 #[derive(Debug, Default)]
 pub(super) struct MovedKeys {
     by_key: BTreeMap<Bytes, TxnId>,

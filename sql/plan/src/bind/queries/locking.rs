@@ -89,7 +89,8 @@ impl Binder<'_> {
                         (lock.strength, lock.if_locked) = (lock.strength.max(strength), lock.if_locked.max(if_locked))
                     }
                     None => {
-                        locks.push((relation, RowLock { if_locked, is_explicit: true, ..RowLock::of_rows(strength) }))
+                        let (in_order, plain) = (query.order_by.is_some(), RowLock::of_rows(strength));
+                        locks.push((relation, RowLock { if_locked, is_explicit: true, in_order, ..plain }))
                     }
                 }
             }
