@@ -12,7 +12,37 @@ use quorate_sql::storage::{CatalogAccess, Isolation};
 use super::SessionTransaction;
 use super::isolation::catalog_changed_error;
 use crate::database::errors::map_changed_error;
-use crate::store::catalog::VersionRow;
+use crate::store::catalog::{CatalogSnapshot, VersionRow};
+
+impl SessionTransaction {
+    fn relies_on_rows_changed_in(&self, other: &CatalogSnapshot) -> bool {
+        let mut relied_on = self.checks.compared.iter().chain(self.checks.pending.iter());
+        relied_on.any(|table| other.rows.get(table) != self.catalog_snapshot.rows.get(table))
+    }
+
+    /// Catches up with the DDL that committed between the planning of a READ ONLY block's first read and its snapshot.
+    /// A later statement on such a table would fail, and could not be retried.
+    async fn adopt_catalog_of_snapshot(&mut self) -> Result<(), Error> {
+        let (set, own) = (self.reading_set(), self.catalog_snapshot.version.version);
+        let announced = self.database.session_registry.announced_catalog_version();
+        let has_heard_of_ddl = announced.max(self.database.catalog_snapshot().version.version) > own;
+        // Without an element of the set, the check would cost every block a request.
+        if self.txn.is_historical() || !(has_heard_of_ddl || self.database.router.has_element(set)) {
+            return Ok(());
+        }
+        self.checks.may_predate_snapshot = false;
+        let known = self.database.read_catalog(&mut self.txn, set).await?;
+        // Later DDL on other tables must not fail a block whose reads are validated.
+        self.txn.forget_system_keys(&[VersionRow::key()].into());
+        if known.version.version > own
+            && known.map.routing_version == self.catalog_snapshot.map.routing_version
+            && !self.relies_on_rows_changed_in(&known)
+        {
+            self.rebase_onto(known);
+        }
+        Ok(())
+    }
+}
 
 #[async_trait]
 impl CatalogAccess for SessionTransaction {
@@ -26,6 +56,9 @@ impl CatalogAccess for SessionTransaction {
         }
         if self.needs_first_snapshot() {
             Box::pin(self.take_first_snapshot()).await?;
+        }
+        if self.checks.may_predate_snapshot && self.tables.is_planning() && self.txn.snapshot().is_some() {
+            Box::pin(self.adopt_catalog_of_snapshot()).await?;
         }
         Ok(self.catalog_snapshot.catalog.clone())
     }
@@ -56,13 +89,7 @@ impl CatalogAccess for SessionTransaction {
         {
             return Err(map_changed_error());
         }
-        if self
-            .checks
-            .compared
-            .iter()
-            .chain(self.checks.pending.iter())
-            .any(|table| known.rows.get(table) != self.catalog_snapshot.rows.get(table))
-        {
+        if self.relies_on_rows_changed_in(&known) {
             return Err(catalog_changed_error());
         }
         if self.rebase_onto(known) { Ok(false) } else { Err(catalog_changed_error()) }

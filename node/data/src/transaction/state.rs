@@ -24,6 +24,8 @@ pub(super) struct CatalogChecks {
     pub(super) expected: Vec<(Bytes, Option<Bytes>)>,
     /// A row that changes with the map has been compared, or is pending.
     pub(super) compares_map: bool,
+    /// A serializable READ ONLY block has yet to check that its catalog is not older than its snapshot.
+    pub(super) may_predate_snapshot: bool,
 }
 
 /// The state of a transaction's DDL that savepoints do not restore.

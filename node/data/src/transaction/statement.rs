@@ -22,6 +22,7 @@ impl SessionTransaction {
             // A READ ONLY block must see one snapshot however long it runs, and a retried statement must not conflict
             // again.
             let any = scope == ReadOnlyScope::Block || self.is_retry;
+            self.checks.may_predate_snapshot = scope == ReadOnlyScope::Block && self.statement.has_begun;
             self.global_snapshot_at = if any { GlobalSnapshotAt::Any } else { GlobalSnapshotAt::Scan };
             self.statement.fast_path = (self.statement.is_first_attempt && !any).then_some(FastPath::Lease);
         }
