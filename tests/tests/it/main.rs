@@ -61,6 +61,7 @@ mod management;
 mod memory;
 mod migrate;
 mod migrate_follow;
+mod moved_rows;
 mod nesting;
 mod network_faults;
 mod ordered_sequences;

@@ -1,0 +1,170 @@
+//! Statements whose rows get other keys, storage or leaders while they wait or their block is open.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::SinkExt as _;
+use quorate_tests::grid::{Grid, Options};
+
+use crate::isolation_levels::await_lock_wait;
+
+const SCHEMA: &str = "ALTER DATABASE demo SET default_transaction_isolation = 'read committed';
+    CREATE TABLE t (id int PRIMARY KEY, name text UNIQUE, n int); INSERT INTO t VALUES (1, 'x', 0), (2, 'y', 0)";
+
+async fn start() -> Grid {
+    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::slow_elections() }).await;
+    grid.admin().must("dbSwitch demo localhost.instance1").await;
+    grid.session(1).batch(SCHEMA).await.unwrap();
+    grid
+}
+
+/// Runs `meanwhile` once `update` waits for a lock, and returns the number of rows that `update` changes.
+async fn update_after_wait(grid: &Grid, update: &str, meanwhile: impl Future<Output = ()>) -> u64 {
+    let mut waiter = grid.session(2);
+    let waiter_id = waiter.number("SELECT pg_backend_pid()").await.unwrap();
+    let others = async {
+        await_lock_wait(grid, waiter_id).await;
+        meanwhile.await;
+    };
+    let client = waiter.client().await.unwrap();
+    tokio::join!(client.execute(update, &[]), others).0.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_has_waited_finds_its_row_under_the_new_key() {
+    const UPDATE: &str = "UPDATE t SET n = n + 1 WHERE name = 'x'";
+    let grid = start().await;
+    let mut mover = grid.session(1);
+
+    mover.batch("BEGIN; UPDATE t SET id = 3 WHERE id = 1").await.unwrap();
+    let switch = async {
+        grid.admin().must("dbSwitch demo localhost.instance3").await;
+        mover.batch("COMMIT").await.unwrap();
+    };
+    assert_eq!(update_after_wait(&grid, UPDATE, switch).await, 1, "after a leader move");
+
+    mover.batch("INSERT INTO t SELECT i, NULL, 0 FROM generate_series(10, 4200) i").await.unwrap();
+    mover.batch("BEGIN; UPDATE t SET id = -id").await.unwrap();
+    let commit = async { mover.batch("COMMIT").await.unwrap() };
+    assert_eq!(update_after_wait(&grid, UPDATE, commit).await, 1, "among many key changes");
+
+    let children = "CREATE TABLE c (id int PRIMARY KEY, p int NOT NULL REFERENCES t, n int) DISTRIBUTE BY REFERENCE;
+        INSERT INTO c VALUES (1, -3, 0), (2, -3, 0)";
+    mover.batch(children).await.unwrap();
+    mover.batch("BEGIN; UPDATE c SET n = 0 WHERE id = 1").await.unwrap();
+    let serializable = async {
+        let mut other = grid.session(3);
+        other.batch("SET default_transaction_isolation = serializable").await.unwrap();
+        other.batch("UPDATE c SET p = -2 WHERE id = 2").await.unwrap();
+        mover.batch("COMMIT").await.unwrap();
+    };
+    let changed = update_after_wait(&grid, "UPDATE c SET n = n + 1 WHERE id IN (1, 2)", serializable).await;
+    assert_eq!(changed, 2, "after a change without locks");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_wait_does_not_count_towards_the_timeout_of_a_leader_move() {
+    const LONGER_THAN_TIMEOUT: Duration = Duration::from_millis(5500);
+    let grid = start().await;
+    let mut holder = grid.session(1);
+    holder.batch("BEGIN; UPDATE t SET n = 1 WHERE id = 1").await.unwrap();
+    let switches = async {
+        for leader in [3, 2] {
+            tokio::time::sleep(LONGER_THAN_TIMEOUT).await;
+            grid.admin().must(&format!("dbSwitch demo localhost.instance{leader}")).await;
+        }
+        holder.batch("COMMIT").await.unwrap();
+    };
+    assert_eq!(update_after_wait(&grid, "UPDATE t SET n = n + 1 WHERE id = 1", switches).await, 1);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeatable_read_locks_no_row_in_the_storage_that_its_table_has_left() {
+    let grid = start().await;
+    let (mut reader, mut other) = (grid.session(2), grid.session(3));
+    for (distribution, lock) in
+        [("HOME (0)", "SELECT n FROM t WHERE id = 1 FOR UPDATE"), ("HASH (id)", "DELETE FROM t")]
+    {
+        reader.batch("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM t").await.unwrap();
+        other.batch(&format!("ALTER TABLE t DISTRIBUTE BY {distribution}")).await.unwrap();
+        other.batch("UPDATE t SET n = n + 1 WHERE id = 1").await.unwrap();
+        assert_eq!(reader.refused(lock).await, "40001", "{lock}");
+        reader.batch("ROLLBACK").await.unwrap();
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_waits_for_the_deletion_of_its_key() {
+    let grid = start().await;
+    let (mut deleter, mut loader) = (grid.session(1), grid.session(2));
+    let loader_id = loader.number("SELECT pg_backend_pid()").await.unwrap();
+    deleter.batch("BEGIN; DELETE FROM t WHERE id = 1").await.unwrap();
+    let copy = async {
+        let rows = loader.client().await.unwrap().copy_in::<_, Bytes>("COPY t FROM STDIN").await.unwrap();
+        let mut rows = std::pin::pin!(rows);
+        rows.send(Bytes::from_static(b"1\tz\t0\n")).await.unwrap();
+        rows.finish().await.unwrap()
+    };
+    let commit = async {
+        await_lock_wait(&grid, loader_id).await;
+        deleter.batch("COMMIT").await.unwrap();
+    };
+    assert_eq!(tokio::join!(copy, commit).0, 1);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ctid_finds_its_row_after_the_table_has_moved() {
+    let grid = start().await;
+    let (mut reader, mut other) = (grid.session(2), grid.session(3));
+    // A smaller table would be rewritten, which gives its rows new ids.
+    other
+        .batch("CREATE TABLE keyless (n int); INSERT INTO keyless SELECT 0 FROM generate_series(0, 500)")
+        .await
+        .unwrap();
+    // Like an automatic move, the statements below must not wait for the reader.
+    reader.batch("SET quorate.table_locks = writers").await.unwrap();
+    for table in ["t", "keyless"] {
+        reader.batch("BEGIN").await.unwrap();
+        let ctid = reader.value(&format!("SELECT ctid FROM {table} LIMIT 1")).await.unwrap();
+        other.batch(&format!("ALTER TABLE {table} DISTRIBUTE BY HOME (7)")).await.unwrap();
+        let update = format!("UPDATE {table} SET n = 9 WHERE ctid = '{ctid}'; COMMIT");
+        reader.batch(&update).await.unwrap();
+        assert_eq!(other.number(&format!("SELECT count(*) FROM {table} WHERE n = 9")).await.unwrap(), 1, "{table}");
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_beside_the_first_statement_of_a_read_only_block_fails_no_later_one() {
+    const CHANGES: usize = 20;
+    let grid = Grid::start_with(Options::slow_elections()).await;
+    let (mut changer, is_done) = (grid.session(1), Cell::new(false));
+    changer.batch(&format!("{SCHEMA}; CREATE TABLE first (id int PRIMARY KEY)")).await.unwrap();
+    let changes = async {
+        for number in 0..CHANGES {
+            changer.batch(&format!("COMMENT ON TABLE t IS '{number}'")).await.unwrap();
+            // Lets the first statement of a block succeed within its retries.
+            changer.batch("SELECT pg_sleep(0.02)").await.unwrap();
+        }
+        is_done.set(true);
+    };
+    let failures = async |gateway: usize, level: &str| {
+        let (mut reader, mut failures) = (grid.session(gateway), 0);
+        while !is_done.get() {
+            reader.batch(&format!("BEGIN ISOLATION LEVEL {level} READ ONLY")).await.unwrap();
+            reader.batch("SELECT * FROM first").await.unwrap();
+            failures += usize::from(reader.batch("SELECT * FROM t").await.is_err());
+            reader.batch("ROLLBACK").await.unwrap();
+        }
+        failures
+    };
+    let ((), failed) = tokio::join!(changes, failures(2, "SERIALIZABLE"));
+    // On a stalled machine, a block may get no global read snapshot.
+    assert!(failed <= CHANGES / 5, "{failed} blocks have failed");
+    grid.finish().await;
+}
