@@ -31,7 +31,7 @@ impl Default for Semantics {
 
 impl Semantics {
     /// All corrections apply.
-    pub const CURRENT: Semantics = Semantics(5);
+    pub const CURRENT: Semantics = Semantics(4);
 
     /// The newest semantics that all binaries of a grid at this feature level implement.
     pub fn of_level(level: u32) -> Semantics {
@@ -110,8 +110,6 @@ pub enum Correction {
     RustPatterns,
     /// Time zones had the rules of release 2025b of the IANA database.
     TimeZoneRules,
-    /// `lower`, `upper`, `initcap` and `casefold` changed letters outside ASCII under the collation "C".
-    AsciiCase,
 }
 
 impl Correction {
@@ -122,7 +120,6 @@ impl Correction {
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
             Self::RegularExpressions | Self::CharEscapes => 3,
             Self::SubstrPositions | Self::RustPatterns | Self::TimeZoneRules => 4,
-            Self::AsciiCase => 5,
         }
     }
 
@@ -144,7 +141,6 @@ impl Correction {
             Self::SubstrPositions => "substr with a quoted start position",
             Self::RustPatterns => "regular expressions in Rust's syntax",
             Self::TimeZoneRules => "the rules of time zones",
-            Self::AsciiCase => "lower, upper, initcap or casefold with the collation \"C\"",
             Self::CharEscapes => "casts from text to \"char\"",
         }
     }

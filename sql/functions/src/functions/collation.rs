@@ -1,16 +1,12 @@
-//! The functions through which the binder applies a collation: sort keys and case mapping.
+//! The functions through which the binder applies an ICU collation: sort keys and case mapping.
 //!
 //! The key of a value has the value's type, its ordinary order is the collation's, and it contains the value. These
 //! functions are not in the registry, so they are never pushed down.
 
 use std::sync::Arc;
 
-use quorate_sql_types::corrections::Correction;
-
-use super::strings::{initial_capitals, lower_case, upper_case};
 use super::{Body, FunctionSig};
 use crate::collation::sort_key;
-use crate::databases::Ctype;
 use crate::error::Error;
 use crate::extended::citext::{Citext, lower_of};
 use crate::types::{Category, Type};
@@ -120,21 +116,6 @@ pub fn collated_case_mapping(name: &str) -> Option<FunctionSig> {
             let dotted = is_turkic.then(|| original.replace('I', "ı").replace('İ', "i"));
             Ok(Value::text(fold_case(dotted.as_deref().unwrap_or(original))))
         }),
-        _ => return None,
-    };
-    Some(FunctionSig::new(name, vec![Type::Text, Type::Text], Type::Text, body))
-}
-
-/// `upper`, `lower`, `initcap` or `casefold` under the collation "C", in a database that classifies all of Unicode. The
-/// second argument is the name of the locale that classifies characters instead.
-pub fn ascii_case_mapping(name: &str) -> Option<FunctionSig> {
-    fn ctype(locale: &Value) -> Result<Ctype, Error> {
-        Ok(if Correction::AsciiCase.is_active() { Ctype::of(text(locale)?) } else { Ctype::Unicode })
-    }
-    let body = match name {
-        "upper" => Body::Code(|_, a| Ok(Value::text(upper_case(ctype(&a[1])?, text(&a[0])?)))),
-        "lower" | "casefold" => Body::Code(|_, a| Ok(Value::text(lower_case(ctype(&a[1])?, text(&a[0])?)))),
-        "initcap" => Body::Code(|_, a| Ok(Value::text(initial_capitals(ctype(&a[1])?, text(&a[0])?)))),
         _ => return None,
     };
     Some(FunctionSig::new(name, vec![Type::Text, Type::Text], Type::Text, body))

@@ -125,26 +125,19 @@ pub(super) fn lower(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(lower_case(context.ctype(), text(&a[0])?)))
 }
 
-pub(super) fn upper_case(ctype: Ctype, text: &str) -> String {
-    match ctype {
+pub(super) fn upper(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let text = text(&a[0])?;
+    Ok(Value::text(match context.ctype() {
         Ctype::Unicode => text.chars().map(upper_of).collect(),
         Ctype::Ascii => text.to_ascii_uppercase(),
-    }
-}
-
-pub(super) fn upper(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(Value::text(upper_case(context.ctype(), text(&a[0])?)))
+    }))
 }
 
 pub(super) fn initcap(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(Value::text(initial_capitals(context.ctype(), text(&a[0])?)))
-}
-
-pub(super) fn initial_capitals(ctype: Ctype, text: &str) -> String {
-    let only_ascii = ctype == Ctype::Ascii;
+    let only_ascii = context.ctype() == Ctype::Ascii;
     let mut inside = false;
     let mut out = String::new();
-    for c in text.chars() {
+    for c in text(&a[0])?.chars() {
         if only_ascii && !c.is_ascii() {
             out.push(c);
             inside = false;
@@ -157,7 +150,7 @@ pub(super) fn initial_capitals(ctype: Ctype, text: &str) -> String {
         }
         inside = c.is_alphanumeric();
     }
-    out
+    Ok(Value::text(out))
 }
 
 /// The part of a sequence of `len` items from position `start` (1-based) on, `wanted` items at most.

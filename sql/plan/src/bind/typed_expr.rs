@@ -63,9 +63,6 @@ pub(super) const INDETERMINATE: &str = "";
 
 pub(super) const BYTE_ORDER: &str = "C";
 
-/// Sorts by bytes too, but has the letters of Unicode.
-pub(super) const UNICODE_BYTE_ORDER: &str = "C.utf8";
-
 pub(super) const DEFAULT: &str = "default";
 
 /// The collation of an expression. It is one pointer wide, since a statement may have millions of literals.
@@ -99,7 +96,7 @@ impl Collation {
     /// The collation that a result column passes on to a query around it.
     pub(crate) fn for_column(&self) -> Option<Arc<str>> {
         match self.icu() {
-            Ok(None) => self.0.as_ref().filter(|it| &*it.name != DEFAULT).map(|it| byte_order_name(&it.name).into()),
+            Ok(None) => self.0.as_ref().filter(|derived| &*derived.name != DEFAULT).map(|_| BYTE_ORDER.into()),
             Ok(name) => name.cloned(),
             Err(_) => Some(INDETERMINATE.into()),
         }
@@ -108,11 +105,6 @@ impl Collation {
     /// As [`Collation::for_column`], but `None` for byte order.
     pub(crate) fn unless_byte_order(&self) -> Option<Arc<str>> {
         self.for_column().filter(|name| !is_byte_order(name))
-    }
-
-    /// Whether only the letters of ASCII have a case in it.
-    pub(crate) fn is_ascii(&self) -> bool {
-        self.for_column().as_deref() == Some(BYTE_ORDER)
     }
 
     /// The collation that a result of type `ty` takes from operands with this one.
@@ -174,11 +166,6 @@ impl Collation {
             .with_hint("Use the COLLATE clause to set the collation explicitly.")),
         }
     }
-}
-
-/// The collation that behaves like this one, which sorts by bytes and is not the default.
-pub(super) fn byte_order_name(name: &str) -> &'static str {
-    if name.eq_ignore_ascii_case(UNICODE_BYTE_ORDER) { UNICODE_BYTE_ORDER } else { BYTE_ORDER }
 }
 
 pub(super) fn is_collatable(ty: &Type) -> bool {

@@ -20,7 +20,6 @@ use crate::catalog::Table;
 use crate::corrections::{Correction, Semantics};
 use crate::format::{FormatSettings, decode_text};
 use crate::functions::{BinaryOp, FunctionSig, UnaryOp};
-use crate::parse::is_byte_order;
 use crate::types::{Category, Extended, NUMERIC_MAX_DIGITS, Type};
 use crate::value::{TimeZone, Value};
 
@@ -85,9 +84,6 @@ impl<'a> Analysis<'a> {
         match (&function.name[..], arguments) {
             (_, [operand]) if function.is_cast() => self.of_cast(&function.arguments[0], &function.result, operand),
             ("substr", _) if function.arguments[1] == Type::Text => Some(Correction::SubstrPositions),
-            ("lower" | "upper" | "initcap" | "casefold", [_, Expr::Constant(collation)]) => {
-                collation.as_str().is_some_and(is_byte_order).then_some(Correction::AsciiCase)
-            }
             ("timezone", [zone, _]) => self.of_zone(&function.arguments[0], zone),
             ("date_trunc", [_, _, zone]) => self.of_zone(&Type::Text, zone),
             ("to_char" | "to_date" | "json_build_object", _) | ("to_timestamp", [_, _]) => Some(Correction::Formatting),

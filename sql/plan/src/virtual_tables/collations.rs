@@ -34,9 +34,8 @@ fn collations<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a str, &'static str
     let of_keys = keys.filter_map(|key| key.order.written.as_deref());
     let used: BTreeSet<&str> =
         columns.filter_map(|column| column.collation.as_deref()).chain(of_keys).chain(["und-x-icu"]).collect();
-    let unicode = used.get("C.utf8").map(|name| (oid(name), *name, "c"));
     let icu = used.into_iter().filter(|name| !crate::parse::is_byte_order(name));
-    BYTE_ORDER.into_iter().chain(unicode).chain(icu.map(|name| (oid(name), name, "i"))).collect()
+    BYTE_ORDER.into_iter().chain(icu.map(|name| (oid(name), name, "i"))).collect()
 }
 
 system_table! {

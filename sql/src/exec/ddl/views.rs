@@ -56,7 +56,7 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
 /// A view's column has a domain only if it selects a table's column directly. So a column without a domain may replace,
 /// or be replaced by, any column of its base type. Dumps rely on that: they create a placeholder view that selects
 /// `NULL::domain`, and later replace it with the real query.
-fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog, sorts_by_bytes: bool) -> Result<(), Error> {
+fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Result<(), Error> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
     if new.len() < old.len() {
         return Err(invalid("cannot drop columns from view".to_owned()));
@@ -74,10 +74,7 @@ fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog, sorts_by
             });
             return Err(invalid(format!("cannot change data type of view column \"{name}\" from {from} to {to}")));
         }
-        // Earlier releases did not record "C" for a view in a database whose default collation has the same order.
-        let is_alike = sorts_by_bytes
-            && [old, new].iter().all(|it| it.collation.as_deref().is_none_or(crate::parse::is_byte_order));
-        if old.collation != new.collation && !is_alike {
+        if old.collation != new.collation {
             let [from, to] = [old, new].map(|column| column.collation.as_deref().unwrap_or("default"));
             return Err(invalid(format!(
                 "cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\""
@@ -134,11 +131,8 @@ impl Editor<'_> {
                 let kind = self.context.catalog.table_by_id(oid).map_or(kind, |table| table.kind());
                 let mut old = self.table(of_kind(RelationKind::View, &name, (kind, oid))?);
                 self.rights.require_owner(&old.acl, "view", &old.name)?;
-                let sorts_by_bytes = self.context.database.default_collation().is_none();
-                check_replacement(&old.columns, &shape.columns, &self.context.catalog, sorts_by_bytes)?;
-                for (old, new) in old.columns.iter_mut().zip(&shape.columns) {
-                    (old.domain, old.collation) = (new.domain, new.collation.clone());
-                }
+                check_replacement(&old.columns, &shape.columns, &self.context.catalog)?;
+                old.columns.iter_mut().zip(&shape.columns).for_each(|(old, new)| old.domain = new.domain);
                 let added = shape.columns.split_off(old.columns.len());
                 old.columns.extend(added);
                 Table { layout: shape.layout, ..old }

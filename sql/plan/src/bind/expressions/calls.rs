@@ -13,7 +13,8 @@ use crate::cast::{CastContext, resolve_cast};
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, is_aggregate, overloads, resolve_binary, resolve_call,
+    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, overloads,
+    resolve_binary, resolve_call,
 };
 use crate::logical::corrections::regex::regex_flags;
 use crate::logical::expression::{Comparison, Expr};
@@ -259,8 +260,8 @@ impl Binder<'_> {
         if let Some(flags) = regex_flags(&function, &arguments) {
             self.set_regex_syntax(&mut arguments[1], &function.arguments[1], flags, name)?;
         }
-        if function.arguments == [Type::Text]
-            && let Some((mapping, collation)) = self.case_mapping(name, &collation)
+        if let Some(collation) = collation.unless_byte_order()
+            && let Some(mapping) = collated_case_mapping(name).filter(|_| function.arguments == [Type::Text])
         {
             return Ok(with_collation(mapping, arguments.remove(0), &collation));
         }
@@ -549,7 +550,6 @@ impl Binder<'_> {
     fn scalar_subquery(&mut self, query: &ast::Query) -> Result<TypedExpr, Error> {
         let start = self.subquery_start();
         let (plan, ty) = self.one_column(query)?;
-        let declaration = plan.columns[0].domain.map_or(Declaration::Unknown, Declaration::Domain);
         let expr = match plan.correlated() {
             Ok(mut plan) => {
                 let guards = plan.take_outer_conditions();
@@ -568,7 +568,7 @@ impl Binder<'_> {
             }
             Err(plan) => self.subquery_result(BoundInitPlan::Scalar(plan), start),
         };
-        Ok(TypedExpr { declaration, ..TypedExpr::new(expr, ty) })
+        Ok(TypedExpr::new(expr, ty))
     }
 
     /// A subquery whose column becomes an array, and the type of its elements.

@@ -12,17 +12,11 @@ use super::records::field;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::RelationColumn;
 pub use crate::bind::typed_expr::Collation;
-use crate::bind::typed_expr::{
-    BYTE_ORDER, DEFAULT, DerivedCollation, INDETERMINATE, UNICODE_BYTE_ORDER, byte_order_name, is_collatable,
-};
+use crate::bind::typed_expr::{BYTE_ORDER, DEFAULT, DerivedCollation, INDETERMINATE, is_collatable};
 use crate::collation::require_icu_collation;
 use crate::context::EvalContext;
-use crate::corrections::Correction;
-use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
-use crate::functions::{
-    FunctionSig, ascii_case_mapping, collated_case_mapping, collation_key, has_collated_strings, value_of_collation_key,
-};
+use crate::functions::{FunctionSig, collation_key, has_collated_strings, value_of_collation_key};
 use crate::logical::expression::Expr;
 use crate::logical::feature_level;
 use crate::parse::{collation_name, is_byte_order};
@@ -55,7 +49,7 @@ pub fn recorded_collation(name: Option<&str>, ty: &Type, allows_descriptors: boo
     match name {
         Some(name @ ("C" | "POSIX")) if allows_descriptors && is_collatable(ty) => Ok(Some(name.into())),
         Some(name) if name != DEFAULT && is_byte_order(name) && allows_descriptors && is_collatable(ty) => {
-            Ok(Some(byte_order_name(name).into()))
+            Ok(Some(BYTE_ORDER.into()))
         }
         _ => icu_collation(name, ty),
     }
@@ -73,8 +67,7 @@ pub fn stored_collation(column: &Column, context: &dyn EvalContext) -> Result<Op
             Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."))
         }
-        Some(BYTE_ORDER | UNICODE_BYTE_ORDER) if !has_collated_strings(&column.ty) => Ok(None),
-        Some(UNICODE_BYTE_ORDER) if context.default_collation().is_none() => Ok(None),
+        Some(BYTE_ORDER) if context.default_collation().is_none() || !has_collated_strings(&column.ty) => Ok(None),
         name => Ok(name.map(str::to_owned)),
     }
 }
@@ -108,8 +101,8 @@ impl Binder<'_> {
         if self.mode.binds_domain_check {
             typed.collation.0.take_if(|derived| !derived.is_explicit);
         }
-        if typed.collation.0.is_none() {
-            typed.collation = self.collation_of_type(&typed);
+        if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {
+            typed.collation = Collation::default().byte_order_if(true);
         }
         if typed.collation.0.is_some() {
             let own = if typed.ty.is_record() { typed.collation.of_record_operand() } else { typed.collation.clone() };
@@ -118,14 +111,12 @@ impl Binder<'_> {
         Ok(typed)
     }
 
-    /// The collation with which the type of a value overrides the default: that of `name`, or of a domain.
-    fn collation_of_type(&self, value: &TypedExpr) -> Collation {
-        let of_domain = |id| self.catalog.domain_chain(id).find_map(|it| it.domain_value()?.collation.as_ref());
-        match value.declaration.domain().and_then(of_domain) {
-            Some(name) => Collation::of_column(Some(name)),
-            None => Collation::default()
-                .byte_order_if(matches!(value.ty, Type::Name) && self.context.default_collation().is_some()),
-        }
+    /// Whether the type of a value overrides the default collation: `name`, or a domain in byte order.
+    fn is_bytewise_type(&self, value: &TypedExpr) -> bool {
+        let has_collation =
+            |id| self.catalog.domain_chain(id).any(|it| it.domain_value().is_some_and(|it| it.collation.is_some()));
+        (matches!(value.ty, Type::Name) || value.declaration.domain().is_some_and(has_collation))
+            && self.context.default_collation().is_some()
     }
 
     /// The collation of an attribute of a composite type, unless that is the default.
@@ -202,20 +193,6 @@ impl Binder<'_> {
             None if key.ty.is_record() => Ok(None),
             None => self.order_of(&key.collation, &key.ty),
         }
-    }
-
-    /// The function that maps the case of a text in this collation instead of the one called `name`, with its second
-    /// argument. `None` if the collation changes nothing.
-    pub(super) fn case_mapping(&self, name: &str, collation: &Collation) -> Option<(FunctionSig, Arc<str>)> {
-        if let Some(icu) = collation.unless_byte_order() {
-            return Some((collated_case_mapping(name)?, icu));
-        }
-        if !collation.is_ascii() || self.context.ctype() == Ctype::Ascii {
-            return None;
-        }
-        // A partition key is bound with earlier semantics, and must keep them when it is evaluated.
-        let is_outdated = self.mode.binds_stored_text && !Correction::AsciiCase.is_active();
-        Some((ascii_case_mapping(name)?, if is_outdated { UNICODE_BYTE_ORDER } else { BYTE_ORDER }.into()))
     }
 
     /// A value whose ordinary order is the order of `value` in a collation.

@@ -3,23 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::{Catalog, Object, Routine};
+use crate::catalog::Catalog;
 use crate::corrections::{Correction, Semantics};
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Callee;
 use crate::parse::ddl::RoutineBody;
 
-/// Whether a value in the routine may get a collation from its type: from any domain or composite type, or from the row
-/// type of a parameter.
-fn has_collated_type(catalog: &Catalog, routine: &Routine) -> bool {
-    let types = catalog.objects().filter(|object| matches!(object, Object::Type(_)));
-    let rows = routine.parameters.iter().filter_map(|parameter| Some(parameter.ty.definition(catalog)?.object));
-    types.chain(rows).filter_map(Object::shape).flat_map(|shape| &shape.columns).any(|it| it.collation.is_some())
-}
-
 /// A correction since `old` that may change the result of a routine that `expr` calls.
 pub(crate) fn routine_correction(catalog: &Catalog, old: Semantics, expr: &Expr) -> Option<Correction> {
-    if old.includes(Correction::AsciiCase) {
+    if old.includes(Correction::SubstrPositions) {
         return None;
     }
     let (mut pending, mut seen) = (Vec::new(), BTreeSet::new());
@@ -38,16 +30,8 @@ pub(crate) fn routine_correction(catalog: &Catalog, old: Semantics, expr: &Expr)
         let folded = text.to_ascii_lowercase();
         let words = folded.split(|c: char| !c.is_alphanumeric() && c != '_');
         let names = BTreeSet::from_iter(words.chain(text.split('"')));
-        if !old.includes(Correction::SubstrPositions)
-            && names.contains("substr")
-            && text.split(['\'', '$']).any(|piece| piece.trim().parse::<i32>().is_ok())
-        {
+        if names.contains("substr") && text.split(['\'', '$']).any(|piece| piece.trim().parse::<i32>().is_ok()) {
             return Some(Correction::SubstrPositions);
-        }
-        if ["lower", "upper", "initcap", "casefold"].iter().any(|name| names.contains(name))
-            && (names.contains("collate") || has_collated_type(catalog, &routine))
-        {
-            return Some(Correction::AsciiCase);
         }
         // An SQL-standard body may know them by former names.
         let called = routine.uses.iter().filter_map(|used| catalog.routine(used.object));
