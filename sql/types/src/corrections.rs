@@ -31,7 +31,7 @@ impl Default for Semantics {
 
 impl Semantics {
     /// All corrections apply.
-    pub const CURRENT: Semantics = Semantics(4);
+    pub const CURRENT: Semantics = Semantics(5);
 
     /// The newest semantics that all binaries of a grid at this feature level implement.
     pub fn of_level(level: u32) -> Semantics {
