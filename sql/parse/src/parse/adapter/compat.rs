@@ -40,6 +40,15 @@ fn is_stored(tokens: &[TokenWithSpan]) -> bool {
     matches!(first_word(tokens), Keyword::CREATE | Keyword::ALTER)
 }
 
+fn ends_with_insert_target(tokens: &[TokenWithSpan]) -> bool {
+    let name = match tokens {
+        [.., _, period, _] if period.token == Token::Period => 3,
+        _ => 1,
+    };
+    matches!(tokens.split_at(tokens.len().saturating_sub(name)).0, [.., insert, into]
+        if keyword(insert) == Keyword::INSERT && keyword(into) == Keyword::INTO)
+}
+
 /// Appends the next token of a statement, rewriting it or the tokens before it.
 pub(in crate::parse) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
     strings::normalize_token(&mut token, tokens);
@@ -74,10 +83,11 @@ pub(in crate::parse) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: Token
             tokens.insert(at, TokenWithSpan::new(Token::LParen, span));
             token.token = Marker::AllFields.token();
         }
-        // The query `TABLE ONLY t` becomes `SELECT * FROM ONLY t`.
-        ([.., table], Token::Word(_))
+        // The query `TABLE ONLY t` becomes `SELECT * FROM ONLY t`. So does `TABLE t` where the library would take it
+        // for an alias.
+        ([before @ .., table], Token::Word(_))
             if keyword(table) == Keyword::TABLE
-                && keyword(&token) == Keyword::ONLY
+                && (keyword(&token) == Keyword::ONLY || ends_with_insert_target(before))
                 && !is_stored(tokens)
                 && !matches!(first_word(tokens), Keyword::LOCK | Keyword::TRUNCATE) =>
         {
@@ -235,6 +245,7 @@ mod tests {
             ("SELECT a FROM t, u FOR KEY SHARE OF t, u", r#"SELECT a FROM t, u FOR SHARE OF "".t.u"#),
             ("SELECT a FROM t, u FOR UPDATE OF t, u", "SELECT a FROM t, u FOR UPDATE OF t.u"),
             ("SELECT (a).*, (b)[1].*", r#"SELECT (a)."*", (b)[1]."*""#),
+            ("INSERT INTO s.t TABLE u", "INSERT INTO s.t SELECT * FROM u"),
             ("SELECT $1.*", r#"SELECT ($1)."*""#),
             ("SELECT f(1, variadic a)", "SELECT f(1, VARIADIC => a)"),
             ("SELECT * FROM f(1) AS (a INT)", r#"SELECT * FROM f(1) AS "" (a INT)"#),
