@@ -116,42 +116,46 @@ fn an_outdated_index_keeps_its_results_and_answers_no_query_until_it_is_rebuilt(
 }
 
 #[test]
-fn an_index_on_lower_in_the_collation_c_keeps_its_letters_until_it_is_rebuilt() {
+fn indexes_on_ranges_keep_their_entries_until_they_are_rebuilt_at_level_5() {
     let mut client = Client::at_level(4);
-    client.run("create table t (id int primary key, c text collate \"C\" check (upper(c) <> 'X'), d text)");
-    client.run("create function low(text) returns text immutable language sql as 'select lower($1 collate \"C\")'");
-    client.run("create unique index names on t (lower(c)); create index called on t (low(d))");
-    client.run("create index unaffected on t (lower(d))");
-    client.run("create table p (c text collate \"C\") partition by list (lower(c))");
-    client.run("create table accented partition of p for values in ('é'); insert into p values ('É')");
-    client.run("insert into t values (1, 'É', 'É'), (2, 'Ä', 'Ä')");
-    assert_eq!(client.refused("insert into t values (3, 'é', 'é')"), SqlState::UNIQUE_VIOLATION);
-    let query = "select id from t where lower(c) = 'É' and low(d) = 'É'";
-    assert_eq!(client.run(query), "1");
-
+    client.run("create table t (r int4range, s int4range, constraint apart exclude using gist (r with &&))");
+    client.run("create index spans on t using gist (s)");
+    client.run("insert into t select r, r from generate_series(2, 1200, 2) i, int4range(i, i + 2) r");
     client.database.set_feature_level(5);
-    assert_eq!(client.outdated(), "called,names,t_c_check");
-    client.run("delete from t where id = 2");
-    assert_eq!(client.entries(), [1, 1, 1]);
-    for name in ["names", "called"] {
-        let build = client.begin_rebuild(name).unwrap();
-        assert_eq!(client.finish(build), Ok(true));
+    for is_rebuilt in [false, true] {
+        assert_eq!(client.entries(), [600, if is_rebuilt { 600 } else { 0 }]);
+        assert_eq!(client.refused("insert into t values ('[7,8)')"), SqlState::new("23P01"));
+        for (column, index) in [("r", "apart"), ("s", "spans")] {
+            let query = format!("select count(*) from t where {column} && '[7,9)'");
+            assert_eq!(client.run(&query), "2");
+            assert_eq!(client.run(&format!("explain {query}")).contains(index), is_rebuilt, "{query}");
+        }
+        client.run("reindex index concurrently apart");
+        client.run("reindex index concurrently spans");
     }
-    client.run("insert into t values (3, 'é', 'é'); insert into p values ('É')");
-    assert_eq!((client.entries(), client.run(query)), (vec![2, 2, 2], "1".to_owned()));
-    assert_eq!(client.run("select count(*) from p where lower(c) = 'É'"), "2", "rows stay in their partitions");
+    assert_eq!(client.run("select indexname from pg_indexes where tablename = 't' order by 1"), "apart,spans");
 }
 
 #[test]
-fn reindex_concurrently_replaces_the_entries_of_a_large_index() {
+fn an_index_on_ranges_from_level_4_matches_a_new_one_of_a_partition() {
     let mut client = Client::at_level(4);
-    client.run("create table t (id int primary key, c text collate \"C\"); create unique index names on t (lower(c))");
-    client.run("insert into t select i, 'É' || i from generate_series(1, 600) i");
+    client.run("create table p (n int, r int4range) partition by list (n); create index on p using gist (r)");
     client.database.set_feature_level(5);
-    assert_eq!(client.outdated(), "names");
-    client.run("reindex index concurrently names");
-    assert_eq!((client.outdated(), client.entries()), (String::new(), vec![600]));
-    assert_eq!(client.run("select indexname from pg_indexes where tablename = 't' order by 1"), "names,t_pkey");
+    client.run("create table c (n int, r int4range); create index own on c using gist (r)");
+    client.run("alter table p attach partition c for values in (1); create table d partition of p default");
+    assert_eq!(client.run("select indexname from pg_indexes where tablename = 'c'"), "own");
+    assert!(client.run("explain select * from d where r @> 1").contains("d_r_idx"));
+}
+
+#[test]
+fn a_stored_cast_to_the_row_type_of_a_parent_needs_level_5() {
+    let mut client = Client::at_level(4);
+    client.run("create table p (n int); create table c () inherits (p)");
+    client.run("create function twice(p) returns int language sql as 'select $1.n * 2'");
+    let view = "create view v as select twice(c) from c";
+    assert_eq!(client.refused(view), SqlState::FEATURE_NOT_SUPPORTED);
+    client.database.set_feature_level(5);
+    client.run(view);
 }
 
 #[test]

@@ -55,6 +55,7 @@ pub use index::{
     ExclusionOperator, Index, IndexKey, IndexPlacement, OperatorClass, Role, Statistics, TermKind, entry_value,
     split_entry_value,
 };
+pub use index::{IntervalKey, RangeOperator, interval_key};
 pub use keys::show_values;
 pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{NameRow, Object, ObjectDescriptor, TableStatistics};

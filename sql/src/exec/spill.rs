@@ -11,6 +11,6 @@ mod sort;
 mod spool;
 
 pub(crate) use partitions::{Partitions, hash_key};
-pub(crate) use reservation::{Reservation, SpillContext};
+pub(crate) use reservation::{Reservation, SpillContext, StatementSpace};
 pub(crate) use sort::{SortedRows, Sorter, compare_rows, sort_rows};
 pub(crate) use spool::{Spool, SpoolReader, SpoolSpace};

@@ -238,3 +238,15 @@ fn privileges_and_policies_hold_for_all_values() {
         assert_eq!(execute(session, &statement, &[int(5)]).await.unwrap(), [[Value::Int64(50)]]);
     });
 }
+
+#[test]
+fn a_regular_expression_in_a_parameter_uses_an_index_if_it_has_a_prefix() {
+    with_shop(async |session| {
+        let sql = "SELECT * FROM orders WHERE ref ~ $1";
+        let (read, plan) = analyze_execute(session, sql, &[Value::text("^r399")]).await;
+        assert!(read <= 22, "{plan}");
+        for (pattern, matches) in [("r399", 11), ("^r399", 11), ("^r3|^r4", 1223), ("399$", 4), ("^r400", 2)] {
+            assert_eq!(run(session, &format!("EXECUTE s('{pattern}')")).await.unwrap().len(), matches, "{pattern}");
+        }
+    });
+}

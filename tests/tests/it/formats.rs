@@ -313,6 +313,7 @@ async fn a_data_directory_of_format_4_opens() {
     assert_eq!(session.number("SELECT count(*) FROM quorate_outdated_objects").await.unwrap(), 0);
     write_collated(reopened.gateways()).await;
     assert_eq!(reopened.level("gridUpgrade").await, 4);
+    reopened.assert_restore_refused("CREATE TABLE t (r int4range); CREATE INDEX ON t USING gist (r)", 5).await;
     reopened.finalize().await;
 }
 

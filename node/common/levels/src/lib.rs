@@ -154,4 +154,6 @@ features! {
     SequenceBounds = 5,
     /// Transition tables on a partitioned table whose foreign keys have actions. Older binaries would leave them empty.
     CascadeTransitionTables = 5,
+    /// Indexes that store ranges under interval keys. Older binaries would write other entries.
+    IntervalKeys = 5,
 }

@@ -167,6 +167,8 @@ impl ObjectDescriptor {
         let mut built_in = table.triggers.iter().filter_map(|trigger| trigger.built_in());
         let updates_vector = built_in.any(|function| function != super::BuiltInTrigger::SuppressRedundantUpdates);
         let to_decode = if updates_vector { Feature::TextSearchTriggers.level() } else { to_decode };
+        let has_interval_keys = table.stored_indexes().any(|index| index.has_interval_keys);
+        let to_decode = if has_interval_keys { Feature::IntervalKeys.level() } else { to_decode };
         let of_indexes = table.stored_indexes().map(|index| index.semantics);
         let of_checks = table.checks.iter().map(|check| check.semantics);
         let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));

@@ -3,7 +3,8 @@
 //! An entry's **key** is the index's storage id, the parts of the index's key, and, unless the entry is *exclusive*,
 //! the row's key without its storage id. Exclusive are the entries of a unique index that no second row may have: so
 //! the storage itself refuses a duplicate. A part is its value as [`crate::key`] encodes it, complemented if
-//! descending; NULL is `00` where it comes first and `FF` where it comes last.
+//! descending; NULL is `00` where it comes first and `FF` where it comes last. The value of the
+//! [interval part](Index::interval_part) follows its interval key.
 //!
 //! An entry's **value** is the length of the row's key (2 bytes), that key, and the columns of INCLUDE as a row. It
 //! changes with nothing else, so that reading an entry conflicts with no other update of its row.
@@ -11,15 +12,18 @@
 //! The keys of an [inverted](Index::is_inverted) index hold terms instead of parts; see `plan::inverted`.
 
 mod classes;
+mod intervals;
 mod method;
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use classes::OperatorClass;
+pub use intervals::{IntervalKey, RangeOperator, interval_key};
 pub use method::TermKind;
 
 use super::{Distribution, Table, oids};
@@ -73,6 +77,9 @@ pub struct Index {
     /// Overrides `global`, and like it changes only together with `storage_id`.
     #[serde(skip)]
     pub placement: Option<IndexPlacement>,
+    /// Its ranges are stored under [interval keys](interval_key). It changes only together with `storage_id`.
+    #[serde(skip)]
+    pub has_interval_keys: bool,
 }
 
 /// Where the entries of an index lie while its table is hashed. Stored in the catalog.
@@ -179,14 +186,41 @@ impl Index {
     pub fn prefix(&self, values: &[Value]) -> Result<Vec<u8>, Error> {
         let mut out = Vec::with_capacity(32);
         out.extend_from_slice(&key::storage_prefix(self.storage_id));
-        self.keys.iter().zip(values).try_for_each(|(part, value)| part.encode(value, &mut out))?;
+        let interval_part = self.interval_part();
+        for (at, (part, value)) in self.keys.iter().zip(values).enumerate() {
+            if interval_part == Some(at) && !value.is_null() {
+                out.extend(interval_key(&part.ty, value)?);
+            }
+            part.encode(value, &mut out)?;
+        }
         Ok(out)
+    }
+
+    /// The keys of the entries whose interval part may match `operand`, in key order. `leading` has the values of all
+    /// parts before it.
+    pub fn interval_ranges(
+        &self,
+        leading: &[Value],
+        operator: RangeOperator,
+        operand: &Value,
+    ) -> Result<Vec<Range<Bytes>>, Error> {
+        debug_assert_eq!(self.interval_part(), Some(leading.len()));
+        let (prefix, windows) = (self.prefix(leading)?, operator.windows(&self.keys[leading.len()].ty, operand)?);
+        let entries = |interval: &IntervalKey| key::prefix_range([&prefix[..], interval].concat().into());
+        Ok(windows.iter().map(|window| entries(window.start()).start..entries(window.end()).end).collect())
     }
 
     /// The values of the parts of an entry's key.
     pub fn values(&self, key: &[u8]) -> Result<Vec<Value>, Error> {
         let mut rest = key.get(key::STORAGE_ID_LENGTH..).unwrap_or_default();
-        self.keys.iter().map(|part| part.decode(&mut rest)).collect()
+        let interval_part = self.interval_part();
+        let value = |(at, part): (usize, &IndexKey)| {
+            if interval_part == Some(at) && !matches!(rest, [0x00 | 0xFF, ..]) {
+                rest = rest.get(size_of::<IntervalKey>()..).unwrap_or_default();
+            }
+            part.decode(&mut rest)
+        };
+        self.keys.iter().enumerate().map(value).collect()
     }
 
     /// Whether these are values for all parts, and equal to those of any other row that has them.
@@ -375,6 +409,7 @@ impl Table {
             exclusion: Vec::new(),
             temporal_role: None,
             placement: None,
+            has_interval_keys: false,
         })
     }
 

@@ -23,13 +23,14 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::expression::{Expr, Scope};
 use super::target::{BoundIndex, Record};
-use crate::catalog::{Index, Table, TermKind, entry_value};
+use crate::catalog::{Index, Table, TermKind, entry_value, interval_key};
 use crate::error::Error;
 use crate::extended::hstore::{Hstore, Pair};
 use crate::extended::text_search::TsVector;
 use crate::functions::trigram::trigrams;
 use crate::key::{self, STORAGE_ID_LENGTH};
 use crate::storage::Placement;
+use crate::types::Type;
 use crate::value::{Value, mismatch};
 
 /// A longer term is truncated to this length, and followed by the hash of all of it.
@@ -82,7 +83,7 @@ fn pair_term((key, value): &Pair) -> Term {
 }
 
 /// The terms of a value that is not NULL, perhaps with repetitions.
-fn terms(kind: TermKind, value: &Value) -> Result<Vec<Term>, Error> {
+fn terms(kind: TermKind, ty: &Type, value: &Value) -> Result<Vec<Term>, Error> {
     match kind {
         TermKind::Jsonb | TermKind::JsonbPaths => jsonb::stored_terms(value, kind == TermKind::Jsonb),
         TermKind::Pairs => {
@@ -95,6 +96,7 @@ fn terms(kind: TermKind, value: &Value) -> Result<Vec<Term>, Error> {
         },
         TermKind::Lexemes => Ok(value.datum::<TsVector>()?.lexemes().map(|lexeme| lexeme.text.into()).collect()),
         TermKind::Trigrams => Ok(text::trigram_terms(trigrams(text_of(value)?))),
+        TermKind::Interval => Ok(vec![interval_key(ty, value)?.into()]),
         TermKind::Scalar => Ok(vec![scalar_term(value)?]),
     }
 }
@@ -115,7 +117,7 @@ impl BoundIndex {
         let mut prefixes = BTreeSet::new();
         for (number, (part, value)) in self.index.keys.iter().zip(&values).enumerate() {
             let Some(kind) = self.index.term_kind(part).filter(|_| !value.is_null()) else { continue };
-            for term in terms(kind, value)? {
+            for term in terms(kind, &part.ty, value)? {
                 prefixes.insert(term_prefix(&self.index, number, &term)?);
             }
         }

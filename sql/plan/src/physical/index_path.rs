@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use self::pattern::{PatternKind, pattern_in};
+use self::pattern::{PatternKind, interval_in, pattern_in};
 use super::estimate::value_count;
 use crate::catalog::{IndexKey, Table};
 use crate::context::EvalContext;
@@ -143,6 +143,12 @@ impl IndexPath {
                 equal.push(values);
                 continue;
             }
+            let interval_part = bound_index.index.interval_part().filter(|at| *at >= equal.len());
+            if interval_part == Some(equal.len()) {
+                pattern = conditions.iter().find_map(|condition| interval_in(condition, key, ty));
+                not_null = pattern.is_some();
+                break;
+            }
             for condition in conditions {
                 match ordered_bound(condition, key, ty, order) {
                     Some((op @ (BinaryOp::Greater | BinaryOp::GreaterEqual), value)) => {
@@ -154,7 +160,8 @@ impl IndexPath {
                     _ => pattern = pattern.or_else(|| pattern_in(condition, key, part)),
                 }
             }
-            let (keys, parts) = (&bound_index.keys[equal.len()..], &bound_index.index.keys[equal.len()..]);
+            let ordered = equal.len()..interval_part.unwrap_or(bound_index.keys.len());
+            let (keys, parts) = (&bound_index.keys[ordered.clone()], &bound_index.index.keys[ordered]);
             for condition in conditions.iter().filter(|condition| matches!(condition, Expr::Or(_))) {
                 let Some((is_lower, mut values)) = row_bound(condition, keys, parts) else { continue };
                 let (bound, rest) =
@@ -232,8 +239,10 @@ impl IndexPath {
         let is_one = |part: &usize| matches!(self.equal.get(*part), Some(None | Some(KeyValues::One(_))));
         let mut parts = (0..keys.len()).filter(|part| !is_one(part));
         let mut backwards = None;
+        let interval_part = self.bound.index.interval_part();
         let is_in_order = |expr: &Expr, part: usize| {
-            ordered_operand(expr, &self.bound.index.keys[part].order).is_some_and(|it| same(it, &keys[part]))
+            interval_part != Some(part)
+                && ordered_operand(expr, &self.bound.index.keys[part].order).is_some_and(|it| same(it, &keys[part]))
         };
         let is_delivered = |(expr, sort): &&(Expr, SortKey)| {
             if (0..keys.len()).any(|part| is_one(&part) && (same(expr, &keys[part]) || is_in_order(expr, part))) {
@@ -267,6 +276,16 @@ impl IndexPath {
         let mut spans = Vec::with_capacity(beginnings.len());
         for values in beginnings {
             let mut span = Span::of(table, index, &values)?;
+            if let Some((operand, PatternKind::Interval(operator))) = &self.pattern
+                && values.len() == self.equal.len()
+            {
+                let operand = operand.value(scope, &[])?;
+                if !operand.is_null() {
+                    let ranges = index.interval_ranges(&values, *operator, &operand)?;
+                    spans.extend(ranges.into_iter().map(|range| Span { range, ..span }));
+                }
+                continue;
+            }
             if self.not_null && values.len() == self.equal.len() {
                 span.range = self.bounded(&span.range.start, &index.keys[values.len()..], scope)?;
             }

@@ -98,9 +98,9 @@ impl Editor<'_> {
         let operators =
             symbols.iter().cloned().zip(0..).map(|(symbol, position)| ExclusionOperator { symbol, position });
         let mut parts = Vec::from_iter(index.keys.iter().cloned().zip(operators));
-        parts.sort_by_key(|(_, operator)| operator.symbol != "=");
+        parts.sort_by_key(|(_, operator)| (operator.symbol != "=", operator.symbol != "&&"));
         let (keys, exclusion) = parts.into_iter().unzip();
-        let index = Index { keys, exclusion, ..index };
+        let index = self.with_current_keys(Index { keys, exclusion, ..index });
         check_operators(&index).map(|()| index)
     }
 }

@@ -1,5 +1,7 @@
 //! Creates indexes and fills them.
 
+use quorate_levels::Feature;
+
 use super::Editor;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, check_key_types};
@@ -115,6 +117,7 @@ impl Editor<'_> {
             exclusion: Vec::new(),
             temporal_role: None,
             placement: None,
+            has_interval_keys: false,
         };
         index.renew_storage(id, self.semantics);
         let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();
@@ -124,7 +127,14 @@ impl Editor<'_> {
             _ => "idx",
         };
         let default_name = || self.choose_name(table, &columns, label);
-        self.typed_index(table, Index { name: name.map_or_else(default_name, str::to_owned), ..index })
+        let index = self.typed_index(table, Index { name: name.map_or_else(default_name, str::to_owned), ..index })?;
+        Ok(self.with_current_keys(index))
+    }
+
+    /// An index that is about to get new storage, with the best form of keys that the feature level allows.
+    pub(super) fn with_current_keys(&self, index: Index) -> Index {
+        let is_allowed = self.context.database.feature_level() >= Feature::IntervalKeys.level();
+        Index { has_interval_keys: is_allowed && index.suits_interval_keys(), ..index }
     }
 
     /// Checks an index against `table`, and resolves the types and collations of its keys.
@@ -263,13 +273,14 @@ impl Editor<'_> {
             return Err(Error::new(SqlState::OBJECT_IN_USE, format!("index \"{}\" is being built", old.name))
                 .with_hint("Retry when the build no longer appears in pg_stat_progress_create_index."));
         }
+        let new = self.with_current_keys(old.into_owned());
         let is_replaceable =
-            matches!(old.role, Role::Plain | Role::Unique) && !old.is_checked_by_scan() && !old.stores_nothing();
+            matches!(new.role, Role::Plain | Role::Unique) && !new.is_checked_by_scan() && !new.stores_nothing();
         if !is_replaceable || !self.should_build_online(table).await? {
             return self.reindex(name).await;
         }
         let id = self.transaction.catalog().new_storage_id().await?;
-        let new = replacement(old.into_owned(), id, self.semantics, table, &catalog);
+        let new = replacement(new, id, self.semantics, table, &catalog);
         self.edit(table.id, |table| table.indexes.push(new))?;
         self.begin_build(table.id, id).await
     }
@@ -283,7 +294,7 @@ impl Editor<'_> {
             let is_named = |named: &Index| named.id == old.id || (named.is_row_index() && old.role == Role::Anchor);
             // Skip a replacement index that is being built online. It is listed in the table only until its build ends.
             if old.replaces.is_none() && named.as_ref().is_none_or(|(_, named)| is_named(named)) {
-                let mut index = Index { building: false, ..old };
+                let mut index = self.with_current_keys(Index { building: false, ..old });
                 index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);
                 self.edit(id, |table| table.indexes[position] = index.clone())?;
                 let table = self.table(id);

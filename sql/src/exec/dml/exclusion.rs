@@ -5,22 +5,29 @@
 //! Below SERIALIZABLE, writers also lock the group, so that they wait for each other instead of failing. The group's
 //! lock is on a key that belongs to no index entry. Correctness does not depend on that lock.
 //!
-//! If the only key besides the `=` keys is a range with `&&`, a check reads only the entries next to the new one:
-//! ranges sort by their lower bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent
-//! pairs of those entries, even if the new entry has since been deleted, because that entry may have hidden a conflict
-//! between its neighbours.
+//! If the next key is a range with `&&`, a check reads only the entries whose interval keys say that they may overlap.
+//!
+//! An index may [lack interval keys](Index::suits_interval_keys), and always does below feature level 5. If its only
+//! key besides the `=` keys is such a range, a check reads the entries next to the new one: ranges sort by their lower
+//! bounds, so if any two overlap, two adjacent ones do. The check compares all adjacent pairs of those entries, even if
+//! the new entry has since been deleted, because that entry may have hidden a conflict between its neighbours.
 
 use bytes::Bytes;
 
 use crate::catalog::definition::index_columns;
-use crate::catalog::{Index, Table, show_values};
+use crate::catalog::{Index, RangeOperator, Table, show_values};
 use crate::context::{CatalogInfo as _, SessionInfo as _};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
+use crate::exec::query::Reader;
+use crate::exec::query::index_reader::Entries;
 use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::spill::{Sorter, StatementSpace};
 use crate::functions::{BinaryFn, BinaryOp, resolve_binary};
 use crate::key;
+use crate::logical::query::SortKey;
 use crate::parse::privileges::Privileges;
+use crate::physical::index_path::Span;
 use crate::storage::{Placement, ReadMode, Scan, Transaction};
 use crate::types::Category;
 use crate::value::{Row, Value};
@@ -83,7 +90,7 @@ impl<'a> Exclusion<'a> {
     fn has_adjacent_conflicts(&self) -> bool {
         match &self.operators[..] {
             [] => true,
-            [only] => {
+            [only] if self.index.interval_part().is_none() => {
                 let part = &self.index.keys[self.group_width];
                 only.op.symbol() == "&&" && part.ty.category() == Category::Range && !part.descending
             }
@@ -194,9 +201,16 @@ impl<'a> Exclusion<'a> {
         is_written: bool,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<[Row; 2]>, Error> {
-        let (mut pages, mut exists, mut other) = (self.group_scan(values)?.pages(), !is_written, None);
+        let group = self.group_scan(values)?;
+        let ranges = match self.index.interval_part() {
+            Some(at) => self.index.interval_ranges(&values[..at], RangeOperator::Overlaps, &values[at])?,
+            None => vec![group.range.clone()],
+        };
+        let spans = ranges.into_iter().map(|range| Span { placement: group.placement, range, single: false }).collect();
+        let mut entries = Entries::new(spans, Scan { short: self.index.interval_part().is_some(), ..group });
+        let (mut storage, mut exists, mut other) = (Reader::of(transaction, None), !is_written, None);
         while !(exists && other.is_some())
-            && let Some(page) = pages.next(transaction).await?
+            && let Some(page) = entries.next(&mut storage).await?
         {
             for entry in page {
                 let found = self.index.values(&entry.key)?;
@@ -212,29 +226,54 @@ impl<'a> Exclusion<'a> {
 
     /// Checks all entries of a new index. Errors: 23P01.
     pub(crate) async fn check_all(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        let mut pages = Scan { ordered: true, ..Scan::of_all(self.table, self.index.storage_id) }.pages();
-        let mut earlier: Vec<Row> = Vec::new();
+        // Entries under interval keys are not in the order of their values.
+        let mut sorter = self.index.interval_part().map(|at| Sorter::new((0..=at).map(SortKey::ascending).collect()));
+        let mut pages = Scan { ordered: sorter.is_none(), ..Scan::of_all(self.table, self.index.storage_id) }.pages();
+        let session = &self.context.session_state;
+        let (mut earlier, space) = (Vec::new(), StatementSpace::new(session.scratch.clone(), session.work_memory));
         while let Some(page) = pages.next(transaction).await? {
             for entry in page {
                 let values = self.index.values(&entry.key)?;
-                if !self.index.is_full_key(&values) {
-                    continue;
+                match &mut sorter {
+                    _ if !self.index.is_full_key(&values) => {}
+                    Some(sorter) => sorter.push(values, &space)?,
+                    None => self.check_next(values, &mut earlier)?,
                 }
-                crate::cancel::check_interrupt()?;
-                quorate_budget::check()?;
-                for other in &earlier {
-                    if self.conflicts(other, &values)? {
-                        let message = format!("could not create exclusion constraint \"{}\"", self.index.name);
-                        return Err(self.error(message, [other, &values], "key"));
-                    }
-                }
-                let is_same_group = |last: &Row| last[..self.group_width] == values[..self.group_width];
-                if self.has_adjacent_conflicts() || !earlier.last().is_some_and(is_same_group) {
-                    earlier.clear();
-                }
-                earlier.push(values);
             }
         }
+        let Some(mut sorted) = sorter.map(Sorter::finish).transpose()? else { return Ok(()) };
+        for count in 1_usize.. {
+            let Some(values) = sorted.next_row()? else { break };
+            self.check_next(values, &mut earlier)?;
+            if count.is_multiple_of(KEYS_AT_ONCE) {
+                crate::cancel::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the next entry in the order of the values. `earlier` has the entries before it that may still conflict.
+    fn check_next(&self, values: Row, earlier: &mut Vec<Row>) -> Result<(), Error> {
+        crate::cancel::check_interrupt()?;
+        quorate_budget::check()?;
+        for other in &*earlier {
+            if self.conflicts(other, &values)? {
+                let message = format!("could not create exclusion constraint \"{}\"", self.index.name);
+                return Err(self.error(message, [other, &values], "key"));
+            }
+        }
+        let is_same_group = |last: &Row| last[..self.group_width] == values[..self.group_width];
+        if self.has_adjacent_conflicts() || !earlier.last().is_some_and(is_same_group) {
+            earlier.clear();
+        } else if let Some(at) = self.index.interval_part() {
+            // Later ranges begin no earlier than this one, so a range that has ended before it overlaps none of them.
+            for other in std::mem::take(earlier) {
+                if self.operators[0].call(self.context, &other[at], &values[at])?.is_true()? {
+                    earlier.push(other);
+                }
+            }
+        }
+        earlier.push(values);
         Ok(())
     }
 

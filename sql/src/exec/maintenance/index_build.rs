@@ -205,6 +205,7 @@ impl Build {
                 if let Some(old) = table.indexes.iter_mut().find(|index| Some(index.id) == new.replaces) {
                     old.renew_storage(new.storage_id, new.semantics);
                     (old.global, old.placement) = (new.global, new.placement);
+                    old.has_interval_keys = new.has_interval_keys;
                 }
             }
             return Ok(catalog.with(ObjectDescriptor::Table(table)));

@@ -24,6 +24,41 @@ pub(crate) trait SpillContext {
     fn spool_space(&self) -> &Arc<SpoolSpace>;
 }
 
+/// The limits and the temporary space of work that belongs to no plan.
+pub(crate) struct StatementSpace {
+    scratch: Arc<Scratch>,
+    spools: Arc<SpoolSpace>,
+    work_memory: usize,
+}
+
+impl StatementSpace {
+    pub(crate) fn new(scratch: Arc<Scratch>, work_memory: usize) -> StatementSpace {
+        StatementSpace { spools: SpoolSpace::new(scratch.clone(), work_memory), scratch, work_memory }
+    }
+}
+
+impl SpillContext for StatementSpace {
+    fn may_spill(&self) -> bool {
+        true
+    }
+
+    fn spill_threshold(&self) -> usize {
+        self.work_memory
+    }
+
+    fn has_fixed_work_memory(&self) -> bool {
+        false
+    }
+
+    fn scratch(&self) -> &Arc<Scratch> {
+        &self.scratch
+    }
+
+    fn spool_space(&self) -> &Arc<SpoolSpace> {
+        &self.spools
+    }
+}
+
 /// The memory of one operator.
 pub(crate) struct Reservation {
     granted: usize,

@@ -425,6 +425,7 @@ fn index_message(index: &Index) -> messages::Index {
         exclusion: (!index.exclusion.is_empty()).then(|| pack(&index.exclusion)),
         temporal_role: index.temporal_role.as_ref().map(pack),
         placement: index.placement.as_ref().map(pack),
+        has_interval_keys: index.has_interval_keys,
         keys: index.keys.iter().map(key_message).collect(),
     }
 }
@@ -448,6 +449,7 @@ fn read_index(stored: messages::Index) -> Result<Index, Error> {
         exclusion: stored.exclusion.as_deref().map(unpack).transpose()?.unwrap_or_default(),
         temporal_role: stored.temporal_role.as_deref().map(unpack).transpose()?,
         placement: stored.placement.as_deref().map(unpack).transpose()?,
+        has_interval_keys: stored.has_interval_keys,
         keys: read_all(stored.keys, read_key)?,
         statistics: None,
     })

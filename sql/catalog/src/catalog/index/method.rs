@@ -1,6 +1,6 @@
 //! How an index of each access method is stored: as a B-tree, as an inverted index, or not at all.
 //!
-//! The choice follows from the definition alone, so it is part of the on-disk format and must never change.
+//! The choice follows from the descriptor alone, so it is part of the on-disk format and must never change.
 
 use super::{Index, IndexKey, OperatorClass, Role};
 use crate::catalog::{Catalog, SearchPath};
@@ -25,6 +25,8 @@ pub enum TermKind {
     Lexemes,
     /// The trigrams of a text.
     Trigrams,
+    /// The interval key of a range.
+    Interval,
     /// The value itself.
     Scalar,
 }
@@ -39,10 +41,14 @@ impl IndexKey {
         matches!(self.class_name(), Some("gin_trgm_ops" | "gist_trgm_ops"))
     }
 
+    fn is_range(&self) -> bool {
+        self.ty.category() == Category::Range
+    }
+
     /// Whether a B-tree can serve the operators that a BRIN, GiST or SP-GiST index on it is made for.
     fn has_useful_order(&self) -> bool {
         let is_network = matches!(self.ty.extended(), Some(Extended::Inet | Extended::Cidr));
-        !is_network && self.ty.category() != Category::Range && self.ty.extended() != Some(Extended::TsQuery)
+        !is_network && !self.is_range() && self.ty.extended() != Some(Extended::TsQuery)
     }
 }
 
@@ -54,6 +60,7 @@ impl Index {
             AccessMethod::Btree | AccessMethod::Hash => false,
             // A release that gives the vector methods entries must record that in the descriptor.
             AccessMethod::Gin | AccessMethod::Hnsw | AccessMethod::IvfFlat => true,
+            _ if self.has_interval_keys && matches!(&self.keys[..], [only] if only.is_range()) => false,
             AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist => {
                 let needs_terms = |part: &IndexKey| {
                     part.has_trigrams()
@@ -79,8 +86,35 @@ impl Index {
             Type::Extended(Extended::Jsonb, _) => Some(TermKind::Jsonb),
             Type::Extended(Extended::Hstore, _) => Some(TermKind::Pairs),
             Type::Array(_) => Some(TermKind::Elements),
+            _ if self.has_interval_keys && part.is_range() => Some(TermKind::Interval),
             _ => (self.method.kind == AccessMethod::Gin || part.has_useful_order()).then_some(TermKind::Scalar),
         }
+    }
+
+    /// Whether interval keys would serve its definition.
+    pub fn suits_interval_keys(&self) -> bool {
+        // Long numbers may all have one position. A constraint on one range can check its neighbours in value order.
+        let mut compared = self.keys.iter().zip(&self.exclusion).filter(|(_, operator)| operator.symbol != "=");
+        if let (Some((only, _)), None) = (compared.next(), compared.next())
+            && only.ty.extended() == Some(Extended::NumRange)
+        {
+            return false;
+        }
+        matches!(self.method.kind, AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist)
+            && self.keys.iter().any(IndexKey::is_range)
+    }
+
+    /// The part of a B-tree that is in the order of its interval keys, and not in that of its values. It is the first
+    /// range; in an exclusion constraint, the first key after those with `=`, if that is a range with `&&`.
+    pub fn interval_part(&self) -> Option<usize> {
+        if !self.has_interval_keys || self.is_inverted() {
+            return None;
+        }
+        if self.role != Role::Exclusion {
+            return self.keys.iter().position(IndexKey::is_range);
+        }
+        let at = self.exclusion.iter().position(|operator| operator.symbol != "=")?;
+        (self.exclusion[at].symbol == "&&" && self.keys[at].is_range()).then_some(at)
     }
 
     /// Whether it is only a definition, without entries.

@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{EMPTY_ARRAY, Term, element_terms, jsonb, pair_term, scalar_term, term_prefix, text_of};
-use crate::catalog::{Index, TermKind};
+use super::{EMPTY_ARRAY, Term, element_terms, jsonb, pair_term, prefix_range, scalar_term, term_prefix, text_of};
+use crate::catalog::{Index, IntervalKey, RangeOperator, TermKind, interval_key};
 use crate::error::Error;
 use crate::extended::hstore::Hstore;
 use crate::functions::BinaryFn;
@@ -77,6 +77,8 @@ enum Strategy {
     ArrayContained,
     ArrayOverlaps,
     ArrayEqual,
+    Range(RangeOperator),
+    RangeEqual,
     TextMatch,
     TextEqual,
     /// LIKE or ILIKE, with the escape character.
@@ -102,6 +104,8 @@ impl Strategy {
             (TermKind::Elements, "<@", false) | (TermKind::Elements, "@>", true) => Strategy::ArrayContained,
             (TermKind::Elements, "&&", _) => Strategy::ArrayOverlaps,
             (TermKind::Elements, "=", _) => Strategy::ArrayEqual,
+            (TermKind::Interval, "=", _) if other.extended() == indexed.extended() => Strategy::RangeEqual,
+            (TermKind::Interval, ..) => Strategy::Range(RangeOperator::of(symbol, is_commuted, indexed, other)?),
             (TermKind::Lexemes, "@@" | "@@@", _) if other.extended() == Some(Extended::TsQuery) => Strategy::TextMatch,
             (TermKind::Trigrams, ..) if !matches!(other, Type::Text | Type::Varchar(_)) => return None,
             (TermKind::Trigrams, "=", _) => Strategy::TextEqual,
@@ -137,6 +141,7 @@ impl Part<'_> {
         let keys = |keys: &[Value]| self.each(keys.iter().filter_map(Value::as_str).map(jsonb::key_term).collect());
         let items = || value.as_array().map(|array| array.values());
         let elements = || self.each(element_terms(items()?)?);
+        let ty = &self.index.keys[self.number].ty;
         Ok(match strategy {
             Strategy::Equal => self.term(&scalar_term(value)?)?,
             Strategy::JsonContains => {
@@ -151,6 +156,14 @@ impl Part<'_> {
             Strategy::HasAllKeys => TermQuery::all(keys(items()?)?),
             Strategy::ArrayEqual if items()?.is_empty() => self.term(&EMPTY_ARRAY)?,
             Strategy::ArrayContains | Strategy::ArrayEqual => TermQuery::all(elements()?),
+            Strategy::RangeEqual => self.term(&interval_key(ty, value)?)?,
+            Strategy::Range(operator) => {
+                let entries = |interval: &IntervalKey| prefix_range(self.index, self.number, interval);
+                let windows = operator.windows(ty, value)?.into_iter();
+                let queries =
+                    windows.map(|it| Ok(TermQuery::Range(entries(it.start())?.start..entries(it.end())?.end)));
+                TermQuery::any(queries.collect::<Result<_, Error>>()?)
+            }
             Strategy::TextMatch => self.text_query(value.datum()?)?,
             Strategy::TextEqual => self.similarity_query(text_of(value)?, 1.0)?,
             Strategy::Like(escape) => self.like_query(text_of(value)?, escape)?,

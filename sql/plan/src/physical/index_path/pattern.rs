@@ -1,5 +1,5 @@
 //! Conditions whose matches are adjacent in an index, although they are not comparisons: a fixed prefix of a text, a
-//! subtree of an `ltree`, and the addresses of a network.
+//! subtree of an `ltree`, and the addresses of a network. The matches of a condition on a range lie in several runs.
 //!
 //! The range of a pattern has all matching keys, and may have others.
 
@@ -7,13 +7,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::catalog::IndexKey;
+use crate::catalog::{IndexKey, RangeOperator};
 use crate::error::Error;
 use crate::extended::ltree::{LabelPath, PathPattern};
 use crate::extended::network::Inet;
 use crate::functions::{BinaryOp, is_postgres_regex};
 use crate::key;
-use crate::logical::conditions::{is_key_operand, is_row_independent};
+use crate::logical::assumptions::{self, Assumption};
+use crate::logical::conditions::{is_key_operand, is_row_independent, same};
 use crate::logical::expression::{Expr, SpecialForm};
 use crate::types::{Extended, Type};
 use crate::value::{Value, mismatch};
@@ -34,6 +35,19 @@ pub(crate) enum PatternKind {
     PathQuery,
     /// The addresses and networks within a network.
     Subnet,
+    /// On the [interval part](crate::catalog::Index::interval_part).
+    Interval(RangeOperator),
+}
+
+/// The pattern in `condition`, if the interval part of an index can serve it. That part is on `key`, of type `ty`.
+pub(super) fn interval_in(condition: &Expr, key: &Expr, ty: &Type) -> Option<(Expr, PatternKind)> {
+    let Expr::Binary(binary) = condition else { return None };
+    let (function, left, right) = &**binary;
+    let is_commuted = !same(left, key);
+    let (operand, value, other) =
+        if is_commuted { (right, left, &function.left) } else { (left, right, &function.right) };
+    let operator = RangeOperator::of(function.op.symbol(), is_commuted, ty, other)?;
+    (same(operand, key) && is_row_independent(value)).then(|| (value.clone(), PatternKind::Interval(operator)))
 }
 
 /// The pattern in `condition`, if an index part on `key` can serve it.
@@ -72,10 +86,11 @@ pub(super) fn pattern_in(condition: &Expr, key: &Expr, part: &IndexKey) -> Optio
         return None;
     }
     let is_selective = match (kind, pattern) {
-        (PatternKind::Subtree | PatternKind::Subnet, _) | (_, Expr::Constant(Value::Null)) => true,
+        (PatternKind::Subtree | PatternKind::Subnet | PatternKind::Interval(_), _)
+        | (_, Expr::Constant(Value::Null)) => true,
         (_, Expr::Constant(pattern)) => kind.fixed_prefix(pattern).is_ok_and(|prefix| !prefix.is_empty()),
         // Most of these have no fixed prefix, and reading a whole index is slower than a scan.
-        (PatternKind::Regex | PatternKind::PathQuery, _) => false,
+        (PatternKind::Regex | PatternKind::PathQuery, _) => kind.is_assumed_to_have_prefix(pattern),
         (PatternKind::Like(_) | PatternKind::StartsWith, _) => true,
     };
     is_selective.then(|| (pattern.clone(), kind))
@@ -136,7 +151,22 @@ impl PatternKind {
             PatternKind::Regex | PatternKind::PathQuery => "~",
             PatternKind::Subtree => "<@",
             PatternKind::Subnet => "<<=",
+            PatternKind::Interval(operator) => operator.symbol(),
         }
+    }
+
+    /// Whether the parameter values that the statement is being optimized for give `pattern` a fixed prefix.
+    fn is_assumed_to_have_prefix(self, pattern: &Expr) -> bool {
+        let &Expr::Parameter(number) = pattern else { return false };
+        let has_prefix = move |values: &[Value]| {
+            values.get(number).is_some_and(|value| self.fixed_prefix(value).is_ok_and(|prefix| !prefix.is_empty()))
+        };
+        let assumed = assumptions::values().is_some_and(|values| has_prefix(&values));
+        assumptions::record(format!("prefix of {self:?} {number}"), || Assumption::Fact {
+            assumed: Some(Value::Bool(assumed)),
+            measure: Box::new(move |scope| Some(Value::Bool(has_prefix(scope.parameters)))),
+        });
+        assumed
     }
 
     /// The text, or the path, with which all matches begin.
@@ -147,7 +177,7 @@ impl PatternKind {
             PatternKind::Regex => regex_prefix(text()?),
             PatternKind::Subtree => pattern.datum::<LabelPath>()?.as_str().to_owned(),
             PatternKind::PathQuery => path_prefix(&pattern.datum::<PathPattern>()?.to_string()),
-            PatternKind::StartsWith | PatternKind::Subnet => text()?.to_owned(),
+            PatternKind::StartsWith | PatternKind::Subnet | PatternKind::Interval(_) => text()?.to_owned(),
         })
     }
 
@@ -175,6 +205,7 @@ impl PatternKind {
                 let descendants = without_last(TERMINATOR_LENGTH + 1, Value::of(child))?;
                 Some(spanning(encode(&Value::of(LabelPath::new(&root)?))?, descendants))
             }
+            PatternKind::Interval(_) => None,
             PatternKind::Subnet => {
                 let network = pattern.datum::<Inet>()?.network();
                 let (family, first) = (network.family(), network.address());

@@ -385,6 +385,7 @@ impl Editor<'_> {
             predicate,
             statistics,
             semantics,
+            has_interval_keys: own.has_interval_keys,
             ..index_for(parent, child, source)?
         };
         Ok(same_predicate && expected == *own && (!source.is_constraint() || source.role == own.role))
@@ -409,7 +410,7 @@ impl Editor<'_> {
         let id = self.transaction.catalog().new_storage_id().await?;
         let columns: Vec<String> = index.attributes(parent).into_iter().map(|(name, _)| name).collect();
         let name = self.choose_name(&child, &columns, if index.role == Role::Unique { "key" } else { "idx" });
-        let mut copy = Index { id, name, ..index_for(parent, &child, index)? };
+        let mut copy = self.with_current_keys(Index { id, name, ..index_for(parent, &child, index)? });
         copy.renew_storage(id, self.semantics);
         self.add_index(child, copy).await.map(|()| id)
     }

@@ -263,6 +263,8 @@ pub(super) struct Index {
     /// Present after `ALTER INDEX … DISTRIBUTE BY`.
     #[prost(bytes = "vec", optional, tag = "70")]
     pub placement: Option<Vec<u8>>,
+    #[prost(bool, tag = "71")]
+    pub has_interval_keys: bool,
 }
 
 /// A key part: the expression if there is one, else the column.

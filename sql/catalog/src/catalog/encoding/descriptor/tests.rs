@@ -51,6 +51,7 @@ fn index(rng: &mut StdRng) -> Index {
     Index {
         temporal_role: None,
         placement: None,
+        has_interval_keys: false,
         id: rng.random(),
         storage_id: rng.random(),
         name: text(rng),
@@ -181,6 +182,7 @@ fn with_triggers_and_policies(mut table: Table, rng: &mut StdRng) -> Table {
     table.options.extend(table.is_unlogged.then(|| "fillfactor=70".to_owned()));
     table.disabled_foreign_keys = vec![rng.random()];
     table.indexes.iter_mut().for_each(|index| index.temporal_role = rng.random_bool(0.5).then_some(Role::Unique));
+    table.indexes.iter_mut().for_each(|index| index.has_interval_keys = rng.random());
     table.checks.iter_mut().for_each(|check| check.is_unenforced = rng.random());
     table.foreign_keys.iter_mut().for_each(|key| key.is_unenforced = rng.random());
     table.references.iter_mut().for_each(|reference| reference.is_unenforced = rng.random());
