@@ -19,6 +19,15 @@ pub struct Fold {
     pub(crate) skips_nulls: bool,
     /// The result, over a row of the state.
     pub finish: Expr,
+    /// It is a window function, so the rows of one call often extend those of the call before.
+    pub is_over_frames: bool,
+}
+
+/// The state of a fold after all of these rows.
+pub struct FoldedRows {
+    collected: Value,
+    awaits_first: bool,
+    state: Value,
 }
 
 /// A fold in progress.
@@ -57,6 +66,24 @@ impl Fold {
 }
 
 impl FoldState<'_> {
+    /// Before the first input: skips the rows of an earlier fold, if these begin with the very same ones.
+    pub fn resume(&mut self, earlier: FoldedRows) -> Result<(), Error> {
+        let folded = if earlier.collected.is_null() { &[][..] } else { earlier.collected.as_array()?.values() };
+        let is_same =
+            |pair: (&Value, &Value)| matches!(pair, (Value::Record(a), Value::Record(b)) if Arc::ptr_eq(a, b));
+        if let Some((start, rest)) = self.rows.as_slice().split_at_checked(folded.len())
+            && start.iter().zip(folded).all(is_same)
+        {
+            (self.rows, self.awaits_first, self.state) = (rest.iter(), earlier.awaits_first, earlier.state);
+        }
+        Ok(())
+    }
+
+    /// After the last input: the state from which a later fold can resume. `collected` has the rows.
+    pub fn save(&self, collected: &Value) -> FoldedRows {
+        FoldedRows { collected: collected.clone(), awaits_first: self.awaits_first, state: self.state.clone() }
+    }
+
     /// The next row for [`Fold::step`], which takes the state with it.
     pub fn next_input(&mut self) -> Result<Option<Row>, Error> {
         for row in &mut self.rows {

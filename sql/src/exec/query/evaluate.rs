@@ -195,9 +195,15 @@ pub(crate) fn call<'a>(
             }
             Callee::Aggregate(fold) => {
                 let mut folding = fold.begin(&run.scope(), &arguments[0])?;
+                let (folds, id) = (&run.materialized.folds, std::ptr::from_ref(&**fold).addr());
+                let earlier = folds.lock().remove(&id);
+                earlier.map_or(Ok(()), |earlier| folding.resume(earlier))?;
                 let (frame, reader) = (Frame::new(run), &mut Reader::Direct(transaction));
                 while let Some(input) = folding.next_input()? {
                     folding.state = value(&fold.step, &input, &frame, reader).await?;
+                }
+                if fold.is_over_frames {
+                    folds.lock().insert(id, folding.save(&arguments[0]));
                 }
                 value(&fold.finish, &[folding.state], &frame, reader).await
             }

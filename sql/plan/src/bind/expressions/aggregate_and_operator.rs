@@ -168,7 +168,8 @@ impl Binder<'_> {
             let extra = extra.map(|ty| TypedExpr::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), ty.clone()));
             finish = self.call_supporting(finalizer, [finish].into_iter().chain(extra).collect())?;
         }
-        Ok((Fold { routine: routine.clone(), initial, step: step.expr, skips_nulls, finish: finish.expr }, finish.ty))
+        let (routine, step) = (routine.clone(), step.expr);
+        Ok((Fold { routine, initial, step, skips_nulls, finish: finish.expr, is_over_frames: false }, finish.ty))
     }
 
     /// The row of arguments that a call of a user-defined aggregate collects, its fold, and the type of its result.

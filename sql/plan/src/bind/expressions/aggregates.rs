@@ -31,6 +31,12 @@ pub(crate) struct Finalizer {
 }
 
 impl Finalizer {
+    /// The same steps for a window function.
+    pub(crate) fn over_frames(mut self) -> Finalizer {
+        self.fold.iter_mut().for_each(|(fold, _)| fold.is_over_frames = true);
+        self
+    }
+
     pub(crate) fn apply(self, mut value: TypedExpr) -> TypedExpr {
         if let Some((function, mut arguments)) = self.function {
             arguments.push(value.expr);

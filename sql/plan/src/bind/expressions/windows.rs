@@ -101,7 +101,7 @@ impl Binder<'_> {
         };
         let (function, arguments, filter, ty) = if is_aggregate(name) || defined.is_some() {
             let (call, finish) = self.aggregate_call(name, function, defined)?;
-            finalizer = Some(finish);
+            finalizer = Some(finish.over_frames());
             if call.distinct {
                 return Err(Error::new(
                     SqlState::FEATURE_NOT_SUPPORTED,

@@ -13,6 +13,7 @@ use crate::exec::query::cte::StatementCtes;
 use crate::exec::query::{Frame, Reader, SelectStream};
 use crate::exec::spill::{Reservation, SpoolSpace};
 use crate::logical::expression::Expr;
+use crate::logical::fold::FoldedRows;
 use crate::physical::operator::Materialize;
 use crate::value::Value;
 
@@ -22,6 +23,8 @@ pub struct Materialized {
     /// The materialized inputs, by the id of their operator.
     inputs: Mutex<HashMap<usize, Arc<futures::lock::Mutex<MaterializedInput>>>>,
     pub(crate) ctes: OnceLock<StatementCtes>,
+    /// The last frame of each user-defined window aggregate, by the address of its fold in the plan.
+    pub(crate) folds: Mutex<HashMap<usize, FoldedRows>>,
     pub(crate) space: OnceLock<Arc<SpoolSpace>>,
 }
 
