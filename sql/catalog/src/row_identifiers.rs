@@ -20,6 +20,8 @@ const OFFSETS: u64 = 291;
 /// Blocks are positive as signed integers. They lie above any table's `relpages`, so a client that divides a scan into
 /// ranges of blocks finds all rows in the last range, although each of its connections numbers them differently.
 const BLOCKS: Range<u64> = 1 << 30..1 << 31;
+/// No row has a lower `ctid`.
+pub const FIRST_TID: Tid = Tid { block: BLOCKS.start as u32, offset: 1 };
 static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(rand::random::<u64>() >> 1));
 
 /// The `tid` for a number of the counter. The values repeat after about 3 × 10¹¹ numbers.

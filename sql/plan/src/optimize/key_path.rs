@@ -1,17 +1,20 @@
 //! Chooses the access path by the primary key. Conditions that the path enforces are taken out of the filter.
 
+use crate::bind::expressions::system_columns::{CURRENT_KEY, KEY_OF_CTID};
 use crate::catalog::{Distribution, Table};
 use crate::functions::BinaryOp;
-use crate::logical::conditions::{KeyValues, equal_to, key_bound, one_of};
+use crate::logical::conditions::{KeyValues, equal_to, is_row_independent, key_bound, one_of};
 use crate::logical::expression::Expr;
 use crate::physical::access::{Path, RangePath};
+use crate::types::Type;
 
 /// The access path by the primary key. The conditions that it enforces are removed from `filter`.
 /// `columns` are those that the rows hold.
 pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path {
     let key = table.key_columns();
     if key.is_empty() {
-        return Path::Range(RangePath::default());
+        let row_id = filter.iter().find_map(|condition| row_id_in(condition, columns.len()));
+        return row_id.map_or(Path::Range(RangePath::default()), |id| Path::Keys(vec![id]));
     }
     let ordinal = |column: usize| columns.iter().position(|used| *used == column).map(Expr::Column);
     let mut taken = vec![false; filter.len()];
@@ -76,6 +79,18 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
     }
     remove_enforced(filter, &taken);
     Path::Range(range)
+}
+
+/// The value that ends with the id of the only row for which `condition` can hold: that of a cursor or of a `ctid`.
+/// The rows have their key at `key_ordinal`.
+fn row_id_in(condition: &Expr, key_ordinal: usize) -> Option<KeyValues> {
+    let Expr::Binary(binary) = condition else { return None };
+    let (operator, key, value) = &**binary;
+    let is_lookup =
+        matches!(value, Expr::Function(function, _) if [CURRENT_KEY, KEY_OF_CTID].contains(&&*function.name));
+    let is_equality = operator.op == BinaryOp::Equal && operator.right == Type::Bytea;
+    (is_lookup && is_equality && key.columns() == [key_ordinal] && is_row_independent(value))
+        .then(|| KeyValues::One(value.clone()))
 }
 
 fn remove_enforced(filter: &mut Vec<Expr>, taken: &[bool]) {

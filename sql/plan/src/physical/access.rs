@@ -50,7 +50,7 @@ pub struct Access {
 /// An access path.
 #[derive(Clone, Debug)]
 pub enum Path {
-    /// By the values of all primary key columns.
+    /// By the values of all primary key columns. A table without any has one value, which ends with a row id.
     Keys(Vec<KeyValues>),
     /// All rows whose key begins with some values, within bounds for the column after them.
     Range(RangePath),

@@ -510,8 +510,13 @@ fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec
             }
             key.push(value);
         }
-        let row = key.iter().map(|value| &**value);
-        let encoded = key::encode_key(table.storage_id, row)?;
+        let encoded = match key.first().map(|value| &**value) {
+            Some(Value::Bytes(bytes)) if table.key_columns().is_empty() => {
+                let Some(row_id) = bytes.last_chunk::<{ key::ROW_ID_LENGTH }>() else { return Ok(Vec::new()) };
+                [&key::storage_prefix(table.storage_id)[..], row_id].concat().into()
+            }
+            _ => key::encode_key(table.storage_id, key.iter().map(|value| &**value))?,
+        };
         return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)]);
     }
     let mut prefixes: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];

@@ -42,6 +42,9 @@ pub const KEY_BYTES_MAX: usize = 8 << 10;
 /// Length of the storage id at the start of a key.
 pub const STORAGE_ID_LENGTH: usize = 4;
 
+/// Length of the row id, which follows the storage id in the keys of a table without a primary key.
+pub const ROW_ID_LENGTH: usize = 16;
+
 const END: u8 = 0x00;
 const VALUE: u8 = 0x01;
 const ZERO: u8 = 0x80;

@@ -16,9 +16,14 @@ use crate::logical::expression::Expr;
 use crate::logical::feature_level;
 use crate::types::{Extended, Type};
 use crate::value::Value;
+use quorate_sql_catalog::row_identifiers::FIRST_TID;
 
 /// The name of the function from a table's [`key_space`] and a row's key to its `ctid`.
 const ROW_IDENTIFIER: &str = "row_identifier";
+/// The name of the function from a `ctid` to a part of the row's key.
+pub(crate) const KEY_OF_CTID: &str = "row_key";
+/// The name of the function from a cursor to the key of its current row, or to a part of it.
+pub(crate) const CURRENT_KEY: &str = "current_of";
 
 pub(crate) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> TypedExpr {
     let (arguments, types) = arguments.into_iter().unzip();
@@ -195,7 +200,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Turns each conjunct `ctid = value` into a condition on the row's key, which an access path can use.
+    /// Turns each conjunct `ctid = value` into a condition on the row's key, which an access path can use. An upper
+    /// bound gets a condition without columns, so that a range of blocks below all values reads nothing.
     pub(crate) fn look_up_by_ctid(&mut self, condition: &mut Expr) -> Result<(), Error> {
         let (function, row, tid) = match condition {
             Expr::And(conjuncts) => return conjuncts.iter_mut().try_for_each(|it| self.look_up_by_ctid(it)),
@@ -207,13 +213,26 @@ impl Binder<'_> {
                 }
                 _ => return Ok(()),
             },
+            Expr::Binary(binary) if matches!(binary.0.op, BinaryOp::Less | BinaryOp::LessEqual) => {
+                let (_, ctid, bound) = &**binary;
+                if matches!(ctid, Expr::Function(function, _) if function.name == ROW_IDENTIFIER)
+                    && is_row_independent(bound)
+                    && !bound.is_relational()
+                {
+                    let [bound, first] = [bound.clone(), Expr::Constant(Value::of(FIRST_TID))]
+                        .map(|tid| TypedExpr::new(tid, Extended::Tid.ty()));
+                    let is_reached = self.binary(BinaryOp::GreaterEqual, bound, first)?.expr;
+                    *condition = Expr::And(vec![is_reached, condition.clone()]);
+                }
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         let mut conjuncts = Vec::new();
         for (ordinal, (column, ty)) in row.iter().zip(&function.arguments).enumerate().skip(1) {
             let ordinal = (Expr::Constant(Value::Int64(ordinal as i64)), Type::Int64);
             let arguments = vec![(tid.clone(), Extended::Tid.ty()), (row[0].clone(), Type::Bytea), ordinal];
-            let part = stable_call("row_key", arguments, ty.clone(), Body::Code(key_part));
+            let part = stable_call(KEY_OF_CTID, arguments, ty.clone(), Body::Code(key_part));
             conjuncts.push(self.binary(BinaryOp::Equal, TypedExpr::new(column.clone(), ty.clone()), part)?.expr);
         }
         *condition = Expr::And(conjuncts);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use crate::bind::binder::{Binder, TypedExpr};
-use crate::bind::expressions::system_columns::{row_key, stable_call};
+use crate::bind::expressions::system_columns::{CURRENT_KEY, row_key, stable_call};
 use crate::cast::CastContext;
 use crate::catalog::Table;
 use crate::context::EvalContext;
@@ -68,7 +68,7 @@ impl Binder<'_> {
         let current = |ordinal: i64, ty: Type| {
             let (table, ordinal) = (Expr::Constant(Value::Oid(table.id)), Expr::Constant(Value::Int64(ordinal)));
             let arguments = vec![(name.clone(), Type::Text), (table, Type::Oid), (ordinal, Type::Int64)];
-            stable_call("current_of", arguments, ty, Body::Code(current_key))
+            stable_call(CURRENT_KEY, arguments, ty, Body::Code(current_key))
         };
         if table.needs_row_key() {
             let key = TypedExpr::new(row_key(self.level.key_ordinal(0), self.reads_xmin), Type::Bytea);
