@@ -61,6 +61,7 @@ fn build(
             (as_of_snapshots, literal_format, reads_xmin);
         binder.mode.variables = scope.map(|scope| scope.variables);
         binder.mode.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
+        binder.views.keeps_calls = scope.is_some_and(|scope| scope.variables.is_only_checked());
         binder.command(parsed).map(|command| (binder, command))
     };
     let (mut binder, mut command) = bind(false)?;

@@ -253,6 +253,16 @@ impl<'a> Binder<'a> {
         bound
     }
 
+    /// Binds at `level` in another mode, where no relation or CTE of the statement is visible.
+    pub(crate) fn in_own_scope<T>(&mut self, level: Level, mode: BindMode<'a>, bind: impl FnOnce(&mut Self) -> T) -> T {
+        use std::mem::{replace, take};
+        let levels = (replace(&mut self.level, level), take(&mut self.outer));
+        let around = (take(&mut self.visible_ctes), take(&mut self.untyped));
+        let bound = self.in_mode(mode, bind);
+        ((self.level, self.outer), (self.visible_ctes, self.untyped)) = (levels, around);
+        bound
+    }
+
     /// Binds at a new query level, which sees the relations in the current level's scope.
     pub(crate) fn nested<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
         self.outer.push(std::mem::replace(&mut self.level, Level::new(None, Clause::From)));
@@ -266,6 +276,9 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// 42703, 42P01 for an unknown qualifier, 0A000 for a column of an outer query.
     pub fn column(&mut self, parts: &[ast::Ident]) -> Result<TypedExpr, Error> {
+        if let Some(inlined) = self.inlined_arguments() {
+            return self.column_or_argument(&inlined, parts);
+        }
         match self.visible_variables() {
             Some(variables) => self.column_or_variable(variables, parts),
             None => self.relation_column(parts),
@@ -334,6 +347,9 @@ impl<'a> Binder<'a> {
             .ok_or_else(|| Error::syntax(format!("syntax error at or near \"{text}\"")))?;
         if number == 0 || number > MAX_PARAMETERS {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")));
+        }
+        if let Some(inlined) = self.inlined_arguments() {
+            return inlined.numbered(number);
         }
         if let Some(variables) = self.visible_variables() {
             return self.numbered_variable(variables, number);

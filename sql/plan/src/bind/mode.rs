@@ -23,6 +23,8 @@ pub(crate) struct BindMode<'a> {
     pub(crate) positions: &'a Positions,
     /// The variables of the routine that contains the statement. Stored text does not see them.
     pub(crate) variables: Option<&'a dyn Variables>,
+    /// In the query of an inlined function: the arguments of its call. Stored text does not see them.
+    pub(crate) inlined: Option<Arc<InlinedArguments>>,
     /// The objects that the names of a stored query referred to when it was created.
     pub(crate) pinned: Option<Arc<PinnedNames>>,
     /// The role whose privileges apply to the relations that are named here.
@@ -53,6 +55,15 @@ pub(crate) struct BindMode<'a> {
     pub(crate) is_in_compared_subquery: bool,
     /// In a key of ORDER BY or DISTINCT ON, whose aggregates and window functions may repeat earlier ones.
     pub(crate) is_in_sort_key: bool,
+}
+
+/// The input parameters of an inlined function.
+pub(crate) struct InlinedArguments {
+    /// The name that may qualify them.
+    pub(super) routine: String,
+    pub(super) names: Vec<Option<String>>,
+    /// They refer to no row, so they are valid at every level of the query.
+    pub(super) values: Vec<(Expr, Type)>,
 }
 
 /// The variables that one statement can see, each known by its slot.
@@ -90,6 +101,10 @@ pub trait Variables: Sync {
     /// The meaning of the statement's names, if it is part of an SQL-standard body that has recorded them.
     fn pinned_names(&self) -> Option<&Arc<PinnedNames>> {
         None
+    }
+    /// Whether the statement is bound only to check it, and to find the objects that it names.
+    fn is_only_checked(&self) -> bool {
+        false
     }
     /// Reports that the search path led to `schema` for the unqualified name at this position.
     fn found_on_path(&self, _position: Option<u32>, _schema: &str) {}

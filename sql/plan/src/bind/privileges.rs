@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, permission_denied, system_table_acl};
+use crate::catalog::{Acl, Address, Catalog, Part, Rights, Routine, Table, permission_denied, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -79,6 +79,8 @@ enum PrivilegeTarget {
     Table { table: Arc<Table>, privileges: Privileges, on: PrivilegeScope, base_positions: Option<Vec<Option<usize>>> },
     /// SELECT on the system table of this name.
     SystemTable(String),
+    /// EXECUTE on a function that is inlined.
+    Routine(Arc<Routine>),
 }
 
 impl RequiredPrivilege {
@@ -121,6 +123,10 @@ impl RequiredPrivilege {
             PrivilegeTarget::Table { table, privileges, on, base_positions } => (table, privileges, on, base_positions),
             PrivilegeTarget::SystemTable(name) => {
                 return rights.require(&system_table_acl(name), Privileges::SELECT, ObjectKind::Table, name);
+            }
+            PrivilegeTarget::Routine(routine) => {
+                let acl = &present.routine(routine.id).unwrap_or(routine).acl;
+                return rights.require(acl, Privileges::EXECUTE, routine.object_kind(), &routine.name);
             }
         };
         let schema = present.relation_schema(table.id).unwrap_or(&table.schema);

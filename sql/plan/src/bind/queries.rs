@@ -13,6 +13,7 @@ pub(crate) mod with;
 
 mod from;
 mod grouping;
+mod inlined_functions;
 mod json_table;
 mod recursion;
 mod stages;

@@ -157,7 +157,10 @@ impl<'t> RelationPolicies<'t> {
             binder.count_expansion()?;
             binder.views.open.push(table.id);
         }
+        // A function may read the policy's own table, which a subquery must not.
+        let keeps_calls = std::mem::replace(&mut binder.views.keeps_calls, true);
         let bound = binder.stored_policy(table, condition, self.role.clone());
+        binder.views.keeps_calls = keeps_calls;
         binder.views.open.truncate(depth);
         let bound = bound?;
         self.bound.push((condition, bound.clone()));

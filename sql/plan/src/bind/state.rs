@@ -47,6 +47,8 @@ pub(crate) struct ViewState {
     /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
     pub(crate) open: Vec<u32>,
     pub(super) expansions: usize,
+    /// No function is inlined.
+    pub(crate) keeps_calls: bool,
 }
 
 /// A view, resolved down to its base table.

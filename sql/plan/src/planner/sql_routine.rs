@@ -51,12 +51,13 @@ pub struct Parameters<'a> {
     names: Option<&'a Arc<PinnedNames>>,
     /// While a new SQL-standard body is bound: the schema of the unqualified name at each position.
     found: Option<&'a Mutex<BTreeMap<u32, String>>>,
+    is_only_checked: bool,
 }
 
 impl<'a> Parameters<'a> {
     /// `values` may be empty if no statement is going to run.
     pub fn new(routine: &'a Routine, types: &'a [Type], values: &'a [Value]) -> Parameters<'a> {
-        Parameters { routine, types, values, names: None, found: None }
+        Parameters { routine, types, values, names: None, found: None, is_only_checked: false }
     }
 
     /// As the statement with this index sees them.
@@ -98,6 +99,10 @@ impl Variables for Parameters<'_> {
 
     fn pinned_names(&self) -> Option<&Arc<PinnedNames>> {
         self.names
+    }
+
+    fn is_only_checked(&self) -> bool {
+        self.is_only_checked
     }
 
     fn found_on_path(&self, position: Option<u32>, schema: &str) {
@@ -242,6 +247,7 @@ fn bind(
         let found = Mutex::default();
         let variables = Parameters {
             found: is_new.then_some(&found),
+            is_only_checked: true,
             ..Parameters::new(routine, &types, &[]).in_statement(number - 1)
         };
         let scope = RoutineScope { variables: &variables, result: result.as_ref().filter(|_| number == count) };

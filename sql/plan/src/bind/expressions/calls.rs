@@ -550,6 +550,7 @@ impl Binder<'_> {
     fn scalar_subquery(&mut self, query: &ast::Query) -> Result<TypedExpr, Error> {
         let start = self.subquery_start();
         let (plan, ty) = self.one_column(query)?;
+        let declaration = plan.columns[0].domain.map_or(Declaration::Unknown, Declaration::Domain);
         let expr = match plan.correlated() {
             Ok(mut plan) => {
                 let guards = plan.take_outer_conditions();
@@ -568,7 +569,7 @@ impl Binder<'_> {
             }
             Err(plan) => self.subquery_result(BoundInitPlan::Scalar(plan), start),
         };
-        Ok(TypedExpr::new(expr, ty))
+        Ok(TypedExpr { declaration, ..TypedExpr::new(expr, ty) })
     }
 
     /// A subquery whose column becomes an array, and the type of its elements.

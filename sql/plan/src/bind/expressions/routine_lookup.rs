@@ -67,7 +67,7 @@ impl FunctionName {
 /// A call whose result is not yet checked against domains.
 pub(crate) struct BoundRoutine {
     pub call: RoutineCall,
-    pub(super) arguments: Vec<Expr>,
+    pub(crate) arguments: Vec<Expr>,
 }
 
 /// The meaning of a call.
@@ -348,7 +348,9 @@ impl Binder<'_> {
         };
         let reworded = |error| if kind == RoutineKind::Procedure { reword_for_procedure(error) } else { error };
         let chosen = choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)?;
+        // A built-in function of that name may take the row as it is.
         if matches!(chosen, ChosenOverload::Nothing)
+            && (name.excludes_built_ins || crate::functions::overloads(&name.name).is_empty())
             && let Some(values) = self.with_parent_rows(&given.values, &overloads)?
         {
             return self.resolve_routine(name, Arguments { values, ..given }, kind);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{CheckedAs, PrivilegeScope, PrivilegeTarget, ReferencedColumns, RequiredPrivilege};
 use crate::bind::binder::Binder;
 use crate::bind::level::Relation;
-use crate::catalog::Table;
+use crate::catalog::{Routine, Table};
 use crate::parse::privileges::Privileges;
 
 impl Binder<'_> {
@@ -43,6 +43,12 @@ impl Binder<'_> {
         self.dependencies
             .required_privileges
             .push(RequiredPrivilege(PrivilegeTarget::SystemTable(name.to_owned()), self.mode.checked_as.clone()));
+    }
+
+    /// Even in a view, it is the current user who calls a function.
+    pub(crate) fn require_execute(&mut self, routine: &Arc<Routine>) {
+        let target = PrivilegeTarget::Routine(routine.clone());
+        self.dependencies.required_privileges.push(RequiredPrivilege(target, CheckedAs::Invoker));
     }
 
     pub(crate) fn require_column_privilege(&mut self, table: &Arc<Table>, privileges: Privileges, columns: &[usize]) {

@@ -97,7 +97,8 @@ impl Binder<'_> {
         let has_types = calls.len() == 1 && definitions.iter().any(|column| column.data_type.is_some());
         let columns = has_types.then(|| self.column_definitions(definitions)).transpose()?;
         let defined = columns.as_ref().map(|columns| Vec::from_iter(columns.iter().map(|(field, _)| field.clone())));
-        let mut sets = Vec::with_capacity(calls.len());
+        let (mut sets, mut inlined) = (Vec::with_capacity(calls.len()), None);
+        let is_plain_call = calls.len() == 1 && !with_ordinality && !has_types;
         for arguments in calls {
             sets.push(match self.resolve_routine(called, arguments, RoutineKind::Function)? {
                 Resolution::BuiltIn(arguments) => {
@@ -111,6 +112,9 @@ impl Binder<'_> {
                         bound.call = bound.call.returning(Type::record(fields));
                     }
                     out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
+                    if is_plain_call {
+                        inlined = self.inlined_function(&bound)?;
+                    }
                     let returns_set = bound.call.routine.returns_set;
                     let TypedExpr { expr, ty, .. } = self.result_of_call(bound)?;
                     SrfCall { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
@@ -150,7 +154,8 @@ impl Binder<'_> {
         let mut collations = collations.into_iter();
         for (ordinal, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
             let collation = collations.next().unwrap_or_default().for_result_type(&set.element);
-            let row = TypedExpr { collation, ..TypedExpr::new(Expr::Column(ordinal), set.element.clone()) };
+            let value = inlined.as_ref().map_or(Expr::Column(ordinal), |(_, value)| value.clone());
+            let row = TypedExpr { collation, ..TypedExpr::new(value, set.element.clone()) };
             match set.element.fields() {
                 Some(_) => {
                     let fields = self.nameable_fields(&set.element).into_iter();
@@ -163,6 +168,11 @@ impl Binder<'_> {
         rename(&mut relation, alias)?;
         if let Some(set) = sets.first() {
             relation.referenced = self.record_row_type(&set.element, !definitions.is_empty())?;
+        }
+        if let Some((rows, _)) = inlined {
+            let output = columns.into_iter().map(|(_, value)| (value.expr, value.ty)).collect();
+            let rows = Node::Project { input: Box::new(rows), output };
+            return Ok((BoundSource::Relational(Box::new(rows)), relation, is_scalar));
         }
         let source = match sets.pop() {
             Some(SrfCall { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {

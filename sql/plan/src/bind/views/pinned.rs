@@ -238,21 +238,17 @@ impl<'a> Binder<'a> {
         role: CheckedAs,
         bind: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        use std::mem::{replace, take};
         let mode = BindMode {
             positions: Positions::NONE,
             variables: None,
+            inlined: None,
             pinned: Some(names.clone()),
             checked_as: role,
             records_names: false,
             records_literals: false,
             ..self.mode.clone()
         };
-        let levels = (replace(&mut self.level, level), take(&mut self.outer));
-        let around = (take(&mut self.visible_ctes), take(&mut self.untyped));
-        let bound = self.in_mode(mode, bind);
-        ((self.level, self.outer), (self.visible_ctes, self.untyped)) = (levels, around);
-        bound
+        self.in_own_scope(level, mode, bind)
     }
 
     /// The relation that a name of stored text meant.
