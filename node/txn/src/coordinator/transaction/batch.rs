@@ -10,6 +10,9 @@ use super::{Page, ReadView, ScanRange, Transaction};
 use crate::coordinator::error::TxnError;
 use crate::protocol::{PredicateRead, ReadOp, ReadResult, SetId, is_system_key};
 
+/// A page may always have this many buffered rows.
+const OWN_ROWS_MIN: u32 = 64;
+
 /// The reads of a batch that go to one replica set.
 #[derive(Clone, Debug, Default)]
 pub struct SetReads {
@@ -138,6 +141,12 @@ impl Transaction {
             let mut page = reader.record_page(reader_part, range, result)?;
             if page.output.is_none() {
                 let (start, end) = covered(range, page.resume.as_ref());
+                // Below a read mark, the rows that count are not those of the buffer.
+                if start < end && self.read_images(part_id).is_none() {
+                    let edge = own_rows_edge(self.parts[part_id].writes.range(start, end), range);
+                    edge.into_iter().for_each(|edge| end_page_at(edge, range, &mut page));
+                }
+                let (start, end) = covered(range, page.resume.as_ref());
                 page.rows = self.overlay_own_writes(part_id, page.rows, (start, end), range.reverse);
             }
             found.pages.push(page);
@@ -173,5 +182,61 @@ fn covered<'a>(range: &'a ScanRange, resume: Option<&'a Bytes>) -> (&'a Bytes, &
         None => (&range.start, &range.end),
         Some(resume) if range.reverse => (resume, &range.end),
         Some(resume) => (&range.start, resume),
+    }
+}
+
+/// The key at which a page must end so that it gets no more of the buffered writes `own` than were asked for. Otherwise
+/// reading the first row of a range would take as long as reading all that the transaction has written there.
+fn own_rows_edge<'w>(
+    own: impl DoubleEndedIterator<Item = (&'w Bytes, &'w Option<Bytes>)>,
+    range: &ScanRange,
+) -> Option<Bytes> {
+    let (mut rows, most) = (own.filter(|(_, value)| value.is_some()), range.rows_max.max(OWN_ROWS_MIN) as usize);
+    (if range.reverse { rows.nth_back(most) } else { rows.nth(most) }).map(|(key, _)| key.clone())
+}
+
+fn end_page_at(edge: Bytes, range: &ScanRange, page: &mut Page) {
+    page.rows.retain(|(key, _)| (*key >= edge) == range.reverse);
+    page.resume = Some(edge);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::coordinator::writes::overlay;
+    use crate::rng::Rng;
+
+    #[test]
+    fn pages_over_many_buffered_rows_stay_short_and_lose_none() {
+        let key = |n: u16| Bytes::from(n.to_be_bytes().to_vec());
+        for seed in 0..50 {
+            let rng = Rng::new(seed);
+            let stored = Vec::from_iter((0..900).filter(|_| rng.chance(3)).map(|n| (key(n), Bytes::new())));
+            let written = (0..900).filter(|_| rng.chance(60)).map(|n| (key(n), rng.chance(80).then(|| key(n))));
+            let (own, reverse) = (BTreeMap::from_iter(written), rng.chance(50));
+            let read = |range: &ScanRange| {
+                let mut rows = stored.clone();
+                rows.retain(|(key, _)| (&range.start..&range.end).contains(&key));
+                if reverse { rows.into_iter().rev().collect() } else { rows }
+            };
+            let (start, end, pushdown, predicate) = (key(0), key(900), None, None);
+            let mut range = ScanRange { start, end, reverse, rows_max: 1, bytes_max: 1, pushdown, predicate };
+            let (expected, mut found) = (overlay(read(&range), own.iter(), reverse), Vec::new());
+            loop {
+                let mut page = Page { rows: read(&range), output: None, resume: None };
+                if let Some(edge) = own_rows_edge(own.range::<Bytes, _>(&range.start..&range.end), &range) {
+                    end_page_at(edge, &range, &mut page);
+                }
+                let (start, end) = covered(&range, page.resume.as_ref());
+                let rows = overlay(page.rows, own.range::<Bytes, _>(start..end), reverse);
+                assert!(rows.len() < 2 * OWN_ROWS_MIN as usize, "seed {seed}");
+                found.extend(rows);
+                let Some(resume) = page.resume else { break };
+                *(if reverse { &mut range.end } else { &mut range.start }) = resume;
+            }
+            assert_eq!(found, expected, "seed {seed}");
+        }
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Mark {
     is_lost: bool,
 }
 
-struct Image {
+pub(super) struct Image {
     /// `None` if the key was not buffered.
     buffered: Option<Option<Bytes>>,
     /// The newest savepoint at the key's first write.
@@ -99,7 +99,7 @@ impl Transaction {
         self.read_mark.map_or(Ok(()), |number| keys.try_for_each(|key| self.usable_mark(number, key).map(drop)))
     }
 
-    fn read_images(&self, part_id: usize) -> Option<&BTreeMap<Bytes, Image>> {
+    pub(super) fn read_images(&self, part_id: usize) -> Option<&BTreeMap<Bytes, Image>> {
         let number = self.read_mark?;
         self.marks.iter().find(|mark| mark.number == number)?.images.get(&part_id)
     }

@@ -29,7 +29,7 @@ pub struct ScanRange {
     pub end: Bytes,
     /// Descending order.
     pub reverse: bool,
-    /// The most stored rows in the page, at least 1. Buffered writes may add more.
+    /// The most stored rows in the page, at least 1. Buffered writes may add as many again, or a few dozen.
     pub rows_max: u32,
     /// The page ends once it has this many bytes.
     pub bytes_max: u32,
