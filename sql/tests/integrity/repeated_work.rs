@@ -162,12 +162,12 @@ fn equal_groupings_read_their_table_once() {
 }
 
 #[test]
-fn a_list_of_varchar_from_a_subquery_is_not_converted_for_each_row() {
+fn a_list_of_varchar_from_a_subquery_is_not_converted_or_compared_for_each_row() {
     in_session(async |session| {
         let lists = "CREATE TABLE k AS SELECT g::varchar AS name FROM generate_series(1, 5000) g";
         run(session, lists).await.unwrap();
-        let mut fastest = async |list: &str| {
-            let sql = format!("SELECT count(*) FROM k WHERE (name NOT IN (SELECT {list} FROM k)) = (random() < 2)");
+        let mut fastest = async |list: &str, is_true: &str| {
+            let sql = format!("SELECT count(*) FROM k WHERE (name NOT IN (SELECT {list} FROM k)) {is_true}");
             let mut least = std::time::Duration::MAX;
             for _ in 0..3 {
                 let started = std::time::Instant::now();
@@ -177,7 +177,58 @@ fn a_list_of_varchar_from_a_subquery_is_not_converted_for_each_row() {
             least
         };
         // No counter shows conversions. One for each pair of rows would take several hundred times as long.
-        let (converted, reference) = (fastest("name").await, fastest("name::text").await);
-        assert!(converted < 30 * reference, "{converted:?} against {reference:?}");
+        let at_gateway = "= (random() < 2)";
+        let reference = fastest("name::text", at_gateway).await;
+        for time in [fastest("name", at_gateway).await, fastest("name::text", "").await] {
+            assert!(time < 30 * reference, "{time:?} against {reference:?}");
+        }
+    });
+}
+
+#[test]
+fn a_running_user_defined_aggregate_adds_each_row_once() {
+    in_session(async |session| {
+        let setup = "CREATE SEQUENCE calls;
+            CREATE FUNCTION plus(bigint, int) RETURNS bigint STRICT LANGUAGE sql AS $$SELECT $1 + $2 + 0 * nextval('calls')$$;
+            CREATE AGGREGATE total(int) (SFUNC = plus, STYPE = bigint, INITCOND = '0')";
+        run(session, setup).await.unwrap();
+        let differences = |window| {
+            format!(
+                "SELECT count(*) FROM (SELECT total(n) OVER w AS own, sum(n) OVER w FROM generate_series(1, 300) g,
+                    nullif(g % 7, 3) n WINDOW w AS ({window})) t WHERE own <> coalesce(sum, 0)"
+            )
+        };
+        for window in ["ORDER BY g", "PARTITION BY g % 3 ORDER BY g / 10", "PARTITION BY g / 100"] {
+            run(session, "ALTER SEQUENCE calls RESTART").await.unwrap();
+            assert_eq!(answer(session, &differences(window)).await.unwrap(), "[[Int64(0)]]", "{window}");
+            assert_eq!(answer(session, "SELECT currval('calls')").await.unwrap(), "[[Int64(257)]]", "{window}");
+        }
+        let moving = differences("ORDER BY g ROWS BETWEEN 2 PRECEDING AND 1 FOLLOWING");
+        assert_eq!(answer(session, &moving).await.unwrap(), "[[Int64(0)]]");
+    });
+}
+
+#[test]
+fn row_addresses_select_rows_without_a_scan() {
+    in_session(async |session| {
+        let setup = "CREATE TABLE plain (n int); CREATE TABLE parted (n int) PARTITION BY HASH (n);
+            CREATE TABLE even PARTITION OF parted FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+            CREATE TABLE odd PARTITION OF parted FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+            INSERT INTO plain SELECT generate_series(1, 200); INSERT INTO parted TABLE plain";
+        run(session, setup).await.unwrap();
+        for table in ["plain", "parted"] {
+            let fetch = format!("BEGIN; DECLARE k CURSOR FOR SELECT * FROM {table} WHERE n = 7 FOR UPDATE; FETCH k");
+            run(session, &fetch).await.unwrap();
+            let ctid = run(session, &format!("SELECT ctid::text FROM {table} WHERE n = 9")).await.unwrap();
+            for condition in ["CURRENT OF k".to_owned(), format!("ctid = '{}'", ctid[0][0].as_str().unwrap())] {
+                let (read, plan) = analyze(session, &format!("DELETE FROM {table} WHERE {condition}")).await;
+                assert!(read <= 6, "{plan}");
+            }
+            let sum = |blocks| format!("SELECT sum(n) FROM {table} WHERE ctid BETWEEN {blocks}");
+            assert_eq!(analyze(session, &sum("'(0,0)' AND '(1000,0)'")).await.0, 0);
+            let rest = answer(session, &sum("'(1000,0)' AND '(4294967295,0)'")).await;
+            assert_eq!(rest.unwrap(), "[[Int64(20084)]]");
+            run(session, "COMMIT").await.unwrap();
+        }
     });
 }

@@ -61,14 +61,18 @@ fn min_max<'a>(values: impl IntoIterator<Item = &'a Value>, wanted: Ordering) ->
     best.cloned().unwrap_or(Value::Null)
 }
 
+/// The result of `IN (SELECT ...)`, or a list in a parameter, may be long, and is searched once for each row.
+fn is_searched_by_hash(op: &BinaryFn, array: &Array) -> bool {
+    let hashes_alike = op.left.same_base(&op.right) || (op.left.is_integer() && op.right.is_integer());
+    hashes_alike && array.values().len() >= HASH_LOOKUP_MIN
+}
+
 /// `left op ANY (array)`: true if the comparison is true for some element, otherwise NULL if it is unknown for some.
 ///
 /// # Errors
 /// The operator's own errors.
 pub fn any(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array) -> Result<Option<bool>, Error> {
-    // The result of `IN (SELECT ...)` may be long, and is searched once for each row.
-    let hashes_alike = op.left.same_base(&op.right) || (op.left.is_integer() && op.right.is_integer());
-    if op.op == BinaryOp::Equal && hashes_alike && array.values().len() >= HASH_LOOKUP_MIN {
+    if op.op == BinaryOp::Equal && is_searched_by_hash(op, array) {
         return Ok(array.has(left));
     }
     let mut result = Some(false);
@@ -86,6 +90,9 @@ pub fn any(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array
 /// # Errors
 /// The operator's own errors.
 pub fn all(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array) -> Result<Option<bool>, Error> {
+    if op.op == BinaryOp::NotEqual && is_searched_by_hash(op, array) {
+        return Ok(not(array.has(left)));
+    }
     let mut result = Some(true);
     for element in array.values() {
         result = and(result, op.call(context, left, element)?.as_bool()?);
@@ -119,6 +126,10 @@ mod tests {
         let list = Array::new(Type::Int32, (0..1000).map(Value::Int32).collect());
         let found = |value| any(&crate::context::testing::test_context(), &op, &Value::Int64(value), &list);
         assert_eq!([found(999), found(1 << 32)], [Ok(Some(true)), Ok(Some(false))]);
+        let op = BinaryFn { op: BinaryOp::NotEqual, ..op };
+        let differs = |value: Value| all(&crate::context::testing::test_context(), &op, &value, &list);
+        let results = [Value::Int64(999), Value::Int64(-1), Value::Null].map(differs);
+        assert_eq!(results, [Ok(Some(false)), Ok(Some(true)), Ok(None)]);
     }
 
     #[test]

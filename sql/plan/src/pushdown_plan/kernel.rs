@@ -19,6 +19,8 @@ const TIMESTAMP_DAYS: std::ops::Range<i64> = -2_000_000..100_000_000;
 const SCALE_MAX: u8 = 38;
 /// Longer strings are left to the general LIKE, which checks for interrupts.
 const LIKE_BYTES_MAX: usize = 4096;
+/// The longest list of values other than integers that a kernel searches.
+const COMPARED_ITEMS_MAX: usize = 32;
 
 /// Why a kernel has no result for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -438,6 +440,10 @@ impl Compiler<'_> {
             }
             Expr::Quantified(any) if !any.all => {
                 let Expr::Constant(Value::Array(array)) = &any.array else { return None };
+                // The general evaluator searches a long list by hash, where a kernel would compare every item.
+                if array.values().len() > COMPARED_ITEMS_MAX && self.integer(&any.operand, Class::Integer).is_none() {
+                    return None;
+                }
                 let item = |value: &Value| self.comparison(&any.op, &any.operand, &Expr::Constant(value.clone()));
                 // Without an item, the operand would not be evaluated.
                 let items = array.values().iter().map(item).collect::<Option<Vec<_>>>().filter(|it| !it.is_empty())?;
