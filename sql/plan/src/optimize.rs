@@ -24,6 +24,7 @@ mod join_graph;
 mod join_order;
 mod key_path;
 mod lower;
+mod merge_append;
 mod partitions;
 mod policies;
 mod rel;

@@ -36,6 +36,12 @@ const QUERIES: &[(u64, &str)] = &[
     (150, "SELECT DISTINCT status FROM [TABLE a] q LIMIT 1"),
     (150, "SELECT count(*) FROM (SELECT day, max(n) FROM [TABLE a] q GROUP BY day LIMIT 3) q"),
     (220, "SELECT max(day) FROM [TABLE ab] q"),
+    (220, "SELECT day, rn FROM [SELECT *, row_number() OVER (ORDER BY day DESC) rn FROM ab] q WHERE rn <= 60"),
+    (400, "SELECT day FROM [SELECT ab.day FROM ab JOIN a USING (id)] q ORDER BY day LIMIT 50"),
+    (
+        2200,
+        "SELECT day, rn FROM [SELECT day, rank() OVER (ORDER BY day) rn FROM (SELECT day FROM a UNION ALL SELECT n FROM b) u] q WHERE rn < 3",
+    ),
     (440, "SELECT min(day), max(day) FROM [TABLE ab] q"),
     (300, "SELECT * FROM [TABLE p] q ORDER BY day DESC, id LIMIT 5 OFFSET 5"),
     // Reading an index would fetch most rows one by one.

@@ -39,6 +39,7 @@ const CONDITIONS: &[(u64, &str)] = &[
     (3, "NOT (id < 1998)"),
     (1, "NOT (local < current_date)"),
     (1, "7 IS NULL OR id = 7"),
+    (1, "'2024-12-13'::timestamptz IS NULL OR created = '2024-12-13'"),
     (1, "(NULL::text IS NULL OR status = NULL) AND (7 IS NULL OR weight = 7)"),
     (11, "ref ~ '^R123'"),
     (10, "ref ~ '^R123\\d$'"),

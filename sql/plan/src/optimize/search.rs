@@ -172,6 +172,11 @@ impl Optimizer<'_, '_> {
                 let expand = |input| Operator::ProjectSet(operator::ProjectSet { input, arrays: bound });
                 Ok(Some(self.over(input, ids(arrays).collect(), estimate, expand)))
             }
+            Rel::Set { kind: SetKind::Union, branches, columns, .. }
+                if !required.order.is_empty() && !self.rel_is_volatile(rel) =>
+            {
+                self.plan_merge_append(branches, columns, required)
+            }
             _ if !required.order.is_empty() => Ok(None),
             Rel::Leaf { plan, columns, is_volatile } => {
                 let leaf = PhysicalPlan { plan: (**plan).clone(), layout: columns.clone(), ordered: 0, memory: 0.0 };

@@ -6,6 +6,7 @@ use super::{Optimizer, grow_stack, instants};
 use crate::functions::Volatility;
 use crate::logical::conditions::conjuncts;
 use crate::logical::expression::{Expr, Scope};
+use crate::value::Value;
 
 /// Whether it consists only of constants and immutable operators, and so has one value for the life of a plan.
 fn is_constant(expr: &Expr) -> bool {
@@ -60,6 +61,14 @@ impl Optimizer<'_, '_> {
 
     /// Whether a condition holds, if that is known before execution.
     fn truth(&self, condition: &Expr) -> Option<bool> {
+        // A cast of a literal may depend on the session, but not in whether it is NULL.
+        if let Expr::IsNull { operand, negated } = condition
+            && let Expr::Cast(cast) = &**operand
+            && let Expr::Constant(Value::Text(_)) = cast.1
+            && !cast.0.to.is_record()
+        {
+            return Some(*negated);
+        }
         is_constant(condition).then(|| condition.holds(&Scope::of(self.binder.context), &[]).ok())?
     }
 }

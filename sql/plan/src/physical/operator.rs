@@ -25,6 +25,7 @@ pub enum Operator {
     With(With),
     /// The rows of each plan in turn.
     Append(Vec<SelectPlan>),
+    MergeAppend(MergeAppend),
     Partitions(PartitionScan),
     SetOperation(SetOperation),
     Recursive(Recursive),
@@ -198,6 +199,13 @@ pub struct With {
     pub input: SelectPlan,
 }
 
+/// UNION ALL of inputs that are sorted by `order`, in that order.
+#[derive(Clone, Debug)]
+pub struct MergeAppend {
+    pub plans: Vec<SelectPlan>,
+    pub order: Vec<SortKey>,
+}
+
 /// The rows of several leaves of a partitioned table.
 #[derive(Clone, Debug)]
 pub struct PartitionScan {
@@ -278,7 +286,9 @@ impl Operator {
         match self {
             Operator::NestedLoop(join) => vec![&join.outer, &join.inner.plan],
             Operator::HashJoin(join) => vec![&join.outer, &join.inner],
-            Operator::Append(plans) | Operator::Partitions(PartitionScan { plans, .. }) => plans.iter().collect(),
+            Operator::Append(plans)
+            | Operator::MergeAppend(MergeAppend { plans, .. })
+            | Operator::Partitions(PartitionScan { plans, .. }) => plans.iter().collect(),
             Operator::SetOperation(operation) => vec![&operation.left, &operation.right],
             Operator::Recursive(recursive) => vec![&recursive.first, &recursive.step],
             Operator::Segments(segments) => vec![&segments.input, &segments.body],

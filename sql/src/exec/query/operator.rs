@@ -7,10 +7,10 @@
 mod correlated;
 mod disk_table;
 mod hash_join;
+mod inputs;
 mod materialize;
 mod members;
 mod nested_loop;
-mod partitions;
 mod project_set;
 mod row_table;
 mod set_operation;
@@ -46,7 +46,7 @@ pub(crate) enum OperatorState {
     Shared(shared::State),
     With(WithState),
     Append(sets::Append),
-    Partitions(partitions::State),
+    Inputs(inputs::State),
     SetOperation(set_operation::State),
     Recursive(sets::Recursive),
     /// The number of rows returned so far.
@@ -70,7 +70,8 @@ impl OperatorState {
             Operator::Shared(_) => OperatorState::Shared(shared::State::Unstarted),
             Operator::With(plan) => OperatorState::With(WithState::new(plan, start(&plan.input)?, frame)),
             Operator::Append(_) => OperatorState::Append(sets::Append::new(hint)),
-            Operator::Partitions(scan) => OperatorState::Partitions(partitions::State::new(scan, frame, hint)),
+            Operator::MergeAppend(merge) => OperatorState::Inputs(inputs::State::new(0..merge.plans.len(), hint)),
+            Operator::Partitions(scan) => OperatorState::Inputs(inputs::State::of_partitions(scan, frame, hint)),
             Operator::SetOperation(plan) => OperatorState::SetOperation(set_operation::State::new(start(&plan.left)?)),
             Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?, frame)),
             Operator::WorkTable(_) => OperatorState::WorkTable(0),
@@ -109,7 +110,10 @@ impl OperatorState {
             (State::Shared(state), Plan::Shared(plan)) => state.next(plan, frame, reader).boxed(),
             (State::With(state), Plan::With(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Append(state), Plan::Append(plans)) => state.next(plans, frame, reader, demand).boxed(),
-            (State::Partitions(state), Plan::Partitions(scan)) => state.next(scan, frame, reader, demand).boxed(),
+            (State::Inputs(state), Plan::MergeAppend(merge)) => {
+                state.merge(&merge.plans, &merge.order, frame, reader, demand).boxed()
+            }
+            (State::Inputs(state), Plan::Partitions(scan)) => state.next(scan, frame, reader, demand).boxed(),
             (State::SetOperation(state), Plan::SetOperation(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Recursive(state), Plan::Recursive(plan)) => state.next(plan, frame, reader).boxed(),
             (State::WorkTable(returned), Plan::WorkTable(table)) => {

@@ -79,6 +79,7 @@ impl Describer<'_> {
                 (PlanNode::new("Result", "Evaluate subplans").with_inputs([input]), row)
             }
             Operator::Append(plans) => self.combined(set_operation(SetKind::Union, true), plans),
+            Operator::MergeAppend(merge) => self.combined(PlanNode::new("Merge Append", "Merge union"), &merge.plans),
             Operator::Partitions(scan) => {
                 let (node_type, verb) =
                     if scan.order.is_empty() { ("Append", "Append") } else { ("Merge Append", "Merge") };

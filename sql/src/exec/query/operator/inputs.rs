@@ -1,4 +1,4 @@
-//! Reads the partitions that pruning leaves: one after another, or merged by a sort order.
+//! Reads the partitions that pruning leaves, or the branches of a union: one after another, or merged by a sort order.
 
 use std::collections::VecDeque;
 
@@ -6,12 +6,14 @@ use super::Pulled;
 use crate::exec::query::{Frame, Reader, SelectStream};
 use crate::exec::rows::BATCH_ROWS;
 use crate::exec::spill::compare_rows;
+use crate::logical::query::SortKey;
 use crate::physical::operator::PartitionScan;
+use crate::physical::select::SelectPlan;
 use crate::value::Row;
 
-/// A partition that has not been read to its end.
+/// An input that has not been read to its end.
 struct Input {
-    /// Its index in [`PartitionScan::plans`].
+    /// Its index among the operator's plans.
     plan: usize,
     stream: Option<SelectStream>,
     /// Rows that have been read but not merged yet.
@@ -21,13 +23,13 @@ struct Input {
 impl Input {
     async fn pull(
         &mut self,
-        scan: &PartitionScan,
+        plans: &[SelectPlan],
         hint: Option<u64>,
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
         demand: usize,
     ) -> Pulled {
-        let plan = &scan.plans[self.plan];
+        let plan = &plans[self.plan];
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => none.insert(SelectStream::start(plan, frame, hint)?),
@@ -42,10 +44,13 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(super) fn new(scan: &PartitionScan, frame: &Frame<'_>, hint: Option<u64>) -> State {
-        let leaves = scan.pruning.leaves_in(&frame.scope());
-        let plans = leaves.iter().filter_map(|leaf| scan.leaves.binary_search(leaf).ok());
+    pub(super) fn new(plans: impl Iterator<Item = usize>, hint: Option<u64>) -> State {
         State { hint, inputs: plans.map(|plan| Input { plan, stream: None, rows: VecDeque::new() }).collect() }
+    }
+
+    pub(super) fn of_partitions(scan: &PartitionScan, frame: &Frame<'_>, hint: Option<u64>) -> State {
+        let leaves = scan.pruning.leaves_in(&frame.scope());
+        State::new(leaves.iter().filter_map(|leaf| scan.leaves.binary_search(leaf).ok()), hint)
     }
 
     pub(super) async fn next(
@@ -56,10 +61,10 @@ impl State {
         demand: usize,
     ) -> Pulled {
         if !scan.order.is_empty() {
-            return self.merge(scan, frame, reader, demand).await;
+            return self.merge(&scan.plans, &scan.order, frame, reader, demand).await;
         }
         while let Some(input) = self.inputs.front_mut() {
-            if let Some(rows) = input.pull(scan, self.hint, frame, reader, demand).await? {
+            if let Some(rows) = input.pull(&scan.plans, self.hint, frame, reader, demand).await? {
                 return Ok(Some(rows));
             }
             self.inputs.pop_front();
@@ -67,25 +72,25 @@ impl State {
         Ok(None)
     }
 
-    async fn merge(
+    pub(super) async fn merge(
         &mut self,
-        scan: &PartitionScan,
+        plans: &[SelectPlan],
+        order: &[SortKey],
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
         demand: usize,
     ) -> Pulled {
         while let Some(index) = self.inputs.iter().position(|input| input.rows.is_empty()) {
-            match self.inputs[index].pull(scan, self.hint, frame, reader, demand).await? {
+            match self.inputs[index].pull(plans, self.hint, frame, reader, demand).await? {
                 Some(rows) if rows.is_empty() => return Ok(Some(rows)),
                 Some(rows) => self.inputs[index].rows = rows.into(),
                 None => drop(self.inputs.remove(index)),
             }
         }
         let mut merged = Vec::new();
-        while let Some(first) = self.inputs.iter_mut().min_by(|a, b| compare_rows(&a.rows[0], &b.rows[0], &scan.order))
-        {
+        while let Some(first) = self.inputs.iter_mut().min_by(|a, b| compare_rows(&a.rows[0], &b.rows[0], order)) {
             merged.extend(first.rows.pop_front());
-            // Stop when a partition's buffer is empty: its next unread row may sort before all buffered rows.
+            // Stop when an input's buffer is empty: its next unread row may sort before all buffered rows.
             if first.rows.is_empty() || merged.len() >= demand.min(BATCH_ROWS) {
                 break;
             }
