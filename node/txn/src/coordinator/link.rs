@@ -30,6 +30,8 @@ pub(crate) struct SetLink {
     pub(crate) down: AtomicBool,
     /// When a leader last responded, in milliseconds of the monotonic clock.
     pub(crate) last_response_ms: AtomicU64,
+    /// The same for responses without a failure. A leader that has lost its majority still sends failures.
+    pub(crate) last_success_ms: AtomicU64,
     /// Until this time, reads do not wait for the local element.
     lags_until: Mutex<Option<Instant>>,
     /// Until this time, large scans do not read from a remote replica, because one was too slow.
@@ -70,6 +72,7 @@ impl SetLink {
             suspect: AtomicBool::new(false),
             down: AtomicBool::new(false),
             last_response_ms: AtomicU64::new(0),
+            last_success_ms: AtomicU64::new(0),
             lags_until: Mutex::new(None),
             remote_scans_paused_until: Mutex::new(None),
             new_snapshots: SnapshotBatcher::default(),

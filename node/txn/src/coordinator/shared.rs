@@ -208,7 +208,11 @@ impl CoordinatorState {
         if let Some(term) = response.term {
             link.record_term(term);
             link.suspect.store(false, Ordering::Release);
-            link.last_response_ms.store(self.milliseconds(), Ordering::Relaxed);
+            let now_ms = self.milliseconds();
+            link.last_response_ms.store(now_ms, Ordering::Relaxed);
+            if response.result.is_ok() {
+                link.last_success_ms.store(now_ms, Ordering::Relaxed);
+            }
         }
     }
 
@@ -256,10 +260,10 @@ impl CoordinatorState {
                 }
                 Some(Err(Failure::NotLeader { .. } | Failure::Unknown)) | None => {}
             }
-            if let Some(since) = &mut failing_since {
-                // As long as a leader answered other requests, such as heartbeats, this one may have been in its queue.
-                let answered_ms = link.last_response_ms.load(Ordering::Relaxed).saturating_sub(sent_ms);
-                *since += Duration::from_millis(answered_ms).min(wait_limit(&operation));
+            if let Some(since) = failing_since.as_mut().filter(|_| takes_locks) {
+                // As long as a leader served other requests, such as heartbeats, this one may have been in its queue.
+                let served_ms = link.last_success_ms.load(Ordering::Relaxed).saturating_sub(sent_ms);
+                *since += Duration::from_millis(served_ms).min(wait_limit(&operation));
             }
             let since = *failing_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= self.config.replica_set_timeout {
