@@ -168,3 +168,23 @@ async fn ddl_beside_the_first_statement_of_a_read_only_block_fails_no_later_one(
     assert!(failed <= CHANGES / 5, "{failed} blocks have failed");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeatable_read_avoids_its_new_index_only_while_that_differs_from_its_snapshot() {
+    const EXPLAIN: &str = "EXPLAIN (FORMAT JSON) EXECUTE search";
+    let grid = start().await;
+    let (mut builder, mut other) = (grid.session(2), grid.session(3));
+    other.batch("INSERT INTO t SELECT i, NULL, i FROM generate_series(10, 2000) i; ANALYZE t").await.unwrap();
+    builder.batch("PREPARE search AS SELECT id FROM t WHERE n = 0").await.unwrap();
+    for (change, is_usable) in [("name = 'z'", true), ("n = 5", false)] {
+        builder.batch("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+        other.batch(&format!("UPDATE t SET {change} WHERE id = 1")).await.unwrap();
+        builder.batch("CREATE INDEX by_n ON t (n)").await.unwrap();
+        assert_eq!(builder.rows("EXECUTE search").await.unwrap().len(), 2, "{change}");
+        assert_eq!(builder.value(EXPLAIN).await.unwrap().contains("by_n"), is_usable, "{change}");
+        builder.batch("COMMIT").await.unwrap();
+        assert!(builder.value(EXPLAIN).await.unwrap().contains("by_n"), "{change}");
+        builder.batch("DROP INDEX by_n").await.unwrap();
+    }
+    grid.finish().await;
+}

@@ -51,6 +51,10 @@ pub struct Index {
     pub predicate: Option<String>,
     /// Writers maintain it, but older rows may lack their entries: nothing is read from it.
     pub building: bool,
+    /// A REPEATABLE READ transaction has filled it from rows that its snapshot does not show, so its queries must not
+    /// read it. Never stored.
+    #[serde(skip)]
+    pub is_newer_than_snapshot: bool,
     /// Stored apart, so that ANALYZE changes nothing that transactions compare.
     #[serde(skip)]
     pub statistics: Option<Arc<Statistics>>,
@@ -240,7 +244,7 @@ impl Index {
 
     /// Gives it new, empty storage, whose entries will be computed with `semantics`.
     pub fn renew_storage(&mut self, storage_id: u32, semantics: Semantics) {
-        self.storage_id = storage_id;
+        (self.storage_id, self.is_newer_than_snapshot) = (storage_id, false);
         for collation in self.keys.iter_mut().filter_map(|part| part.order.collation.as_mut()) {
             *collation = Collation::current(collation.name.clone());
         }
@@ -370,6 +374,7 @@ impl Table {
             building: false,
             statistics: None,
             semantics: Semantics::default(),
+            is_newer_than_snapshot: false,
             replaces: None,
             method: IndexMethod::default(),
             exclusion: Vec::new(),

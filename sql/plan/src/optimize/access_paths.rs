@@ -232,6 +232,7 @@ impl Optimizer<'_, '_> {
             .indexes
             .iter()
             .filter(|index| !index.building && index.role != Role::Anchor && index.has_current_collations());
+        let secondary = secondary.filter(|index| !index.is_newer_than_snapshot);
         // The number of entries that a search reads would reveal which terms hidden rows have.
         let hides_rows = || crate::bind::row_security::hides_rows(self.binder.context, table);
         let secondary = secondary.filter(|index| !(index.is_inverted() && hides_rows()));

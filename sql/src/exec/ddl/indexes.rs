@@ -1,22 +1,40 @@
 //! Creates indexes and fills them.
 
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
 use super::Editor;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, check_key_types};
 use crate::error::{Error, SqlState};
+use crate::exec::context::StatementContext;
 use crate::exec::dml::exclusion::Exclusion;
 use crate::exec::maintenance::index_build::{ExternalSort, replacement};
 use crate::exec::maintenance::old_rows::reword_for_existing_row;
+use crate::exec::query::source::FoundRow;
 use crate::logical::expression::Scope;
+use crate::logical::target::BoundIndex;
 use crate::parse::TableName;
 use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
-use crate::storage::Scan;
+use crate::physical::access::Access;
+use crate::storage::{Isolation, Scan};
 use crate::types::Type;
 use crate::virtual_tables::operator_class_name;
 
 /// A table with fewer rows is indexed within the statement. That blocks writers for less time than the second catalog
 /// change of an online build would.
 const SMALL_TABLE: usize = 500;
+
+/// A checksum of index entries that does not depend on their order.
+#[derive(Default, PartialEq)]
+struct EntryChecksum(u128);
+
+impl EntryChecksum {
+    fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.0 = self.0.wrapping_add(xxh3_128_with_seed(key, xxh3_64(value)));
+    }
+}
 
 /// The notice to send if an index is stored differently than in PostgreSQL, for example a GiST index as a B-tree.
 fn substitute_method_notice(index: &Index) -> Option<String> {
@@ -108,6 +126,7 @@ impl Editor<'_> {
             include: definition.include.iter().map(|(name, _)| column(name)).collect::<Result<_, _>>()?,
             predicate: definition.predicate.as_deref().map(to_store).transpose()?,
             building: false,
+            is_newer_than_snapshot: false,
             statistics: None,
             semantics: Default::default(),
             replaces: None,
@@ -222,15 +241,26 @@ impl Editor<'_> {
         let bound = context.binder().bound_index(table, index)?;
         let (mut rows, mut sort) =
             (self.rows_with_writers_blocked(table).await?, ExternalSort::new(&self.context, usize::MAX));
+        let may_query_older_rows = self.context.settings.isolation() == Isolation::RepeatableRead
+            && !self.single_statement
+            && !table.is_temporary()
+            && index.role != Role::Anchor;
+        let mut checksum = may_query_older_rows.then(EntryChecksum::default);
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
                 for entry in bound.entries(table, &Scope::of(&context), &found.key, &found.row)? {
+                    checksum.iter_mut().for_each(|checksum| checksum.add(&entry.key, &entry.value));
                     sort.push(entry.placement, &entry.key, &entry.value, entry.exclusive);
                 }
             }
             self.spill_or_flush(&mut sort).await?;
         }
         self.write_sorted(&mut sort).await?;
+        if checksum.is_some() && checksum != self.checksum_in_snapshot(table, &bound, &context).await? {
+            self.edit(table.id, |table| {
+                table.indexes.iter_mut().filter(|it| it.id == index.id).for_each(|it| it.is_newer_than_snapshot = true);
+            })?;
+        }
         if index.role == Role::Exclusion {
             return Exclusion::new(table, index, &self.context)?.check_all(self.transaction).await;
         }
@@ -247,6 +277,26 @@ impl Editor<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The checksum of the entries of the rows that the transaction's queries see. `None` if one cannot be computed.
+    async fn checksum_in_snapshot(
+        &mut self,
+        table: &Table,
+        bound: &BoundIndex,
+        context: &StatementContext,
+    ) -> Result<Option<EntryChecksum>, Error> {
+        let (access, mut checksum) = (Access::whole_rows(Arc::new(table.clone())), EntryChecksum::default());
+        let mut pages = Scan { client: true, ..Scan::of_all(table, table.storage_id) }.pages();
+        while let Some(page) = pages.next(self.transaction).await? {
+            for stored in page {
+                let entries = FoundRow::new(&access, stored)
+                    .and_then(|found| bound.entries(table, &Scope::of(context), &found.key, &found.row));
+                let Ok(entries) = entries else { return Ok(None) };
+                entries.iter().for_each(|entry| checksum.add(&entry.key, &entry.value));
+            }
+        }
+        Ok(Some(checksum))
     }
 
     /// REINDEX INDEX CONCURRENTLY. It builds a replacement online, unless the index was not built that way either.

@@ -442,6 +442,7 @@ fn read_index(stored: messages::Index) -> Result<Index, Error> {
         include: widen_all(&stored.include),
         predicate: stored.predicate,
         building: stored.building,
+        is_newer_than_snapshot: false,
         semantics: unpack(&stored.semantics)?,
         replaces: stored.replaces,
         method: stored.method.as_deref().map(unpack).transpose()?.unwrap_or_default(),

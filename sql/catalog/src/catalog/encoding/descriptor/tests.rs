@@ -50,6 +50,7 @@ fn index(rng: &mut StdRng) -> Index {
     };
     Index {
         temporal_role: None,
+        is_newer_than_snapshot: false,
         placement: None,
         id: rng.random(),
         storage_id: rng.random(),
