@@ -194,6 +194,9 @@ impl Editor<'_> {
                 format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)
                 .with_hint("Retry when the change no longer appears in pg_stat_progress_create_index."));
+        } else if self.cancels_move(&table) {
+            // `table` was copied before the statement cancelled the move, whose shadow rows are outdated now.
+            table.shadow_table = None;
         }
         table.column_feature_of_level_3().map_or(Ok(()), |feature| self.require_descriptors(feature))?;
         table.version += 1;
