@@ -226,13 +226,16 @@ impl PendingConstraintChecks {
 }
 
 impl ConstraintCheck {
-    /// Whether this is a deferred foreign key check of child rows that can be queued without being run first. As in
-    /// PostgreSQL, the parent is then locked only when the deferred check runs.
+    /// Whether this is a deferred check of child rows or unique values that can be queued without being run first. As
+    /// in PostgreSQL, it then waits for other transactions only when the deferred check runs.
     fn can_defer_unchecked(&self, context: &StatementContext) -> bool {
+        let locks_in_check = |(_, constraint): (&Table, Constraint<'_>)| match constraint {
+            Constraint::Key(index) => index.role != Role::Exclusion,
+            other => matches!(other, Constraint::Foreign(_)),
+        };
         !self.is_from_parent
-            && context.settings.isolation() != Isolation::Serializable
-            && context.database.feature_level() >= Feature::RowLockModes.level()
-            && matches!(self.constraint(&context.catalog), Some((_, Constraint::Foreign(_))))
+            && checks_take_locks(context)
+            && self.constraint(&context.catalog).is_some_and(locks_in_check)
             && context.deferred().can_queue_unchecked(self, &context.catalog)
     }
 
@@ -248,8 +251,9 @@ impl ConstraintCheck {
                 Box::pin(Exclusion::new(table, &index, context)?.conflicting(values, transaction)).await?
             }
             Some((table, Constraint::Key(index))) => {
-                // Writers of one value wait for each other. Otherwise the second would fail validation, with 40001.
-                if context.settings.isolation() != Isolation::Serializable {
+                // Writers of one value wait for each other. Otherwise the second would fail validation, with 40001. A
+                // bulk load accepts that, because its locks would fill the leaders' memory.
+                if checks_take_locks(context) && values.len() <= KEYS_AT_ONCE {
                     let locks = values.iter().map(|values| prefix_lock(table, &index, values));
                     take_locks(locks.collect::<Result<_, _>>()?, transaction).await?;
                 }
@@ -290,6 +294,11 @@ impl ConstraintCheck {
         }
         ensure_no_children(link, &self.values, self.is_from_parent, context, transaction).await
     }
+}
+
+fn checks_take_locks(context: &StatementContext) -> bool {
+    context.settings.isolation() != Isolation::Serializable
+        && context.database.feature_level() >= Feature::RowLockModes.level()
 }
 
 async fn duplicated(
