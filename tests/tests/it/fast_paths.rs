@@ -54,7 +54,7 @@ async fn a_leader_with_a_lease_serves_blocks_without_a_quorum_check_until_it_exp
     let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, config, ..Options::default() }).await;
     grid.session(1).batch(TABLE).await.unwrap();
     let block = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {READ}; SELECT sum(n) FROM t WHERE id < 9; COMMIT");
-    let leader = eventually("a leader that is cut off serves a block", SETTLE, async || {
+    let (leader, mut session) = eventually("a leader that is cut off serves a block", SETTLE, async || {
         (1..=3).for_each(|instance| grid.set_all_links(instance, Link::Open(Duration::ZERO)));
         let leader = grid.leader(1).await;
         let mut session = grid.session(leader);
@@ -64,14 +64,15 @@ async fn a_leader_with_a_lease_serves_blocks_without_a_quorum_check_until_it_exp
         }
         grid.set_all_links(leader, Link::Refused);
         session.batch(&block).await?;
-        Ok(leader)
+        Ok((leader, session))
     })
     .await;
     eventually("a successor commits", SETTLE, async || {
         Ok(grid.session(leader % 3 + 1).batch("UPDATE t SET n = -1").await?)
     })
     .await;
-    assert_eq!(grid.session(leader).refused(&block).await, "58000");
+    // A new session could get 57P03, once the instance has noticed that it is cut off.
+    assert_eq!(session.refused(&block).await, "58000");
     grid.set_all_links(leader, Link::Open(Duration::ZERO));
     grid.settled().await;
     grid.finish().await;
@@ -273,5 +274,43 @@ async fn a_cascade_that_locks_first_takes_no_more_round_trips_at_read_committed(
     }
     assert_eq!(least, [3, 3], "lock the parents, find the children, lock them");
     assert_eq!(session.number("SELECT count(*) FROM c").await.unwrap(), 0);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_on_free_rows_that_are_named_by_key_costs_no_round_trip() {
+    let grid = Grid::start().await;
+    let (mut session, _) = read_committed(&grid, 1).await;
+    session.batch(TABLE).await.unwrap();
+    for keys in ["1", "1, 2, 3, 4, 5, 6, 7, 8"] {
+        let mut least = [u64::MAX; 2];
+        for round in 0..6 {
+            let condition = ["", "AND n >= 0"][round % 2];
+            let explain = format!("EXPLAIN (ANALYZE, FORMAT JSON) UPDATE t SET n = 1 WHERE id IN ({keys}) {condition}");
+            session.batch("BEGIN").await.unwrap();
+            let plan: serde_json::Value = serde_json::from_str(&session.value(&explain).await.unwrap()).unwrap();
+            least[round % 2] = least[round % 2].min(plan[0]["Round Trips"].as_u64().unwrap());
+            session.batch("ROLLBACK").await.unwrap();
+        }
+        assert_eq!(least[1], least[0], "keys {keys}");
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditional_autocommit_updates_of_a_hot_row_all_succeed_below_serializable() {
+    const CLIENTS: usize = 12;
+    const ROUNDS: usize = 10;
+    let grid = Grid::start().await;
+    grid.session(1).batch(TABLE).await.unwrap();
+    let client = async |number: usize| {
+        let (mut session, level) = (grid.session(number % 3 + 1), ["repeatable read", "read committed"][number % 2]);
+        session.batch(&format!("SET default_transaction_isolation = '{level}'")).await.unwrap();
+        for _ in 0..ROUNDS {
+            session.batch("UPDATE t SET n = n + 1 WHERE id = 1 AND n >= 0").await.unwrap();
+        }
+    };
+    join_all((0..CLIENTS).map(client)).await;
+    assert_eq!(grid.session(1).number(READ).await.unwrap(), (CLIENTS * ROUNDS) as i64);
     grid.finish().await;
 }

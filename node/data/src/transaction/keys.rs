@@ -132,12 +132,14 @@ impl SessionTransaction {
             LockStrength::Update if self.locks.has_lock_modes && (self.weak.is_some() || self.is_retry) => {
                 LockMode::Removal
             }
-            LockStrength::Move if self.locks.has_lock_modes => {
-                let has_tombstones = self.database.feature_level() >= Feature::MoveTombstones.level();
-                if has_tombstones { LockMode::Removal } else { LockMode::Move }
-            }
+            LockStrength::Move if self.locks.has_lock_modes && self.has_move_tombstones() => LockMode::Removal,
+            LockStrength::Move if self.locks.has_lock_modes => LockMode::Move,
             LockStrength::NoKeyUpdate | LockStrength::Update | LockStrength::Move => LockMode::Exclusive,
         }
+    }
+
+    fn has_move_tombstones(&self) -> bool {
+        self.database.feature_level() >= Feature::MoveTombstones.level()
     }
 
     /// Locks keys. `is_client_read` means that the client sees the rows, so at REPEATABLE READ they must not be newer
@@ -157,12 +159,16 @@ impl SessionTransaction {
         let only_rows = how.only_existing_rows && is_client_read && self.locks.has_lock_modes && self.weak.is_some();
         let is_explicit = how.is_explicit && self.locks.has_lock_modes;
         // At REPEATABLE READ, any newer row is an error.
-        let follows_moves = only_rows && how.if_locked != IfLocked::Skip && self.is_read_committed();
+        let follows_moves =
+            how.follows_moves && only_rows && how.if_locked != IfLocked::Skip && self.is_read_committed();
+        let view_snapshot = self.weak.as_ref().and_then(|weak| weak.read_view.view.snapshot());
+        // Without a view, a row can still move to a listed key that the request has already found absent.
+        let found_at = follows_moves.then(|| view_snapshot.or_else(|| (keys.len() > 1).then(|| self.txn.now())));
         let mut locking = LockParams {
             mode: self.lock_mode(how.strength),
             existing_only: only_rows,
             is_explicit,
-            found_at: self.weak.as_ref().filter(|_| follows_moves).and_then(|weak| weak.read_view.view.snapshot()),
+            found_at: found_at.flatten(),
             ..LockParams::default()
         };
         let mut by_set = self.by_set(keys, true).await?;
@@ -177,6 +183,8 @@ impl SessionTransaction {
             how.in_order && !skip && only_rows && self.statement.optimistic.is_none() && !is_usual_order(keys, &by_set);
         let values = if needs_own_order {
             Box::pin(self.lock_in_given_order(keys, by_set, locking)).await?
+        } else if may_skip && how.if_locked == IfLocked::Skip && only_rows && is_spread_over_sets(keys, &by_set) {
+            Box::pin(self.lock_free_rows(keys, by_set, locking)).await?
         } else if may_skip || (is_client_read && is_repeatable) {
             if is_client_read {
                 self.validate_before_locking().await?;
@@ -194,10 +202,16 @@ impl SessionTransaction {
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
-        if let Some(weak) = self.weak.as_ref().filter(|_| locking.found_at.is_some())
-            && self.txn.has_locked_moved_row(&weak.read_view.view, move_tombstone).await.map_err(self.fail())?
+        let suspects = self.txn.take_move_suspects();
+        if let Some((weak, found_at)) = self.weak.as_ref().zip(locking.found_at)
+            && !suspects.is_empty()
+            && (view_snapshot.is_some() || values.contains(&None))
         {
-            return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
+            let tombstone_of = self.has_move_tombstones().then_some(move_tombstone as fn(&[u8]) -> Bytes);
+            let has_moved = Box::pin(self.txn.has_moved_row(suspects, &weak.read_view.view, found_at, tombstone_of));
+            if has_moved.await.map_err(self.fail())? {
+                return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
+            }
         }
         // The row may have moved, and a client that is told it does not exist may never commit.
         if is_client_read && values.contains(&None) {
@@ -346,6 +360,27 @@ impl SessionTransaction {
         Ok(values)
     }
 
+    /// Locks those of the client's rows that are free, in all sets at once.
+    async fn lock_free_rows(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        by_set: KeysBySet,
+        how: LockParams<'static>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.validate_before_locking().await?;
+        let batch = batch_of(keys, &by_set);
+        batch.iter().for_each(|(set, _)| self.note_write_in(*set));
+        let repeatable = self.weak.as_ref().filter(|weak| weak.isolation == Isolation::RepeatableRead);
+        let locking = LockParams { read_view: repeatable.map(|weak| &weak.read_view.view), ..how };
+        let found = self.txn.try_lock_sets(&batch, locking).await.map_err(self.fail())?;
+        if let Some(weak) = &mut self.weak {
+            weak.locked_in = batch.last().map(|(set, _)| *set);
+        }
+        let value = |locked| if let LockResult::Value(value) = locked { value } else { None };
+        let found = found.into_iter().map(|of_set| of_set.into_iter().map(value).collect()).collect();
+        Ok(in_key_order(keys.len(), by_set, &batch, found))
+    }
+
     /// Locks one set after the other, for locks that skip rows or that are checked against the view.
     async fn lock_sequentially(
         &mut self,
@@ -430,6 +465,11 @@ impl SessionTransaction {
 fn is_usual_order(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> bool {
     by_set.iter().flat_map(|(_, positions)| positions).is_sorted()
         && by_set.iter().all(|(_, positions)| positions.is_sorted_by_key(|at| &keys[*at].1))
+}
+
+/// Whether the keys are in several sets, and each is in only one.
+fn is_spread_over_sets(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> bool {
+    by_set.len() > 1 && keys.iter().all(|(placement, _)| *placement != Placement::Duplicate)
 }
 
 pub(super) fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<Bytes>)> {

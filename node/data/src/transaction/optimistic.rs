@@ -46,13 +46,14 @@ impl SessionTransaction {
         });
         let set = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first)));
         // A row that a view has found may have got another key since, which only its lock reveals.
-        let has_searched = self.weak.as_ref().is_some_and(|weak| weak.read_view.view.has_begun());
+        let may_have_moved = matches!(mode, ReadMode::Lock(how) if how.follows_moves)
+            && self.weak.as_ref().is_some_and(|weak| weak.read_view.view.has_begun());
         let is_taken = match (self.statement.fast_path, set, mode, keys) {
             (Some(FastPath::Lease), Some(set), ReadMode::Client, _) => {
                 !self.statement.partial.allowed && self.txn.begin_by_lease(set)
             }
             (Some(FastPath::Optimistic), Some(set), ReadMode::Lock(how), [(_, key)])
-                if !how.is_shared() && !how.is_explicit && how.if_locked == IfLocked::Wait && !has_searched =>
+                if !how.is_shared() && !how.is_explicit && how.if_locked == IfLocked::Wait && !may_have_moved =>
             {
                 let mode = self.lock_mode(how.strength);
                 let is_taken = self.try_begin_optimistic() && self.txn.begin_optimistically(set);

@@ -64,6 +64,9 @@ pub struct RowLock {
     pub is_explicit: bool,
     /// The client has chosen the order of the rows. Below SERIALIZABLE, none is held during a wait for an earlier one.
     pub in_order: bool,
+    /// At READ COMMITTED, a row that has got another key since the statement found it is error 40001, so that a retry
+    /// finds it again. Needs `only_existing_rows`.
+    pub follows_moves: bool,
 }
 
 impl RowLock {
@@ -74,11 +77,12 @@ impl RowLock {
         only_existing_rows: false,
         is_explicit: false,
         in_order: false,
+        follows_moves: false,
     };
 
     /// For rows that a statement has named or found.
     pub const fn of_rows(strength: LockStrength) -> RowLock {
-        RowLock { strength, only_existing_rows: true, ..RowLock::EXCLUSIVE }
+        RowLock { strength, only_existing_rows: true, follows_moves: true, ..RowLock::EXCLUSIVE }
     }
 
     /// As UPDATE or DELETE locks its rows.

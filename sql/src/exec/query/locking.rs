@@ -103,21 +103,23 @@ pub(crate) async fn lock_matching_rows(
 ) -> Result<Vec<FoundRow>, Error> {
     let (context, isolation) = (&frame.context, frame.context.settings.isolation());
     let locks_all = isolation == Isolation::Serializable
+        // A snapshot from before the wait for a hot row would fail each attempt, until the retries are used up.
+        || (isolation == Isolation::RepeatableRead && frame.commits)
         || filter.is_volatile()
         || context.database.feature_level() < Feature::RowLockModes.level()
         // An optimistic statement waits for no lock, and ends its transaction.
         || (keys.len() == 1 && transaction.statement().is_optimistic());
     let mut wanted = Cow::Borrowed(keys);
     if !locks_all {
-        // The row is usually free and matches, which then takes one round trip, and no snapshot. A REPEATABLE READ
+        // The rows are usually free and match, which then takes one round trip, and no snapshot. A REPEATABLE READ
         // block has its snapshot already, and must not fail on a newer version of a row that does not match.
-        if keys.len() == 1 && (isolation == Isolation::ReadCommitted || frame.commits) {
+        if isolation == Isolation::ReadCommitted {
             let savepoint = context.session_state.routines.next_savepoint();
             transaction.savepoint(savepoint);
             let if_free = ReadMode::Lock(RowLock { if_locked: IfLocked::Skip, ..lock });
             let locked = read_rows(access, keys, if_free, &mut Reader::of(transaction, meter)).await?;
             let matching = filter_rows(locked, filter, frame)?;
-            if !matching.is_empty() {
+            if matching.len() == keys.len() {
                 transaction.release(savepoint);
                 return Ok(matching);
             }

@@ -27,7 +27,7 @@ use crate::physical::statement::Body;
 use crate::physical::system_lookup::SystemLookup;
 use crate::row::xmin_of;
 use crate::statistics::TableCounters;
-use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
+use crate::storage::{Pages, Placement, ReadMode, RowLock, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
@@ -319,6 +319,8 @@ impl TableReader {
                 let keys = keys(access, values, frame)?;
                 // Under a LIMIT most of the rows may not be needed, so they are locked later.
                 let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
+                // A row that leaves the only key no longer matches, so a retry would not find it either.
+                let lock = lock.map(|lock| RowLock { follows_moves: keys.len() > 1, ..lock });
                 Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
             }
             Path::Range(path) => Ok(match key_range(access, path, frame)? {

@@ -41,7 +41,8 @@ pub struct LockParams<'a> {
     pub existing_only: bool,
     /// The commit fails if the lock is lost. Must be false without [`super::Options::lock_sessions`].
     pub is_explicit: bool,
-    /// The snapshot of the view in which the rows were found. Needed for [`Transaction::has_locked_moved_row`].
+    /// The snapshot of the view that found the rows, or else [`Transaction::now`]. Newer rows become
+    /// [suspects](Transaction::take_move_suspects).
     pub found_at: Option<Timestamp>,
 }
 

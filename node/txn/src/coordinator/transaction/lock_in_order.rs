@@ -56,13 +56,13 @@ impl Transaction {
         keys: &[(SetId, Bytes)],
         params: LockParams<'_>,
     ) -> Result<Vec<LockResult>, TxnError> {
-        let (params, shared_lock_count) = (LockParams { skip_locked: true, ..params }, self.shared_lock_count);
+        let shared_lock_count = self.shared_lock_count;
         let mut by_set: BTreeMap<SetId, Vec<usize>> = BTreeMap::new();
         keys.iter().enumerate().for_each(|(position, (set, _))| by_set.entry(*set).or_default().push(position));
         let keys_at = |positions: &[usize]| Vec::from_iter(positions.iter().map(|position| keys[*position].1.clone()));
         let batch = Vec::from_iter(by_set.iter().map(|(set, positions)| (*set, keys_at(positions))));
         let mut results = vec![LockResult::Skipped; keys.len()];
-        for (positions, of_set) in by_set.into_values().zip(self.try_sets(&batch, params).await?) {
+        for (positions, of_set) in by_set.into_values().zip(self.try_lock_sets(&batch, params).await?) {
             positions.into_iter().zip(of_set).for_each(|(position, result)| results[position] = result);
         }
         if results.contains(&LockResult::Skipped) {
@@ -74,12 +74,13 @@ impl Transaction {
     }
 
     /// [`Transaction::lock`] with `skip_locked` for each set, in parallel if possible.
-    async fn try_sets(
+    pub async fn try_lock_sets(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
         params: LockParams<'_>,
     ) -> Result<Vec<Vec<LockResult>>, TxnError> {
-        let mut results = vec![Vec::new(); batch.len()];
+        self.check_writable()?;
+        let (params, mut results) = (LockParams { skip_locked: true, ..params }, vec![Vec::new(); batch.len()]);
         if batch.len() > 1 && params.mode.is_exclusive() && self.options.batches && self.may_try_locks() {
             let requests = Vec::from_iter(batch.iter().map(|(set, keys)| (self.part(*set), &keys[..])));
             let responses = self.try_locks(&requests, params).await?.into_iter().enumerate();

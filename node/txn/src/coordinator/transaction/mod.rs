@@ -44,6 +44,7 @@ pub use batch::{SetReads, SetResults};
 pub use key_shares::KeyCheck;
 pub use lock::{LockParams, LockResult, LockWaitLimit};
 pub use lock_sets::{HELD_ROWS_MAX, IfHeld, LockedSets};
+pub use moved_rows::MoveSuspects;
 pub use partial_read::{Omissions, PartialRead};
 pub use read::{Page, ScanPushdown, ScanRange};
 pub use read_ahead::{ReadAhead, ReadAheadExtent};
@@ -148,7 +149,7 @@ pub struct Transaction {
     markers: Markers,
     /// The sequence number of the last [`crate::protocol::LockRelease`].
     last_release: u64,
-    move_suspects: moved_rows::MoveSuspects,
+    move_suspects: MoveSuspects,
     marks: Vec<marks::Mark>,
     /// The mark as of which reads see the transaction's writes.
     read_mark: Option<u64>,
@@ -227,7 +228,7 @@ impl Transaction {
             logs_reads: false,
             markers: Markers { default_marker: |_| None, overrides: Vec::new() },
             last_release: 0,
-            move_suspects: moved_rows::MoveSuspects::default(),
+            move_suspects: MoveSuspects::default(),
             marks: Vec::new(),
             read_mark: None,
             committing: false,

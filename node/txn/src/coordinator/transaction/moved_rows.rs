@@ -5,6 +5,9 @@
 //! move, and is kept as long as a snapshot from before the move can be read. It is looked up only for locked rows that
 //! are newer than the view that found them.
 //!
+//! A list of keys is locked without a view. A row can move within that list, to a key that was found absent a moment
+//! ago. The request for that key has advanced its leader's clock, so such a move commits above the time of the request.
+//!
 //! At feature level 4 writers leave no tombstones, and a lock response names the moves that its leader remembers.
 
 use std::collections::BTreeMap;
@@ -17,14 +20,19 @@ use crate::coordinator::error::TxnError;
 use crate::protocol::{LockMode, LockedRow, SetId};
 
 /// The locked rows that have changed since they were found.
-#[derive(Default)]
-pub(super) struct MoveSuspects {
+#[derive(Debug, Default)]
+pub struct MoveSuspects {
     keys: BTreeMap<SetId, Vec<Bytes>>,
     /// The deletions that a leader has reported as moves.
     reported: Vec<LockedRow>,
 }
 
 impl MoveSuspects {
+    /// Whether no locked row has changed.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     /// `moved` has positions in `rows`.
     pub(super) fn record(
         &mut self,
@@ -44,18 +52,32 @@ impl MoveSuspects {
 }
 
 impl Transaction {
-    /// Whether a key that was locked with [`LockParams::found_at`] since the last call has lost its row to another key
-    /// after the view's snapshot. `tombstone_of` gives the key of a row's move tombstone. Takes one round trip for each
-    /// set in which a locked row is newer than the view.
-    pub async fn has_locked_moved_row(
+    /// A timestamp below that of every write which a leader prepares after this transaction's next request to it.
+    pub fn now(&self) -> Timestamp {
+        self.shared.clock.now()
+    }
+
+    /// The rows that were newer than [`LockParams::found_at`] when they were locked, since the last call.
+    pub fn take_move_suspects(&mut self) -> MoveSuspects {
+        std::mem::take(&mut self.move_suspects)
+    }
+
+    /// Whether one of these keys has lost its row to another key after the view's snapshot, or after `found_at` if the
+    /// view has none. `tombstone_of` gives the key of a row's move tombstone, if writers leave any. Reading those takes
+    /// one round trip for each set.
+    pub async fn has_moved_row(
         &mut self,
+        MoveSuspects { keys, reported }: MoveSuspects,
         view: &ReadView,
-        tombstone_of: fn(&[u8]) -> Bytes,
+        found_at: Timestamp,
+        tombstone_of: Option<fn(&[u8]) -> Bytes>,
     ) -> Result<bool, TxnError> {
-        let MoveSuspects { keys, reported } = std::mem::take(&mut self.move_suspects);
-        if reported.iter().any(|row| view.is_older_than(row)) {
+        let is_later =
+            |row: &LockedRow| if view.has_begun() { view.is_older_than(row) } else { row.committed_at > found_at };
+        if reported.iter().any(is_later) {
             return Ok(true);
         }
+        let Some(tombstone_of) = tombstone_of else { return Ok(false) };
         // The tombstones need no validation and no quorum check. The move that matters is at or before the locked
         // version, which has those, and no leader has that version without the earlier ones.
         let params = LockParams { mode: LockMode::Unlocked, ..LockParams::default() };
@@ -64,7 +86,7 @@ impl Transaction {
             let mut rest = &tombstones[..];
             while !rest.is_empty() {
                 let rows = Box::pin(self.request_keys(part_id, rest, params)).await?.rows;
-                if rows.iter().flatten().any(|row| view.is_older_than(row)) {
+                if rows.iter().flatten().any(is_later) {
                     return Ok(true);
                 }
                 rest = &rest[rows.len()..];
