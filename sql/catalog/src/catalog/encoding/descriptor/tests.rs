@@ -50,6 +50,7 @@ fn index(rng: &mut StdRng) -> Index {
     };
     Index {
         temporal_role: None,
+        is_newer_than_snapshot: false,
         placement: None,
         has_interval_keys: false,
         id: rng.random(),
