@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{DetachedReadView, Isolation, StatementOptions};
+use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::{self, ReadView};
 use quorate_txn::protocol::SetId;
 
@@ -60,6 +61,8 @@ pub(super) struct StatementView {
     uncompared: IdSet,
     /// The map's routing version when the view was detached.
     routing: Option<u64>,
+    /// When the statement first locked a list of keys without a snapshot. A long list takes several requests.
+    pub(super) first_list_at: Option<Timestamp>,
 }
 
 impl StatementView {
@@ -74,6 +77,7 @@ impl StatementView {
             used: IdSet::default(),
             uncompared: IdSet::default(),
             routing: None,
+            first_list_at: None,
         }
     }
 

@@ -132,7 +132,7 @@ impl SessionTransaction {
             LockStrength::Update if self.locks.has_lock_modes && (self.weak.is_some() || self.is_retry) => {
                 LockMode::Removal
             }
-            LockStrength::Move if self.locks.has_lock_modes && self.has_move_tombstones() => LockMode::Removal,
+            // Also with move tombstones, because gateways learn of a new feature level at different times.
             LockStrength::Move if self.locks.has_lock_modes => LockMode::Move,
             LockStrength::NoKeyUpdate | LockStrength::Update | LockStrength::Move => LockMode::Exclusive,
         }
@@ -163,12 +163,18 @@ impl SessionTransaction {
             how.follows_moves && only_rows && how.if_locked != IfLocked::Skip && self.is_read_committed();
         let view_snapshot = self.weak.as_ref().and_then(|weak| weak.read_view.view.snapshot());
         // Without a view, a row can still move to a listed key that the request has already found absent.
-        let found_at = follows_moves.then(|| view_snapshot.or_else(|| (keys.len() > 1).then(|| self.txn.now())));
+        let found_at = self.weak.as_mut().filter(|_| follows_moves).and_then(|weak| {
+            let first_list_at = &mut weak.read_view.first_list_at;
+            if view_snapshot.is_none() && keys.len() > 1 {
+                first_list_at.get_or_insert_with(|| self.txn.now());
+            }
+            view_snapshot.or(*first_list_at)
+        });
         let mut locking = LockParams {
             mode: self.lock_mode(how.strength),
             existing_only: only_rows,
             is_explicit,
-            found_at: found_at.flatten(),
+            found_at,
             ..LockParams::default()
         };
         let mut by_set = self.by_set(keys, true).await?;
