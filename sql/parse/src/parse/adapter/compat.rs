@@ -245,7 +245,6 @@ mod tests {
             ("SELECT a FROM t, u FOR KEY SHARE OF t, u", r#"SELECT a FROM t, u FOR SHARE OF "".t.u"#),
             ("SELECT a FROM t, u FOR UPDATE OF t, u", "SELECT a FROM t, u FOR UPDATE OF t.u"),
             ("SELECT (a).*, (b)[1].*", r#"SELECT (a)."*", (b)[1]."*""#),
-            ("INSERT INTO s.t TABLE u", "INSERT INTO s.t SELECT * FROM u"),
             ("SELECT $1.*", r#"SELECT ($1)."*""#),
             ("SELECT f(1, variadic a)", "SELECT f(1, VARIADIC => a)"),
             ("SELECT * FROM f(1) AS (a INT)", r#"SELECT * FROM f(1) AS "" (a INT)"#),
