@@ -285,7 +285,7 @@ async fn a_data_directory_of_format_3_opens() {
     write_format_3(&mut reopened.session).await;
     assert_eq!(reopened.level("gridUpgrade").await, 3);
     assert_eq!(reopened.session.number("SELECT count(*) FROM quorate_outdated_objects").await.unwrap(), 0);
-    reopened.assert_restore_refused("CREATE TABLE t (s text); CREATE INDEX ON t (substr(s, '2'))", 4).await;
+    reopened.assert_restore_refused("CREATE TABLE t (s text); CREATE INDEX ON t (substr(s, '2'))", 5).await;
     reopened.finalize().await;
 }
 
