@@ -69,6 +69,7 @@ struct State {
     has_auto_placement: bool,
     replica_sets: usize,
     collation: Option<Arc<str>>,
+    has_icu_provider: bool,
     stemmers: crate::databases::Stemmers,
     ddl_fault: Option<DdlFault>,
 }
@@ -129,6 +130,7 @@ impl MemoryDatabase {
             has_auto_placement: false,
             replica_sets: 1,
             collation: None,
+            has_icu_provider: false,
             stemmers: crate::databases::Stemmers::default(),
             ddl_fault: None,
         };
@@ -228,6 +230,10 @@ impl Database for MemoryDatabase {
 
     fn gateways(&self) -> &dyn Gateways {
         self
+    }
+
+    fn has_icu_provider(&self) -> bool {
+        self.state.lock().has_icu_provider
     }
 
     fn default_collation(&self) -> Option<Arc<str>> {

@@ -667,3 +667,53 @@ fn below_level_4_a_star_may_gain_a_column_whose_name_the_body_uses_otherwise() {
     assert_eq!(client.run("select status from listed()"), "new");
     assert_eq!(client.refused("alter table o add owner int"), SqlState::FEATURE_NOT_SUPPORTED);
 }
+
+#[test]
+fn indexes_that_ignored_a_collation_are_rebuilt_at_level_5() {
+    let mut client = Client::at_level(4);
+    client.run("create function early(s text) returns bool language sql immutable as $$ select s < 'B' $$");
+    client.run(r#"create function small(s text) returns text language sql immutable return lower(s collate "C")"#);
+    client.run(r#"create table t (s text, w text collate "de-x-icu", check (lower(s collate "C") <> 'x'))"#);
+    client.run(r#"create index written on t (lower(s collate "C")); create index passed on t (s) where early(w)"#);
+    client.run("create index in_body on t (small(s)); create index unaffected on t (lower(s), lower(w), early(s))");
+    client.run("insert into t values ('É', 'a'), ('é', 'A'), ('e', 'c')");
+    let counts = |client: &mut Client| {
+        [r#"lower(s collate "C") = 'é'"#, "early(w)", "small(s) = 'é'"]
+            .map(|condition| client.run(&format!("select count(*) from t where {condition}")))
+    };
+    assert_eq!(client.outdated(), "in_body,passed,t_s_check,written");
+    assert_eq!((counts(&mut client), client.entries()), (["1", "2", "1"].map(String::from), vec![3, 1, 3, 3]));
+    client.database.set_feature_level(5);
+    for name in ["written", "passed", "in_body"] {
+        let build = client.begin_rebuild(name).unwrap();
+        assert_eq!(client.finish(build), Ok(true));
+    }
+    let mut entries = client.entries();
+    entries.sort_unstable();
+    assert_eq!((counts(&mut client), entries), (["1", "2", "1"].map(String::from), vec![2, 3, 3, 3]));
+    assert_eq!(client.outdated(), "t_s_check");
+}
+
+#[test]
+fn an_index_that_ignored_the_icu_locale_is_rebuilt_at_level_5() {
+    let mut client = Client::at_level(4);
+    client.database.set_icu_locale("de-x-icu");
+    client.run("create table t (s text); create index capitals on t (upper(s)); insert into t values ('straße')");
+    let query = "select s from t where upper(s) = 'STRASSE'";
+    assert_eq!((client.run(query), client.outdated()), ("straße".into(), "capitals".into()));
+    client.database.set_feature_level(5);
+    let build = client.begin_rebuild("capitals").unwrap();
+    assert_eq!(client.finish(build), Ok(true));
+    assert_eq!((client.run(query), client.entries()), ("straße".into(), vec![1]));
+}
+
+#[test]
+fn columns_in_byte_order_from_level_4_keep_their_case_mapping_and_match_new_partitions() {
+    let mut client = Client::at_level(4);
+    client
+        .run(r#"create table t (s text collate "C.utf8") partition by list (lower(s)); create index on t (lower(s))"#);
+    client.database.set_feature_level(5);
+    client.run(r#"create table t1 (s text collate "C.utf8"); alter table t attach partition t1 for values in ('é')"#);
+    client.run("insert into t values ('É')");
+    assert_eq!((client.run("select lower(s) from t where lower(s) = 'é'"), client.outdated()), ("é".into(), "".into()));
+}

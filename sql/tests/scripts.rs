@@ -15,7 +15,7 @@
 //!   another gateway), `lose N` (the next N commits hit a serialization conflict), `as ROLE` (the session is reopened,
 //!   authenticated as that role), `secure` (all sessions must authenticate).
 //! - `placement auto` or `placement hash` sets the database's option. `collation NAME` sets its default collation.
-//! - `stemmers 18` sets its option STEMMERS.
+//! - `icu_locale NAME` sets that collation as the option ICU_LOCALE does. `stemmers 18` sets its option STEMMERS.
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -216,6 +216,10 @@ impl goldenscript::Runner for Runner {
         }
         if command.name == "collation" {
             self.database.set_default_collation(&command.args[0].value);
+            return Ok(String::new());
+        }
+        if command.name == "icu_locale" {
+            self.database.set_icu_locale(&command.args[0].value);
             return Ok(String::new());
         }
         if command.name == "stemmers" {

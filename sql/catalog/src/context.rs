@@ -36,6 +36,10 @@ pub trait EvalContext: SessionInfo + CatalogInfo + SideEffects + Send + Sync {
     fn default_collation(&self) -> Option<Arc<str>> {
         None
     }
+    /// Whether the default collation comes from `ICU_LOCALE`, and so maps the case of letters too.
+    fn has_icu_provider(&self) -> bool {
+        false
+    }
     /// The `LC_CTYPE` of the database connected to.
     fn ctype(&self) -> Ctype {
         Ctype::Unicode

@@ -87,7 +87,8 @@ pub use aggregate::{
 pub use arrays::subscript_function;
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
 pub use collation::{
-    COLLATION_KEY, collated_case_mapping, collation_key, has_collated_strings, value_of_collation_key,
+    COLLATION_KEY, ascii_case_mapping, collated_case_mapping, collation_key, has_collated_strings,
+    value_of_collation_key,
 };
 pub use comparisons::require_comparable;
 pub use connection::address_as_text;

@@ -63,7 +63,9 @@ pub use adapter::returning::split_returning;
 pub use adapter::target_subscripts::target_subscript;
 pub use adapter::{cte_clauses, depth, long_list, parse_expression, sql_json, syntax, unicode_escapes};
 pub use clause::{SortOrder, refuse_clauses, sort_order};
-pub use collation::{collation_name, is_byte_order};
+pub use collation::{
+    UNICODE_BYTE_ORDER, ascii_collation, collation_name, is_ascii_collation, is_byte_order, shown_collation,
+};
 pub use column_name::column_name;
 pub use coordination::{LockTables, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};

@@ -22,7 +22,7 @@ use crate::bind::state::ParameterDomains;
 use crate::bind::variables::NestedPlan;
 use crate::catalog::{Catalog, SearchPath, Sequence, Table};
 use crate::context::{EvalContext, RoutineCall};
-use crate::corrections::Correction;
+use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::extended::json::Json;
 use crate::logical::assumptions::Assumption;
@@ -117,7 +117,7 @@ impl Plan {
                 .names
                 .has_rust_regex
                 .is_none_or(|is_rust| is_rust == crate::bind::expressions::regex_syntax::is_rust(context))
-            && self.names.has_corrected_substr.is_none_or(|was| was == Correction::SubstrPositions.is_active())
+            && self.names.semantics.is_none_or(|was| was == Semantics::active())
             && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
                 context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)
             })

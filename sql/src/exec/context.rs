@@ -25,7 +25,7 @@ use quorate_sql_catalog::row_identifiers::{RowIdentifiers, next_xmin};
 use quorate_sql_types::extended::xid::Xid;
 
 pub(crate) use routine_runner::{RoutineRunner, TriggerCall};
-pub(crate) use routine_state::{Nesting, RoutineState, TopLevel};
+pub(crate) use routine_state::{Nesting, RoutineState, TopLevel, Variant};
 pub(crate) use transaction_chain::TransactionChain;
 
 use self::cursor_rows::CursorRows;
@@ -287,6 +287,10 @@ impl EvalContext for StatementContext {
 
     fn setting(&self, name: &str) -> Option<String> {
         self.top_level.settings.changed_snapshot().as_ref().unwrap_or(&self.settings).get(name)
+    }
+
+    fn has_icu_provider(&self) -> bool {
+        self.database.has_icu_provider()
     }
 
     fn default_collation(&self) -> Option<Arc<str>> {

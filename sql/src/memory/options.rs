@@ -19,6 +19,12 @@ impl MemoryDatabase {
         self.state.lock().collation = Some(name.into());
     }
 
+    /// Sets the default collation as `ICU_LOCALE` does, before the first table is created.
+    pub fn set_icu_locale(&self, collation: &str) {
+        self.set_default_collation(collation);
+        self.state.lock().has_icu_provider = true;
+    }
+
     /// Sets the option STEMMERS, before the first table is created.
     pub fn set_stemmers(&self, stemmers: Stemmers) {
         self.state.lock().stemmers = stemmers;

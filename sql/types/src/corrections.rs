@@ -38,6 +38,11 @@ impl Semantics {
         Semantics(level).clamp(Semantics::default(), Semantics::CURRENT)
     }
 
+    /// The semantics of the running evaluation.
+    pub fn active() -> Semantics {
+        ACTIVE.get()
+    }
+
     /// The newest semantics that lack the correction.
     pub fn before(correction: Correction) -> Semantics {
         Semantics::of_level(correction.level() - 1)
@@ -110,6 +115,9 @@ pub enum Correction {
     RustPatterns,
     /// Time zones had the rules of release 2025b of the IANA database.
     TimeZoneRules,
+    /// Case mapping ignored `COLLATE "C"` and a database's `ICU_LOCALE`, and routines ignored the collation of their
+    /// arguments. The binder applies this correction.
+    Collations,
 }
 
 impl Correction {
@@ -120,6 +128,7 @@ impl Correction {
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
             Self::RegularExpressions | Self::CharEscapes => 3,
             Self::SubstrPositions | Self::RustPatterns | Self::TimeZoneRules => 4,
+            Self::Collations => 5,
         }
     }
 
@@ -141,6 +150,7 @@ impl Correction {
             Self::SubstrPositions => "substr with a quoted start position",
             Self::RustPatterns => "regular expressions in Rust's syntax",
             Self::TimeZoneRules => "the rules of time zones",
+            Self::Collations => "the collation of upper, lower, initcap, casefold or a routine",
             Self::CharEscapes => "casts from text to \"char\"",
         }
     }

@@ -156,4 +156,6 @@ features! {
     CascadeTransitionTables = 5,
     /// Indexes that store ranges under interval keys. Older binaries would write other entries.
     IntervalKeys = 5,
+    /// Columns whose byte order says which letters have a case. Older binaries would take it for an ICU collation.
+    CaseRules = 5,
 }

@@ -81,6 +81,7 @@ pub(crate) struct DatabaseState {
     pub(crate) stemmers: Stemmers,
     /// The default collation; `None` for byte order.
     pub(crate) collation: Option<Arc<str>>,
+    pub(crate) has_icu_provider: bool,
     /// The instances of the grid.
     pub(crate) gateways: RwLock<Vec<u32>>,
     /// The default isolation level, if the database was created with one.
@@ -162,6 +163,7 @@ impl DatabaseState {
                 directory.options.locale.collate.as_deref(),
                 directory.options.locale.icu.as_deref(),
             ),
+            has_icu_provider: directory.options.locale.icu.is_some(),
             ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
             stemmers: Stemmers::of(directory.options.locale.stemmers),
             gateway,

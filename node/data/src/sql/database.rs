@@ -192,6 +192,10 @@ impl storage::Database for Database {
         self.inner.databases.get().cloned()
     }
 
+    fn has_icu_provider(&self) -> bool {
+        self.inner.has_icu_provider
+    }
+
     fn default_collation(&self) -> Option<Arc<str>> {
         self.inner.collation.clone()
     }

@@ -42,6 +42,12 @@ fn feature_of_level_2(table: &Table) -> Option<&'static str> {
 }
 
 impl Table {
+    /// Whether a column has a byte order whose name says which letters have a case.
+    fn has_case_rules(&self) -> bool {
+        let mut names = self.columns.iter().filter_map(|column| column.collation.as_deref());
+        names.any(|name| crate::parse::is_ascii_collation(name) || name == crate::parse::UNICODE_BYTE_ORDER)
+    }
+
     /// The kind of column, key or other part in it that binaries below feature level 3 lack, for the refusal.
     pub fn column_feature_of_level_3(&self) -> Option<&'static str> {
         let index_keys = self.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
@@ -152,6 +158,7 @@ impl ObjectDescriptor {
             Ok(ObjectDescriptor::Routine(routine)) if routine.composition.is_some() => {
                 return Feature::AggregatesAndOperators.level();
             }
+            Ok(ObjectDescriptor::Type(ty)) if ty.shape.has_case_rules() => return Feature::CaseRules.level(),
             Ok(ObjectDescriptor::Publication(_)) => return Feature::LogicalReplication.level(),
             _ => return to_decode,
         };
@@ -169,6 +176,7 @@ impl ObjectDescriptor {
         let to_decode = if updates_vector { Feature::TextSearchTriggers.level() } else { to_decode };
         let has_interval_keys = table.stored_indexes().any(|index| index.has_interval_keys);
         let to_decode = if has_interval_keys { Feature::IntervalKeys.level() } else { to_decode };
+        let to_decode = if table.has_case_rules() { Feature::CaseRules.level() } else { to_decode };
         let of_indexes = table.stored_indexes().map(|index| index.semantics);
         let of_checks = table.checks.iter().map(|check| check.semantics);
         let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));

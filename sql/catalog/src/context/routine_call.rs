@@ -13,6 +13,8 @@ pub struct RoutineCall {
     pub routine: Arc<Routine>,
     /// One for each input parameter, in declaration order. A VARIADIC parameter is one array.
     pub argument_types: Vec<Type>,
+    /// The collation of the arguments, which the routine's string variables take; `None` for the default.
+    pub collation: Option<Arc<str>>,
     /// The type of the result, or of one row of a set.
     pub result_type: Type,
     /// The fields of a composite result, if they are known.
@@ -31,6 +33,7 @@ impl RoutineCall {
 /// Expressions are compared by their debug form, so it leaves out the body.
 impl fmt::Debug for RoutineCall {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Routine({}, {:?}, {:?})", self.routine.id, self.argument_types, self.result_type)
+        let RoutineCall { routine, argument_types, collation, result_type, .. } = self;
+        write!(formatter, "Routine({}, {argument_types:?}, {collation:?}, {result_type:?})", routine.id)
     }
 }

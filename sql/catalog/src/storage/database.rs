@@ -49,6 +49,10 @@ pub trait Database: Send + Sync {
     fn default_collation(&self) -> Option<Arc<str>> {
         None
     }
+    /// Whether the default collation comes from `ICU_LOCALE`, and so maps the case of letters too.
+    fn has_icu_provider(&self) -> bool {
+        false
+    }
     /// `LC_CTYPE`, which never changes.
     fn ctype(&self) -> Ctype {
         Ctype::Unicode

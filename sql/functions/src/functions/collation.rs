@@ -1,12 +1,14 @@
-//! The functions through which the binder applies an ICU collation: sort keys and case mapping.
+//! The functions through which the binder applies a collation: sort keys and case mapping.
 //!
 //! The key of a value has the value's type, its ordinary order is the collation's, and it contains the value. These
 //! functions are not in the registry, so they are never pushed down.
 
 use std::sync::Arc;
 
+use super::strings::{initial_capitals, lower_case, upper_case};
 use super::{Body, FunctionSig};
 use crate::collation::sort_key;
+use crate::databases::Ctype;
 use crate::error::Error;
 use crate::extended::citext::{Citext, lower_of};
 use crate::types::{Category, Type};
@@ -116,6 +118,18 @@ pub fn collated_case_mapping(name: &str) -> Option<FunctionSig> {
             let dotted = is_turkic.then(|| original.replace('I', "ı").replace('İ', "i"));
             Ok(Value::text(fold_case(dotted.as_deref().unwrap_or(original))))
         }),
+        _ => return None,
+    };
+    Some(FunctionSig::new(name, vec![Type::Text, Type::Text], Type::Text, body))
+}
+
+/// `upper`, `lower`, `initcap` or `casefold` for the letters of ASCII alone. The second argument is the name of the
+/// collation, which tells a call from one that follows the database's `LC_CTYPE`.
+pub fn ascii_case_mapping(name: &str) -> Option<FunctionSig> {
+    let body = match name {
+        "upper" => Body::Code(|_, a| Ok(Value::text(upper_case(Ctype::Ascii, text(&a[0])?)))),
+        "lower" | "casefold" => Body::Code(|_, a| Ok(Value::text(lower_case(Ctype::Ascii, text(&a[0])?)))),
+        "initcap" => Body::Code(|_, a| Ok(Value::text(initial_capitals(Ctype::Ascii, text(&a[0])?)))),
         _ => return None,
     };
     Some(FunctionSig::new(name, vec![Type::Text, Type::Text], Type::Text, body))

@@ -125,19 +125,26 @@ pub(super) fn lower(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::text(lower_case(context.ctype(), text(&a[0])?)))
 }
 
-pub(super) fn upper(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let text = text(&a[0])?;
-    Ok(Value::text(match context.ctype() {
+pub(super) fn upper_case(ctype: Ctype, text: &str) -> String {
+    match ctype {
         Ctype::Unicode => text.chars().map(upper_of).collect(),
         Ctype::Ascii => text.to_ascii_uppercase(),
-    }))
+    }
+}
+
+pub(super) fn upper(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    Ok(Value::text(upper_case(context.ctype(), text(&a[0])?)))
 }
 
 pub(super) fn initcap(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let only_ascii = context.ctype() == Ctype::Ascii;
+    Ok(Value::text(initial_capitals(context.ctype(), text(&a[0])?)))
+}
+
+pub(super) fn initial_capitals(ctype: Ctype, text: &str) -> String {
+    let only_ascii = ctype == Ctype::Ascii;
     let mut inside = false;
     let mut out = String::new();
-    for c in text(&a[0])?.chars() {
+    for c in text.chars() {
         if only_ascii && !c.is_ascii() {
             out.push(c);
             inside = false;
@@ -150,7 +157,7 @@ pub(super) fn initcap(context: Context<'_>, a: &[Value]) -> Result<Value> {
         }
         inside = c.is_alphanumeric();
     }
-    Ok(Value::text(out))
+    out
 }
 
 /// The part of a sequence of `len` items from position `start` (1-based) on, `wanted` items at most.

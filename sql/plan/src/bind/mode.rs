@@ -64,6 +64,8 @@ pub(crate) struct InlinedArguments {
     pub(super) names: Vec<Option<String>>,
     /// They refer to no row, so they are valid at every level of the query.
     pub(super) values: Vec<(Expr, Type)>,
+    /// The collation of the call.
+    pub(super) collation: Option<Arc<str>>,
 }
 
 /// The variables that one statement can see, each known by its slot.
@@ -75,6 +77,14 @@ pub trait Variables: Sync {
     fn ty(&self, slot: usize) -> Type;
     /// The id of its domain, if it is declared with one.
     fn domain(&self, _slot: usize) -> Option<u32> {
+        None
+    }
+    /// The name in its COLLATE clause, if it is declared with one.
+    fn declared_collation(&self, _slot: usize) -> Option<&str> {
+        None
+    }
+    /// The collation that the other string variables take from the arguments of the call.
+    fn call_collation(&self) -> Option<&Arc<str>> {
         None
     }
     /// The current value.

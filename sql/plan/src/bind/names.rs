@@ -33,8 +33,8 @@ pub struct NameLookups {
     pub(crate) policies: PolicyUse,
     /// Whether its regular expressions have Rust's syntax; `None` if none of them follows the setting.
     pub(crate) has_rust_regex: Option<bool>,
-    /// Set in a routine whose `substr` depends on the semantics: an outdated index may call the routine too.
-    pub(crate) has_corrected_substr: Option<bool>,
+    /// Set in a routine whose binding depends on the semantics: an outdated index may call the routine too.
+    pub(crate) semantics: Option<crate::corrections::Semantics>,
 }
 
 #[derive(Clone)]

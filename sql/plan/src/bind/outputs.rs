@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::names::NameLookups;
 use super::privileges::RequiredPrivilege;
 use crate::catalog::{Address, PinnedNames, Routine, Table};
+use crate::corrections::Correction;
 use crate::response::Column;
 use crate::types::Type;
 use crate::value::Value;
@@ -24,6 +25,8 @@ pub(crate) struct Dependencies {
     pub(crate) required_privileges: Vec<RequiredPrivilege>,
     /// Whether the result shows the contents of the catalog.
     pub(crate) shows_catalog: bool,
+    /// A correction in the binder that concerns the statement, whether it was applied or not.
+    pub(crate) correction: Option<Correction>,
     /// In a routine: the variable behind each parameter.
     pub(crate) used_variables: Vec<UsedVariable>,
     pub(crate) used_relations: Vec<UsedRelation>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
-use crate::parse::is_byte_order;
+use crate::parse::{UNICODE_BYTE_ORDER, is_ascii_collation, is_byte_order, shown_collation};
 use crate::types::{Category, Type};
 
 /// An expression with its type.
@@ -96,7 +96,10 @@ impl Collation {
     /// The collation that a result column passes on to a query around it.
     pub(crate) fn for_column(&self) -> Option<Arc<str>> {
         match self.icu() {
-            Ok(None) => self.0.as_ref().filter(|derived| &*derived.name != DEFAULT).map(|_| BYTE_ORDER.into()),
+            Ok(None) => match self.0.as_ref().map(|derived| &derived.name) {
+                Some(name) if is_ascii_collation(name) || &**name == UNICODE_BYTE_ORDER => Some(name.clone()),
+                name => name.filter(|name| &***name != DEFAULT).map(|_| BYTE_ORDER.into()),
+            },
             Ok(name) => name.cloned(),
             Err(_) => Some(INDETERMINATE.into()),
         }
@@ -105,6 +108,12 @@ impl Collation {
     /// As [`Collation::for_column`], but `None` for byte order.
     pub(crate) fn unless_byte_order(&self) -> Option<Arc<str>> {
         self.for_column().filter(|name| !is_byte_order(name))
+    }
+
+    /// Whether it is a `COLLATE` clause that has the meaning of `Correction::Collations`, or would have it.
+    pub(super) fn is_written_ascii(&self) -> bool {
+        let is_ascii = |name| crate::parse::ascii_collation(shown_collation(name)).is_some();
+        self.0.as_ref().is_some_and(|derived| derived.is_explicit && is_ascii(&derived.name))
     }
 
     /// The collation that a result of type `ty` takes from operands with this one.
@@ -155,8 +164,8 @@ impl Collation {
         match &derived.conflict {
             None if &*derived.name != INDETERMINATE => Ok(derived.is_icu.then_some(&derived.name)),
             Some(other) if derived.is_explicit => {
-                let message =
-                    format!("collation mismatch between explicit collations \"{}\" and \"{other}\"", derived.name);
+                let (name, other) = (shown_collation(&derived.name), shown_collation(other));
+                let message = format!("collation mismatch between explicit collations \"{name}\" and \"{other}\"");
                 Err(Error::new(COLLATION_MISMATCH, message))
             }
             _ => Err(Error::new(

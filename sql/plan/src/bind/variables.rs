@@ -14,6 +14,7 @@ use super::level::Relation;
 pub use super::mode::{NamedRelation, Variables};
 use super::outputs::{UsedRelation, UsedVariable};
 use super::routine_result::ResultType;
+use super::typed_expr::{DEFAULT, is_collatable};
 use crate::catalog::Address;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
@@ -172,7 +173,14 @@ impl<'a> Binder<'a> {
         let ty = used.field.zip(used.ty.fields()).map_or(&used.ty, |(ordinal, fields)| &fields[ordinal].ty).clone();
         let domain =
             self.mode.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
-        let collation = used.field.and_then(|ordinal| self.attribute_collation(&used.ty, ordinal));
+        let collation = match (used.field, self.mode.variables.filter(|_| is_collatable(&ty))) {
+            (Some(ordinal), _) => self.attribute_collation(&used.ty, ordinal),
+            (None, Some(variables)) => match variables.declared_collation(used.slot) {
+                Some(name) => Some(self.written_collation(name)).filter(|name| &**name != DEFAULT),
+                None => variables.call_collation().cloned(),
+            },
+            (None, None) => None,
+        };
         let known = self.dependencies.used_variables.iter().position(|known| *known == used);
         let number = known.unwrap_or(self.dependencies.used_variables.len());
         if known.is_none() {

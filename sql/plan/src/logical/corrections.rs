@@ -228,6 +228,6 @@ impl BoundIndex {
             return None;
         }
         let analysis = Analysis::of_table(table, self.index.semantics);
-        self.keys.iter().chain(&self.predicate).find_map(|expr| analysis.correction(expr)).or(self.routine_correction)
+        self.keys.iter().chain(&self.predicate).find_map(|expr| analysis.correction(expr)).or(self.binder_correction)
     }
 }

@@ -58,8 +58,8 @@ pub struct BoundIndex {
     pub predicate: Option<Expr>,
     /// Of the columns of INCLUDE, if it has any.
     pub included: Option<RowCodec>,
-    /// A correction that may change the result of a routine that it calls.
-    pub(crate) routine_correction: Option<Correction>,
+    /// A correction that the binder has left out, or that may change the result of a routine that it calls.
+    pub(crate) binder_correction: Option<Correction>,
 }
 
 /// A row or an entry as it is stored.

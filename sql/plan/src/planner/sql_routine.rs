@@ -18,7 +18,7 @@ use crate::bind::variables::{RoutineScope, Variables};
 use crate::bind::views::pinned::with_oids;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Address, Catalog, PinnedNames, Routine};
-use crate::context::EvalContext;
+use crate::context::{EvalContext, RoutineCall};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, listed_operators};
 use crate::parse::ddl::{RoutineBody, RoutineKind, is_temporary_schema};
@@ -47,6 +47,7 @@ pub struct Parameters<'a> {
     routine: &'a Routine,
     types: &'a [Type],
     values: &'a [Value],
+    collation: Option<&'a Arc<str>>,
     /// The pinned names of the statement that is being bound.
     names: Option<&'a Arc<PinnedNames>>,
     /// While a new SQL-standard body is bound: the schema of the unqualified name at each position.
@@ -57,7 +58,15 @@ pub struct Parameters<'a> {
 impl<'a> Parameters<'a> {
     /// `values` may be empty if no statement is going to run.
     pub fn new(routine: &'a Routine, types: &'a [Type], values: &'a [Value]) -> Parameters<'a> {
-        Parameters { routine, types, values, names: None, found: None, is_only_checked: false }
+        Parameters { routine, types, values, collation: None, names: None, found: None, is_only_checked: false }
+    }
+
+    /// The parameters of a call that is about to run.
+    pub fn of_call(call: &'a RoutineCall, values: &'a [Value]) -> Parameters<'a> {
+        Parameters {
+            collation: call.collation.as_ref(),
+            ..Parameters::new(&call.routine, &call.argument_types, values)
+        }
     }
 
     /// As the statement with this index sees them.
@@ -91,6 +100,10 @@ impl Variables for Parameters<'_> {
 
     fn value(&self, slot: usize) -> Value {
         self.values.get(slot).cloned().unwrap_or(Value::Null)
+    }
+
+    fn call_collation(&self) -> Option<&Arc<str>> {
+        self.collation
     }
 
     fn has_qualified_names(&self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Definition, TableContext, system_table, types};
 use crate::catalog::{IndexKey, Object, Table, oids};
+use crate::parse::{UNICODE_BYTE_ORDER, is_byte_order, shown_collation};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&COLLATION];
@@ -12,8 +13,9 @@ pub(super) const TABLES: &[&Definition] = &[&COLLATION];
 const BYTE_ORDER: [(u32, &str, &str); 3] =
     [(oids::DEFAULT_COLLATION, "default", "d"), (oids::C_COLLATION, "C", "c"), (951, "POSIX", "c")];
 
-/// The OID of a collation. For an ICU collation it is a hash of the name, above the OIDs of the others.
+/// The OID of a collation. For one that is not always listed, it is a hash of the name, above the OIDs of the others.
 pub(super) fn oid(name: &str) -> u32 {
+    let name = shown_collation(name);
     if let Some((oid, ..)) = BYTE_ORDER.into_iter().find(|(_, known, _)| *known == name) {
         return oid;
     }
@@ -34,8 +36,9 @@ fn collations<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a str, &'static str
     let of_keys = keys.filter_map(|key| key.order.written.as_deref());
     let used: BTreeSet<&str> =
         columns.filter_map(|column| column.collation.as_deref()).chain(of_keys).chain(["und-x-icu"]).collect();
-    let icu = used.into_iter().filter(|name| !crate::parse::is_byte_order(name));
-    BYTE_ORDER.into_iter().chain(icu.map(|name| (oid(name), name, "i"))).collect()
+    let others = used.into_iter().filter(|name| *name == UNICODE_BYTE_ORDER || !is_byte_order(name));
+    let provider = |name| if is_byte_order(name) { "c" } else { "i" };
+    BYTE_ORDER.into_iter().chain(others.map(|name| (oid(name), name, provider(name)))).collect()
 }
 
 system_table! {

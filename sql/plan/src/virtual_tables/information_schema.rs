@@ -93,7 +93,7 @@ fn columns<'a>(sources: &'a TableContext<'_>) -> Vec<ColumnRow<'a>> {
             name: &column.name,
             ty: column.ty.clone(),
             domain: column.domain.and_then(|id| sources.catalog.object(id)?.shape()),
-            collation: column.collation.as_deref(),
+            collation: column.collation.as_deref().map(crate::parse::shown_collation),
             not_null: column.not_null,
             default: sources.default_of(table, column),
             generated: column.generated,

@@ -123,14 +123,34 @@ struct CompiledRoutines {
     /// The stamp of the catalog that the entries were compiled with.
     stamp: u64,
     count: usize,
-    /// Keyed by the Rust type of the compiled form, the routine's id and a variant number. The variant is the table's
-    /// id for a trigger function, and otherwise 0.
+    /// Keyed by the Rust type of the compiled form, the routine's id and [`Variant::table`].
     entries: HashMap<(TypeId, u32, u32), Vec<CompiledRoutine>>,
+}
+
+/// What distinguishes the compiled forms of one routine.
+#[derive(Clone, Copy)]
+pub(crate) struct Variant<'a> {
+    /// The id of a trigger function's table, and otherwise 0.
+    table: u32,
+    types: &'a [Type],
+    collation: Option<&'a Arc<str>>,
+}
+
+impl<'a> Variant<'a> {
+    /// `types` are those of the call on which the compiled form depends.
+    pub(crate) fn of_call(call: &'a crate::context::RoutineCall, types: &'a [Type]) -> Variant<'a> {
+        Variant { table: 0, types, collation: call.collation.as_ref() }
+    }
+
+    pub(crate) fn of_trigger(table: u32) -> Variant<'a> {
+        Variant { table, types: &[], collation: None }
+    }
 }
 
 struct CompiledRoutine {
     routine: Arc<Routine>,
     types: Vec<Type>,
+    collation: Option<Arc<str>>,
     form: Arc<dyn Any + Send + Sync>,
     _memory: RetainedMemory,
 }
@@ -206,14 +226,17 @@ impl RoutineState {
     pub(crate) fn compiled<T: Any + Send + Sync>(
         &self,
         stamp: u64,
-        (routine, variant, types): (&Arc<Routine>, u32, &[Type]),
+        routine: &Arc<Routine>,
+        Variant { table, types, collation }: Variant<'_>,
         compile: impl FnOnce() -> Result<T, Error>,
     ) -> Result<Arc<T>, Error> {
-        let key = (TypeId::of::<T>(), routine.id, variant);
+        let key = (TypeId::of::<T>(), routine.id, table);
         {
             let cache = self.compiled.lock();
             let mut entries = cache.entries.get(&key).filter(|_| cache.stamp == stamp).into_iter().flatten();
-            let found = entries.find(|entry| entry.routine == *routine && entry.types == types);
+            let found = entries.find(|entry| {
+                entry.routine == *routine && entry.types == types && entry.collation.as_ref() == collation
+            });
             if let Some(form) = found.and_then(|entry| entry.form.clone().downcast().ok()) {
                 return Ok(form);
             }
@@ -224,8 +247,13 @@ impl RoutineState {
             *cache = CompiledRoutines { stamp, ..CompiledRoutines::default() };
         }
         cache.count += 1;
-        let entry =
-            CompiledRoutine { routine: routine.clone(), types: types.to_vec(), form: form.clone(), _memory: memory };
+        let entry = CompiledRoutine {
+            routine: routine.clone(),
+            types: types.to_vec(),
+            collation: collation.cloned(),
+            form: form.clone(),
+            _memory: memory,
+        };
         cache.entries.entry(key).or_default().push(entry);
         Ok(form)
     }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use quorate_levels::Feature;
 
 use super::Editor;
-use crate::bind::expressions::collation::recorded_collation;
+use crate::bind::expressions::collation::{recorded_collation, with_case_rules};
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Index, Table};
 use crate::collation::{Collation, KeyOrder, require_icu_collation};
 use crate::error::Error;
 use crate::keywords::quote_ident;
 use crate::parse::ddl::Indexed;
-use crate::parse::is_byte_order;
+use crate::parse::{is_byte_order, shown_collation};
 use crate::types::Type;
 
 impl Editor<'_> {
@@ -28,7 +28,12 @@ impl Editor<'_> {
         domain: Option<u32>,
     ) -> Result<Option<Arc<str>>, Error> {
         let of_domain = || self.context.catalog.domain_chain(domain?).next()?.domain_value()?.collation.as_deref();
-        recorded_collation(declared.or_else(of_domain), ty, self.allows_descriptors())
+        let written = declared.or_else(of_domain).map(shown_collation);
+        let recorded = recorded_collation(written, ty, self.allows_descriptors())?;
+        if self.context.database.feature_level() < Feature::CaseRules.level() {
+            return Ok(recorded);
+        }
+        Ok(recorded.zip(written).map(|(name, written)| with_case_rules(name, written, &self.context.catalog)))
     }
 
     /// The order of a key with `COLLATE name`. Its `collation` is resolved later.

@@ -6,7 +6,7 @@ use super::Editor;
 use super::names::of_kind;
 use crate::bind::expressions::collation::stored_collation;
 use crate::bind::views::definition::ViewDefinition;
-use crate::catalog::{Address, Catalog, Column, Distribution, Part, Table, View};
+use crate::catalog::{Address, Column, Distribution, Part, Table, View};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
 use crate::parse::TableName;
@@ -15,6 +15,7 @@ use crate::parse::ddl::{
     ViewOption, is_temporary_schema,
 };
 use crate::parse::privileges::ObjectKind;
+use crate::parse::{is_byte_order, shown_collation};
 
 /// Whether a view becomes temporary because its query uses a temporary object.
 pub(super) fn is_promoted_to_temporary(create: &CreateView, context: &StatementContext) -> bool {
@@ -56,7 +57,8 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
 /// A view's column has a domain only if it selects a table's column directly. So a column without a domain may replace,
 /// or be replaced by, any column of its base type. Dumps rely on that: they create a placeholder view that selects
 /// `NULL::domain`, and later replace it with the real query.
-fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Result<(), Error> {
+fn check_replacement(old: &[Column], new: &[Column], context: &StatementContext) -> Result<(), Error> {
+    let catalog = &context.catalog;
     let invalid = |message: String| Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
     if new.len() < old.len() {
         return Err(invalid("cannot drop columns from view".to_owned()));
@@ -74,8 +76,11 @@ fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Resul
             });
             return Err(invalid(format!("cannot change data type of view column \"{name}\" from {from} to {to}")));
         }
-        if old.collation != new.collation {
-            let [from, to] = [old, new].map(|column| column.collation.as_deref().unwrap_or("default"));
+        let [from, to] = [old, new].map(|column| column.collation.as_deref().map_or("default", shown_collation));
+        // Views of release 0.4 do not tell the byte orders apart, nor from a default that is one.
+        let sorts_by_bytes =
+            |name| is_byte_order(name) && (name != "default" || context.database.default_collation().is_none());
+        if from != to && !(sorts_by_bytes(from) && sorts_by_bytes(to)) {
             return Err(invalid(format!(
                 "cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\""
             )));
@@ -131,7 +136,7 @@ impl Editor<'_> {
                 let kind = self.context.catalog.table_by_id(oid).map_or(kind, |table| table.kind());
                 let mut old = self.table(of_kind(RelationKind::View, &name, (kind, oid))?);
                 self.rights.require_owner(&old.acl, "view", &old.name)?;
-                check_replacement(&old.columns, &shape.columns, &self.context.catalog)?;
+                check_replacement(&old.columns, &shape.columns, &self.context)?;
                 old.columns.iter_mut().zip(&shape.columns).for_each(|(old, new)| old.domain = new.domain);
                 let added = shape.columns.split_off(old.columns.len());
                 old.columns.extend(added);

@@ -9,14 +9,13 @@ use crate::context::SessionInfo as _;
 use crate::coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::deferred::DeferredMark;
-use crate::exec::context::{RoutineState, StatementContext};
+use crate::exec::context::{RoutineState, StatementContext, Variant};
 use crate::exec::statement::redact_error;
 use crate::parse::SetScope;
 use crate::parse::ddl::{Language, RoutineKind, RoutineVolatility};
 use crate::response::NoticeMessage;
 use crate::settings::{self, AppliedClauses};
 use crate::storage::{Transaction, WriteMark};
-use crate::types::Type;
 
 /// The number of routines that may be in progress at once.
 const DEPTH_MAX: u32 = 1024;
@@ -136,16 +135,14 @@ impl<'a> Invocation<'a> {
         Ok(quorate_budget::check()?)
     }
 
-    /// The compiled form of a routine, which the session caches until the catalog changes. `variant` and `types`
-    /// distinguish several forms of one routine.
+    /// The compiled form of a routine, which the session caches until the catalog changes.
     pub(crate) fn compiled<T: Any + Send + Sync>(
         &self,
         routine: &Arc<Routine>,
-        variant: u32,
-        types: &[Type],
+        variant: Variant<'_>,
         compile: impl FnOnce() -> Result<T, Error>,
     ) -> Result<Arc<T>, Error> {
-        self.routines().compiled(self.context.catalog.stamp(), (routine, variant, types), compile)
+        self.routines().compiled(self.context.catalog.stamp(), routine, variant, compile)
     }
 
     /// Queues a notice for the client, if `client_min_messages` lets it through.

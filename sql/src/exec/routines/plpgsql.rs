@@ -26,7 +26,7 @@ use crate::bind::variables::NamedRelation;
 use crate::catalog::Routine;
 use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
-use crate::exec::context::{StatementContext, TriggerCall};
+use crate::exec::context::{StatementContext, TriggerCall, Variant};
 use crate::response::{Column, NoticeMessage};
 use crate::storage::Transaction;
 use crate::types::Type;
@@ -121,7 +121,7 @@ pub(super) async fn run(
     invocation: &mut Invocation<'_>,
 ) -> Result<Vec<Value>, Error> {
     let compile = || Compiled::of_call(call, invocation.context());
-    let compiled = invocation.compiled(&call.routine, 0, &call.argument_types, compile)?;
+    let compiled = invocation.compiled(&call.routine, Variant::of_call(call, &call.argument_types), compile)?;
     let mut state = State::new(&compiled);
     for ((slot, value), ty) in compiled.inputs.iter().zip(arguments).zip(&call.argument_types) {
         state.set_argument(&compiled, *slot, value, ty);
@@ -147,7 +147,7 @@ pub(super) async fn run_trigger(
     let routine = routine.ok_or_else(|| Error::internal("the function of a trigger does not exist"))?;
     let mut invocation = Invocation::of_trigger(routine, caller, transaction)?;
     let compile = || Compiled::of_trigger(routine, call.table.row_type(), invocation.context());
-    let compiled = invocation.compiled(routine, call.table.id, &[], compile)?;
+    let compiled = invocation.compiled(routine, Variant::of_trigger(call.table.id), compile)?;
     let state = trigger_state(&call, &compiled)?;
     let location = Location::new(compiled);
     let mut interpreter = Interpreter::new(&location, state, &location.compiled().row_type, &mut invocation);

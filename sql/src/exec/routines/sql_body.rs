@@ -7,7 +7,7 @@ use crate::bind::routine_result::ResultType;
 use crate::bind::variables::RoutineScope;
 use crate::context::{RoutineCall, SessionInfo as _};
 use crate::error::Error;
-use crate::exec::context::StatementContext;
+use crate::exec::context::{StatementContext, Variant};
 use crate::parse::Statement;
 use crate::planner::sql_routine::{self, Parameters};
 use crate::value::{Row, Value};
@@ -38,9 +38,10 @@ pub(super) async fn run(
     let routine = &call.routine;
     let at_startup = |error: Error| error.with_context(format!("SQL function \"{}\" during startup", routine.name));
     let types = Vec::from_iter(call.argument_types.iter().chain([&call.result_type]).cloned());
-    let body =
-        invocation.compiled(routine, 0, &types, || Compiled::new(call, invocation.context())).map_err(at_startup)?;
-    let parameters = Parameters::new(routine, &call.argument_types, &arguments);
+    let body = invocation
+        .compiled(routine, Variant::of_call(call, &types), || Compiled::new(call, invocation.context()))
+        .map_err(at_startup)?;
+    let parameters = Parameters::of_call(call, &arguments);
     let mut rows = Vec::new();
     for (number, (statement, text)) in (1..).zip(&body.statements) {
         let result = body.result.as_ref().filter(|_| number == body.statements.len());

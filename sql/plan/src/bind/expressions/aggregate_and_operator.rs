@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sqlparser::ast::BinaryOperator;
 
 use super::calls::Arguments;
+use super::collation::Collation;
 use super::domains::Declaration;
 use super::operators::binary_operator;
 use super::records::construct;
@@ -101,7 +102,7 @@ impl Binder<'_> {
     pub fn try_aggregate(&mut self, routine: &Arc<Routine>, definition: &AggregateDefinition) -> Result<(), Error> {
         let values = routine.inputs().map(|parameter| Ok(self.sample_of(&parameter.ty, 0)?.ty));
         let types = values.collect::<Result<Vec<_>, Error>>()?;
-        self.fold(routine, definition, &types).map(drop)
+        self.fold(routine, definition, &types, None).map(drop)
     }
 
     /// Whether a built-in operator with this symbol takes operands of these types.
@@ -132,6 +133,7 @@ impl Binder<'_> {
         routine: &Arc<Routine>,
         definition: &AggregateDefinition,
         types: &[Type],
+        collation: Option<&Arc<str>>,
     ) -> Result<(Fold, Type), Error> {
         let parameters = routine.inputs().map(|parameter| Ok(declared_type(&parameter.ty, self.catalog)?.0));
         let parameters = parameters.collect::<Result<Vec<_>, Error>>()?;
@@ -141,8 +143,11 @@ impl Binder<'_> {
         let state = Bindings::of(polymorphic).and_then(|bindings| bindings.resolve(&of_state));
         let invalid = |message: &str| Error::new(SqlState::new("42P13"), message);
         let state = state.ok_or_else(|| invalid("cannot determine transition data type"))?;
-        let row =
-            [&state].into_iter().chain(types).enumerate().map(|(n, ty)| TypedExpr::new(Expr::Column(n), ty.clone()));
+        let column = |(n, ty): (usize, &Type)| TypedExpr {
+            collation: Collation::of_column(collation).for_result_type(ty),
+            ..TypedExpr::new(Expr::Column(n), ty.clone())
+        };
+        let row = [&state].into_iter().chain(types).enumerate().map(column);
         let step = self.call_supporting(&definition.transition, row.collect())?;
         if !step.ty.same_base(&state) {
             let message = format!("return type of the transition function is not {}", state.plain_name());
@@ -162,7 +167,7 @@ impl Binder<'_> {
         }
         let initial = TypedExpr::new(Expr::Constant(definition.initial.as_deref().into()), Type::Unknown);
         let initial = self.coerce(initial, &state, CastContext::Explicit)?;
-        let mut finish = TypedExpr::new(Expr::Column(0), state);
+        let mut finish = column((0, &state));
         if let Some(finalizer) = &definition.finalizer {
             let extra = types.iter().filter(|_| definition.has_extra_arguments);
             let extra = extra.map(|ty| TypedExpr::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), ty.clone()));
@@ -184,7 +189,7 @@ impl Binder<'_> {
             return Err(Error::internal("an aggregate was resolved differently twice"));
         };
         let definition = call.routine.aggregate().ok_or_else(|| Error::internal("an aggregate has no definition"))?;
-        let (fold, ty) = self.fold(&call.routine, definition, &call.argument_types)?;
+        let (fold, ty) = self.fold(&call.routine, definition, &call.argument_types, call.collation.as_ref())?;
         let fields = (1..).zip(&call.argument_types).map(|(n, ty)| Field::new(format!("f{n}"), ty.clone()));
         Ok((construct(Type::record(fields.collect::<Vec<_>>()), arguments), fold, ty))
     }

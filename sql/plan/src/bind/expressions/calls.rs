@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::collation::{Collation, key_of, value_of_key, with_collation};
+use super::collation::{Collation, key_of, value_of_key};
 use super::domains::Declaration;
 use super::literals::coalesce_to_empty;
 use super::records::row_items;
@@ -13,8 +13,7 @@ use crate::cast::{CastContext, resolve_cast};
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, overloads,
-    resolve_binary, resolve_call,
+    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, is_aggregate, overloads, resolve_binary, resolve_call,
 };
 use crate::logical::corrections::regex::regex_flags;
 use crate::logical::expression::{Comparison, Expr};
@@ -180,10 +179,7 @@ impl Binder<'_> {
         if !given.get(1).is_some_and(|start| start.ty == Type::Unknown || start.ty.is_string()) {
             return self.call("substring", given);
         }
-        let is_corrected = Correction::SubstrPositions.is_active();
-        if self.mode.variables.is_some() {
-            self.dependencies.names.has_corrected_substr = Some(is_corrected);
-        }
+        let is_corrected = self.is_corrected(Correction::SubstrPositions);
         match self.call("substr", given.clone()) {
             // The analysis of corrections recognizes this name with a pattern.
             Ok(_) if !is_corrected => self.call("substring", given).map(|call| renamed(call, "substr")),
@@ -260,10 +256,10 @@ impl Binder<'_> {
         if let Some(flags) = regex_flags(&function, &arguments) {
             self.set_regex_syntax(&mut arguments[1], &function.arguments[1], flags, name)?;
         }
-        if let Some(collation) = collation.unless_byte_order()
-            && let Some(mapping) = collated_case_mapping(name).filter(|_| function.arguments == [Type::Text])
+        if function.arguments == [Type::Text]
+            && let Some(mapped) = self.case_mapping(name, &arguments[0], &collation)
         {
-            return Ok(with_collation(mapping, arguments.remove(0), &collation));
+            return Ok(mapped);
         }
         if name == "array_sort"
             && let Some(order) = self.order_of(&collation, &function.result)?

@@ -13,13 +13,20 @@ use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::RelationColumn;
 pub use crate::bind::typed_expr::Collation;
 use crate::bind::typed_expr::{BYTE_ORDER, DEFAULT, DerivedCollation, INDETERMINATE, is_collatable};
+use crate::catalog::{Catalog, Object};
 use crate::collation::require_icu_collation;
 use crate::context::EvalContext;
+use crate::corrections::Correction;
+use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
-use crate::functions::{FunctionSig, collation_key, has_collated_strings, value_of_collation_key};
+use crate::functions::{
+    FunctionSig, ascii_case_mapping, collated_case_mapping, collation_key, has_collated_strings, value_of_collation_key,
+};
 use crate::logical::expression::Expr;
 use crate::logical::feature_level;
-use crate::parse::{collation_name, is_byte_order};
+use crate::parse::{
+    UNICODE_BYTE_ORDER, ascii_collation, collation_name, is_ascii_collation, is_byte_order, shown_collation,
+};
 use crate::response::Column;
 use crate::types::Type;
 use crate::value::Value;
@@ -55,6 +62,18 @@ pub fn recorded_collation(name: Option<&str>, ty: &Type, allows_descriptors: boo
     }
 }
 
+/// Gives a [recorded](recorded_collation) byte order the case rules of the name that was `written`.
+///
+/// A database in which an earlier release has recorded "C" or "POSIX" keeps their earlier meaning for new columns too,
+/// because a parent and its children must map the case alike.
+pub fn with_case_rules(recorded: Arc<str>, written: &str, catalog: &Catalog) -> Arc<str> {
+    let mut columns = catalog.objects().filter_map(Object::shape).flat_map(|shape| &shape.columns);
+    if !is_byte_order(&recorded) || columns.any(|column| matches!(column.collation.as_deref(), Some("C" | "POSIX"))) {
+        return recorded;
+    }
+    ascii_collation(written).and_then(|_| ascii_collation(&recorded)).as_deref().unwrap_or(UNICODE_BYTE_ORDER).into()
+}
+
 /// The collation of the table column that stores a result column; `None` for the default.
 ///
 /// # Errors
@@ -67,7 +86,11 @@ pub fn stored_collation(column: &Column, context: &dyn EvalContext) -> Result<Op
             Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."))
         }
-        Some(BYTE_ORDER) if context.default_collation().is_none() || !has_collated_strings(&column.ty) => Ok(None),
+        Some(name) if is_byte_order(name) => {
+            let has_case_rules = is_ascii_collation(name) && context.grid_semantics().includes(Correction::Collations);
+            let has_effect = has_case_rules || context.default_collation().is_some();
+            Ok((has_effect && has_collated_strings(&column.ty)).then(|| shown_collation(name).to_owned()))
+        }
         name => Ok(name.map(str::to_owned)),
     }
 }
@@ -101,8 +124,8 @@ impl Binder<'_> {
         if self.mode.binds_domain_check {
             typed.collation.0.take_if(|derived| !derived.is_explicit);
         }
-        if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {
-            typed.collation = Collation::default().byte_order_if(true);
+        if typed.collation.0.is_none() {
+            typed.collation = self.collation_of_type(&typed);
         }
         if typed.collation.0.is_some() {
             let own = if typed.ty.is_record() { typed.collation.of_record_operand() } else { typed.collation.clone() };
@@ -111,12 +134,63 @@ impl Binder<'_> {
         Ok(typed)
     }
 
-    /// Whether the type of a value overrides the default collation: `name`, or a domain in byte order.
-    fn is_bytewise_type(&self, value: &TypedExpr) -> bool {
-        let has_collation =
-            |id| self.catalog.domain_chain(id).any(|it| it.domain_value().is_some_and(|it| it.collation.is_some()));
-        (matches!(value.ty, Type::Name) || value.declaration.domain().is_some_and(has_collation))
-            && self.context.default_collation().is_some()
+    /// The collation with which the type of a value overrides the default: that of a domain, or byte order for `name`.
+    fn collation_of_type(&self, value: &TypedExpr) -> Collation {
+        let of_domain = |id| self.catalog.domain_chain(id).find_map(|it| it.domain_value()?.collation.as_ref());
+        match value.declaration.domain().and_then(of_domain) {
+            Some(name) if is_ascii_collation(name) => Collation::of_column(Some(name)),
+            name => Collation::default().byte_order_if(
+                (name.is_some() || matches!(value.ty, Type::Name)) && self.context.default_collation().is_some(),
+            ),
+        }
+    }
+
+    /// The internal name of the collation in a `COLLATE` clause.
+    pub(crate) fn written_collation(&mut self, name: &str) -> Arc<str> {
+        let ascii = ascii_collation(name).filter(|_| self.is_corrected(Correction::Collations));
+        ascii.as_deref().unwrap_or(name).into()
+    }
+
+    /// The call that maps the case of `text` in a collation instead of the function `name`. `None` if that function
+    /// maps no case, or gives the same results.
+    pub(super) fn case_mapping(&mut self, name: &str, text: &Expr, collation: &Collation) -> Option<TypedExpr> {
+        let ascii = ascii_case_mapping(name)?;
+        let (function, collation) = match collation.for_column() {
+            Some(own) if !is_byte_order(&own) => (collated_case_mapping(name)?, own),
+            Some(_) if self.context.ctype() == Ctype::Ascii => return None,
+            Some(own) => {
+                if collation.is_written_ascii() {
+                    self.dependencies.correction = Some(Correction::Collations);
+                }
+                (is_ascii_collation(&own).then_some(ascii)?, BYTE_ORDER.into())
+            }
+            None => {
+                let default = self.context.default_collation().filter(|_| self.context.has_icu_provider())?;
+                let function = collated_case_mapping(name)?;
+                self.dependencies.correction = Some(Correction::Collations);
+                (self.is_corrected(Correction::Collations).then_some(function)?, default)
+            }
+        };
+        Some(with_collation(function, text.clone(), &collation))
+    }
+
+    /// The collation that a routine's string variables take from these arguments; `None` for the default.
+    pub(super) fn collation_of_call(&mut self, arguments: &[&TypedExpr]) -> Option<Arc<str>> {
+        // The body may pass a field on to another routine.
+        if arguments.iter().any(|value| self.has_collated_attribute(&value.ty)) {
+            self.dependencies.correction = Some(Correction::Collations);
+        }
+        let collation = Collation::of_all(arguments.iter().copied().filter(|value| is_collatable(&value.ty)));
+        let name = collation.for_column()?;
+        // No expression of an earlier release has a column with such a name.
+        if is_ascii_collation(&name) {
+            return Some(name);
+        }
+        if is_byte_order(&name) && !collation.is_written_ascii() && self.context.default_collation().is_none() {
+            return None;
+        }
+        self.dependencies.correction = Some(Correction::Collations);
+        self.is_corrected(Correction::Collations).then_some(name)
     }
 
     /// The collation of an attribute of a composite type, unless that is the default.
@@ -155,8 +229,8 @@ impl Binder<'_> {
         if is_icu {
             self.require_level_to_store(feature_level::ICU_COLLATIONS, "an ICU collation")?;
         }
-        let derived =
-            DerivedCollation { name: name.into(), is_icu, is_explicit: true, is_of_record: false, conflict: None };
+        let name = self.written_collation(&name);
+        let derived = DerivedCollation { name, is_icu, is_explicit: true, is_of_record: false, conflict: None };
         Ok(TypedExpr { collation: Collation(is_collatable(&operand.ty).then(|| Arc::new(derived))), ..operand })
     }
 

@@ -426,6 +426,7 @@ impl Binder<'_> {
     ) -> Result<BoundRoutine, Error> {
         let (catalog, parameters) = (self.catalog, passed_parameters(routine, routine.kind));
         let given = values.len();
+        let collation = self.collation_of_call(&Vec::from_iter(values.iter().map(|(_, _, value)| value)));
         for (at, parameter) in parameters.iter().enumerate() {
             if let Some(text) = parameter.default.as_ref().filter(|_| values.iter().all(|(own, ..)| *own != at)) {
                 values.push((at, declared_type(&parameter.ty, catalog)?.0, self.parameter_default(text)?));
@@ -467,8 +468,13 @@ impl Binder<'_> {
         }
         let is_record = fields.len() > usize::from(routine.kind == RoutineKind::Function);
         let result = if is_record { Type::record(fields) } else { resolved(&routine.result)? };
-        let call =
-            RoutineCall { routine: routine.clone(), argument_types, result_type: Type::Void, columns: Vec::new() };
+        let call = RoutineCall {
+            routine: routine.clone(),
+            argument_types,
+            collation,
+            result_type: Type::Void,
+            columns: Vec::new(),
+        };
         Ok(BoundRoutine { call: call.returning(result), arguments })
     }
 

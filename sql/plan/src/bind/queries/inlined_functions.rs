@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::expressions::collation::Collation;
 use crate::bind::expressions::routine_lookup::BoundRoutine;
 use crate::bind::level::Level;
 use crate::bind::mode::{BindMode, InlinedArguments, Variables};
@@ -116,6 +117,7 @@ impl Binder<'_> {
             routine: pinned.as_ref().map_or(&routine.name, |names| &names.routine).clone(),
             names: routine.inputs().map(|parameter| parameter.name.clone()).collect(),
             values: values.map(|(value, ty)| (value.clone(), ty.clone())).collect(),
+            collation: bound.call.collation.clone(),
         };
         let variables: &'static dyn Variables =
             if is_standard { &NoVariables { is_standard: true } } else { &NoVariables { is_standard: false } };
@@ -170,6 +172,7 @@ impl InlinedArguments {
     pub(crate) fn numbered(&self, number: usize) -> Result<TypedExpr, Error> {
         let missing = || Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
         let (value, ty) = self.values.get(number - 1).ok_or_else(missing)?;
-        Ok(TypedExpr::new(value.clone(), ty.clone()))
+        let collation = Collation::of_column(self.collation.as_ref()).for_result_type(ty);
+        Ok(TypedExpr { collation, ..TypedExpr::new(value.clone(), ty.clone()) })
     }
 }

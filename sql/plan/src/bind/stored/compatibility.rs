@@ -24,28 +24,42 @@ impl Binder<'_> {
                 objects.extend(correction.map(object));
             };
             // An expression that cannot be bound is reported by every write to its table.
-            let of = |old: Semantics, bind: &dyn Fn() -> Option<Expr>| {
+            let of = |old: Semantics, clause, bind: &dyn Fn(&mut Binder<'_>) -> Result<Expr, Error>| {
+                let mut binder = self.for_table(table, clause);
                 // A correction that the binder applies shows only in an expression that is bound without it.
-                let expr = old.max(Semantics::before(Correction::SubstrPositions)).apply(bind)?;
-                Analysis::of_table(table, old)
-                    .correction(&expr)
-                    .or_else(|| routine_correction(self.catalog, old, &expr))
+                let expr = old.max(Semantics::before(Correction::SubstrPositions)).apply(|| bind(&mut binder)).ok()?;
+                Analysis::of_table(table, old).correction(&expr).or_else(|| binder.correction_since(old, &expr))
             };
             for index in table.indexes.iter().filter(|index| index.semantics < Semantics::CURRENT) {
                 let correction = self.bound_index(table, index).ok().and_then(|bound| bound.outdated_by(table));
                 note(OutdatedKind::Index(index.id), &index.name, correction);
             }
             for check in table.checks.iter().filter(|check| check.semantics < Semantics::CURRENT) {
-                let bind = || self.for_table(table, Clause::Check).stored_condition(&check.expression).ok();
-                note(OutdatedKind::Check, &check.name, of(check.semantics, &bind));
+                let bind = |binder: &mut Binder<'_>| binder.stored_condition(&check.expression);
+                note(OutdatedKind::Check, &check.name, of(check.semantics, Clause::Check, &bind));
             }
             for column in table.columns.iter().filter(|column| column.semantics < Semantics::CURRENT) {
                 let Some(text) = column.generation() else { continue };
-                let bind = || self.for_table(table, Clause::Generation).stored_value(text, column).ok();
-                note(OutdatedKind::GeneratedColumn, &column.name, of(column.semantics, &bind));
+                let bind = |binder: &mut Binder<'_>| binder.stored_value(text, column);
+                note(OutdatedKind::GeneratedColumn, &column.name, of(column.semantics, Clause::Generation, &bind));
             }
         }
         objects
+    }
+
+    /// Whether the binder must apply a correction now.
+    pub(crate) fn is_corrected(&mut self, correction: Correction) -> bool {
+        if self.mode.variables.is_some() {
+            self.dependencies.names.semantics = Some(Semantics::active());
+        }
+        correction.is_active()
+    }
+
+    /// A correction since `old` that concerns `expr`, which this binder has bound, and that the expression does not
+    /// show: one that the binder has left out, or one in the body of a routine.
+    pub(crate) fn correction_since(&self, old: Semantics, expr: &Expr) -> Option<Correction> {
+        let left_out = self.dependencies.correction.filter(|correction| !old.includes(*correction));
+        left_out.or_else(|| routine_correction(self.catalog, self.context.has_icu_provider(), old, expr))
     }
 
     /// Whether the text is about to be stored as an expression or a query. The body of a routine is bound by the rules

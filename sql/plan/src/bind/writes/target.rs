@@ -7,7 +7,6 @@ use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::catalog::{Index, Table};
 use crate::error::Error;
-use crate::logical::corrections::routines::routine_correction;
 use crate::logical::expression::Expr;
 use crate::logical::target::{BoundIndex, ShadowTarget, Target, codec};
 use crate::parse::ddl::Indexed;
@@ -21,11 +20,13 @@ impl<'a> Binder<'a> {
     }
 
     pub(crate) fn bind_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
+        let mut correction = None;
         let keys = index.keys.iter().map(|part| match &part.indexed {
             Indexed::Column(id) => Ok(Expr::Column(table.position(*id))),
             Indexed::Expression(text) => {
                 let mut binder = self.for_table(table, Clause::Index);
                 let key = binder.stored(text)?;
+                correction = correction.or_else(|| binder.correction_since(index.semantics, &key.expr));
                 // A literal such as `1e300` was a double at feature level 2, and the index keeps that key type.
                 match (&key.ty, &part.ty) {
                     (Type::Numeric(_), Type::Float8) => binder.coerce(key, &part.ty, CastContext::Implicit),
@@ -34,18 +35,18 @@ impl<'a> Binder<'a> {
             }
         });
         let keys = keys.collect::<Result<Vec<_>, Error>>()?;
-        let predicate = index
-            .predicate
-            .as_ref()
-            .map(|text| self.for_table(table, Clause::Index).stored_condition(text))
-            .transpose()?;
-        let correction =
-            keys.iter().chain(&predicate).find_map(|expr| routine_correction(self.catalog, index.semantics, expr));
+        let predicate = index.predicate.as_ref().map(|text| {
+            let mut binder = self.for_table(table, Clause::Index);
+            let condition = binder.stored_condition(text)?;
+            correction = correction.or_else(|| binder.correction_since(index.semantics, &condition));
+            Ok::<_, Error>(condition)
+        });
+        let predicate = predicate.transpose()?;
         Ok(BoundIndex {
             index: index.clone(),
             keys,
             predicate,
-            routine_correction: correction,
+            binder_correction: correction,
             included: (!index.include.is_empty())
                 .then(|| RowCodec::new(index.include.iter().map(|id| table.layout[*id].clone()))),
         })

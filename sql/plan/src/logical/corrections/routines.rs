@@ -10,8 +10,13 @@ use crate::logical::routine_call::Callee;
 use crate::parse::ddl::RoutineBody;
 
 /// A correction since `old` that may change the result of a routine that `expr` calls.
-pub(crate) fn routine_correction(catalog: &Catalog, old: Semantics, expr: &Expr) -> Option<Correction> {
-    if old.includes(Correction::SubstrPositions) {
+pub(crate) fn routine_correction(
+    catalog: &Catalog,
+    has_icu_provider: bool,
+    old: Semantics,
+    expr: &Expr,
+) -> Option<Correction> {
+    if old.includes(Correction::Collations) {
         return None;
     }
     let (mut pending, mut seen) = (Vec::new(), BTreeSet::new());
@@ -30,8 +35,15 @@ pub(crate) fn routine_correction(catalog: &Catalog, old: Semantics, expr: &Expr)
         let folded = text.to_ascii_lowercase();
         let words = folded.split(|c: char| !c.is_alphanumeric() && c != '_');
         let names = BTreeSet::from_iter(words.chain(text.split('"')));
-        if names.contains("substr") && text.split(['\'', '$']).any(|piece| piece.trim().parse::<i32>().is_ok()) {
+        if !old.includes(Correction::SubstrPositions)
+            && names.contains("substr")
+            && text.split(['\'', '$']).any(|piece| piece.trim().parse::<i32>().is_ok())
+        {
             return Some(Correction::SubstrPositions);
+        }
+        let maps_case = || ["lower", "upper", "casefold"].iter().any(|name| names.contains(name));
+        if names.contains("collate") || (has_icu_provider && maps_case()) {
+            return Some(Correction::Collations);
         }
         // An SQL-standard body may know them by former names.
         let called = routine.uses.iter().filter_map(|used| catalog.routine(used.object));

@@ -72,6 +72,8 @@ pub(super) struct Compiled {
     pub program: Program,
     /// The declared type of each variable, by slot.
     pub declared: Vec<DeclaredType>,
+    /// The collation of the call.
+    pub collation: Option<Arc<str>>,
     /// The embedded statements and expressions, indexed by `SqlId`.
     pub embedded: Vec<Embedded>,
     /// The slots that the caller fills. For a trigger: only those whose names occur in the body.
@@ -127,7 +129,8 @@ impl Compiled {
             let output = if parameter.mode.is_output() { outputs.next() } else { None };
             input.or(output).map_or_else(|| placeholder_type(&parameter.ty), Type::base)
         });
-        Compiled::of_routine(routine, actual.collect(), call.result_type.base(), context)
+        let compiled = Compiled::of_routine(routine, actual.collect(), call.result_type.base(), context)?;
+        Ok(Compiled { collation: call.collation.clone(), ..compiled })
     }
 
     /// Compiles a routine only to check its definition. The argument types and a trigger's table are not known yet.
@@ -245,6 +248,7 @@ impl Compiled {
         Ok(Compiled {
             name: signature.name.to_owned(),
             declared,
+            collation: None,
             embedded: program.sql.iter().map(embedded).collect(),
             inputs: Vec::new(),
             outputs: Vec::new(),
@@ -360,7 +364,7 @@ fn relation_type(parts: &[String], context: &StatementContext) -> Result<Type, E
     }
 }
 
-/// Refuses a variable with any collation but the default one, because variables are always compared in the default.
+/// Refuses a variable that is declared with another order than the default, which release 0.4 could not run.
 fn check_collation(variable: &Variable, declared: &DeclaredType, has_icu_default: bool) -> Result<(), Error> {
     let Some(name) = variable.collation.last() else { return Ok(()) };
     if !declared.ty.element().unwrap_or(&declared.ty).is_string() {

@@ -1,5 +1,7 @@
 //! The values of a call's variables, and the `Variables` implementations that expose them to SQL statements.
 
+use std::sync::Arc;
+
 use super::compile::Compiled;
 use crate::bind::variables::{NamedRelation, RoutineScope, Variables};
 use crate::parse::plpgsql::{Scope, Slot, SqlId, VariableConflict};
@@ -66,6 +68,14 @@ impl Variables for VisibleVariables<'_> {
 
     fn domain(&self, slot: usize) -> Option<u32> {
         self.compiled.declared[slot].domain
+    }
+
+    fn declared_collation(&self, slot: usize) -> Option<&str> {
+        self.compiled.program.variables.get(slot)?.collation.last().map(String::as_str)
+    }
+
+    fn call_collation(&self) -> Option<&Arc<str>> {
+        self.compiled.collation.as_ref()
     }
 
     fn value(&self, slot: usize) -> Value {
