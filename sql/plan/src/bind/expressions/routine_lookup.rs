@@ -25,7 +25,7 @@ use crate::functions::{
 };
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Callee;
-use crate::parse::ddl::{ParameterMode, PseudoType, RoutineKind};
+use crate::parse::ddl::{ParameterMode, PseudoType, RoutineBody, RoutineKind};
 use crate::parse::{fold, parse_expression};
 use crate::types::{Field, Type};
 use crate::value::Value;
@@ -426,7 +426,10 @@ impl Binder<'_> {
     ) -> Result<BoundRoutine, Error> {
         let (catalog, parameters) = (self.catalog, passed_parameters(routine, routine.kind));
         let given = values.len();
-        let collation = self.collation_of_call(&Vec::from_iter(values.iter().map(|(_, _, value)| value)));
+        // As in PostgreSQL, an SQL-standard body has got its collations when it was created.
+        let takes_collation = matches!(routine.body, RoutineBody::Text(_)) || routine.composition.is_some();
+        let passed = Vec::from_iter(values.iter().map(|(_, _, value)| value).filter(|_| takes_collation));
+        let collation = self.collation_of_call(&passed);
         for (at, parameter) in parameters.iter().enumerate() {
             if let Some(text) = parameter.default.as_ref().filter(|_| values.iter().all(|(own, ..)| *own != at)) {
                 values.push((at, declared_type(&parameter.ty, catalog)?.0, self.parameter_default(text)?));
