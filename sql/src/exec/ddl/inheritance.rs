@@ -119,7 +119,7 @@ impl Editor<'_> {
             self.require_same_type("column", [existing, &new])?;
             existing.not_null |= new.not_null;
             if new.value_source.is_some() {
-                if is_generated(existing) {
+                if is_generated(existing) && !is_generated(&new) {
                     let message =
                         format!("column \"{}\" inherits from generated column but specifies default", new.name);
                     return Err(Error::new(SqlState::new("42611"), message));
@@ -229,7 +229,6 @@ impl Editor<'_> {
             return Err(inherited_twice(&parent));
         }
         require_parent_columns(&parent, &child)?;
-        self.require_same_generation(&parent, &child)?;
         self.require_parent_checks(&parent, &child)?;
         let is_private = |own: u32| child.inheritance.private_checks.contains(&own);
         if let Some(check) =

@@ -76,7 +76,6 @@ impl Editor<'_> {
                         .with_detail(format!("\"{}\" is already a child of \"{}\".", parent.name, child.name)));
                 }
                 columns::require_same_columns(&parent, &child)?;
-                self.require_same_generation(&parent, &child)?;
                 self.require_parent_checks(&parent, &child)?;
                 self.attach(parent.id, child.id, bound).await
             }

@@ -52,20 +52,6 @@ pub(in crate::exec::ddl) fn require_parent_columns(parent: &Table, child: &Table
 }
 
 impl Editor<'_> {
-    /// Fails with 42804 unless the generated columns of `child` have the same expressions as the parent's.
-    pub(in crate::exec::ddl) fn require_same_generation(&self, parent: &Table, child: &Table) -> Result<(), Error> {
-        for column in &parent.columns {
-            let own = &child.columns[child.find_column(&column.name)?];
-            let Some(texts) = column.generation().zip(own.generation()) else { continue };
-            let [first, second] = [texts.0, texts.1].map(|text| format!("({text}) IS NULL"));
-            if !self.context.binder().is_same_condition(child, [&first, &second]) {
-                let message = format!("column \"{}\" in child table has a conflicting generation expression", own.name);
-                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
-            }
-        }
-        Ok(())
-    }
-
     /// The definition of a column as a partition or child table inherits it. The identity property is not inherited.
     pub(in crate::exec::ddl) fn inherited_column(&self, column: &Column) -> ColumnDefinition {
         let text = column.default.as_ref().filter(|_| !column.is_identity());
@@ -94,7 +80,8 @@ impl Editor<'_> {
             column.not_null |= option.not_null;
             match (&option.value_source, &column.value_source) {
                 (None, _) => {}
-                (Some(ValueSource::Default(_)), None | Some(ValueSource::Default(_))) => {
+                (Some(ValueSource::Default(_)), None | Some(ValueSource::Default(_)))
+                | (Some(ValueSource::Stored(_)), Some(ValueSource::Stored(_))) => {
                     column.value_source.clone_from(&option.value_source)
                 }
                 _ => {
