@@ -9,8 +9,11 @@ from .session import REFUSAL, Answer, Row, Session, SqlError, difference
 from .statements import Statement, generate
 from .tree import Part, render, shrink
 
-# Values of `quorate.work_memory`. With the tiny one, every operator spills after a few rows.
-WORK_MEMORIES = {"normal": 0, "tiny": 1}
+# The settings of each mode. With a tiny work memory, every operator spills after a few rows; no plan is reused there.
+MODES = {
+    "normal": "SET quorate.work_memory = 0",
+    "tiny": "SET quorate.work_memory = 1; SET plan_cache_mode = force_custom_plan; SET quorate.share_plans = off",
+}
 # Cases above these limits are skipped. The cost is PostgreSQL's estimate.
 _MAX_COST = 10_000
 _MAX_ROWS = 3_000
