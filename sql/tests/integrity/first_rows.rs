@@ -33,6 +33,8 @@ const QUERIES: &[(u64, &str)] = &[
         "SELECT day, l FROM [SELECT *, lead(n) OVER (PARTITION BY day ORDER BY id) l FROM a] q ORDER BY day, id LIMIT 6",
     ),
     (150, "SELECT rn FROM [SELECT row_number() OVER () rn FROM a] q LIMIT 5"),
+    (150, "SELECT count(*) FROM (SELECT id FROM [SELECT *, max(n) OVER (PARTITION BY status) FROM b] q LIMIT 5) q"),
+    (150, "SELECT EXISTS (SELECT m FROM [SELECT max(n) OVER (PARTITION BY status) m FROM b] q)"),
     (150, "SELECT DISTINCT status FROM [TABLE a] q LIMIT 1"),
     (150, "SELECT count(*) FROM (SELECT day, max(n) FROM [TABLE a] q GROUP BY day LIMIT 3) q"),
     (220, "SELECT max(day) FROM [TABLE ab] q"),

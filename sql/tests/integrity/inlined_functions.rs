@@ -7,7 +7,8 @@ use super::rows_read::analyze;
 use super::run;
 
 const SETUP: &str = "
-    CREATE TABLE item (id int PRIMARY KEY, shop int, name varchar(10));
+    CREATE DOMAIN shop_id AS int CHECK (VALUE >= 0);
+    CREATE TABLE item (id int PRIMARY KEY, shop shop_id, name varchar(10));
     INSERT INTO item SELECT g, g % 2, 'n' || g FROM generate_series(1, 500) g;
     CREATE FUNCTION items() RETURNS SETOF item STABLE LANGUAGE sql AS 'SELECT * FROM item';
     CREATE FUNCTION of_shop(shop int, suffix text DEFAULT '!') RETURNS TABLE (id int, label text) STABLE LANGUAGE sql
@@ -34,6 +35,9 @@ fn a_condition_on_the_result_uses_the_indexes_of_the_body() {
             let (read, plan) = analyze(session, sql).await;
             assert!((1..=4).contains(&read), "{plan}");
         }
+        let unchecked = "CREATE FUNCTION bad() RETURNS SETOF item STABLE LANGUAGE sql
+            AS 'SELECT id, -1, name FROM item'; SELECT * FROM bad()";
+        assert_eq!(run(session, unchecked).await.unwrap_err().code, SqlState::CHECK_VIOLATION);
         assert_eq!(answer(session, "SELECT sum(d) FROM down(4) d").await.unwrap(), "[[Int64(10)]]");
     });
 }

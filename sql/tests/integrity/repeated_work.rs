@@ -232,3 +232,17 @@ fn row_addresses_select_rows_without_a_scan() {
         }
     });
 }
+
+#[test]
+fn a_stable_function_of_a_view_runs_only_for_the_rows_that_pass_a_subquery() {
+    in_session(async |session| {
+        let setup = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 100);
+            CREATE SEQUENCE calls;
+            CREATE FUNCTION counted(n int) RETURNS int STABLE LANGUAGE sql AS $$SELECT n + 0 * nextval('calls')$$;
+            CREATE VIEW v AS SELECT id, counted(id) AS n FROM t";
+        run(session, setup).await.unwrap();
+        let last = "SELECT n FROM v WHERE NOT EXISTS (SELECT FROM t WHERE id = v.id + 1)";
+        assert_eq!(answer(session, last).await.unwrap(), "[[Int32(100)]]");
+        assert_eq!(answer(session, "SELECT currval('calls')").await.unwrap(), "[[Int64(1)]]");
+    });
+}

@@ -119,3 +119,22 @@ async fn explain_analyze_reports_times_and_the_rows_that_replicas_filter() {
     assert!(lines[lines.len() - 1].starts_with("Execution Time: "), "{lines:#?}");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn distinct_with_a_limit_reads_pages_that_start_small() {
+    let grid = Grid::start().await;
+    let mut session = grid.session(1);
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, kind text, pad text);
+        INSERT INTO t SELECT g, CASE g WHEN 1999 THEN 'rare' ELSE 'usual' END, md5(g::text)
+        FROM generate_series(1, 2000) g";
+    session.batch(setup).await.unwrap();
+    for condition in ["true", "pad <> ''"] {
+        let query = |limit| format!("SELECT DISTINCT kind FROM t WHERE {condition} LIMIT {limit}");
+        let Reads { rows, plan, .. } = analyze(&mut session, &query(1)).await;
+        assert!(rows <= 50, "{plan:#}");
+        assert_eq!(session.rows(&query(3)).await.unwrap().len(), 2);
+        let Reads { round_trips, plan, .. } = analyze(&mut session, &query(3)).await;
+        assert!(round_trips <= 20, "{plan:#}");
+    }
+    grid.finish().await;
+}

@@ -90,7 +90,14 @@ impl Binder<'_> {
         if values.len() < fields.len() {
             return Err(result.mismatch("Final statement returns too few columns."));
         }
-        self.with_checked_fields(Expr::Function(Box::new(row_constructor(result.ty.clone())), values), &result.ty)
+        let row = Expr::Function(Box::new(row_constructor(result.ty.clone())), values);
+        // A value that already is of its field's domain needs no check, which would hide the columns from the optimizer.
+        let mut fields = self.catalog.field_domains(&result.ty).zip(columns);
+        let is_checked = fields.all(|((ty, domain), column)| {
+            (*ty == column.ty && domain == column.domain) && ty.element().unwrap_or(ty).fields().is_none()
+        });
+        drop(fields);
+        if is_checked { Ok(row) } else { self.with_checked_fields(row, &result.ty) }
     }
 
     fn assigned_column(&mut self, ordinal: usize, column: &Column, ty: &Type) -> Result<Expr, Error> {

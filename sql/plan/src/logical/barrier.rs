@@ -8,7 +8,7 @@ use super::expression::Expr;
 use super::query::{BoundQuery, BoundSource};
 use crate::cast::Cast;
 use crate::functions::BinaryFn;
-use crate::types::{Category, Type};
+use crate::types::{Category, Extended, Type};
 use crate::value::Value;
 
 impl BoundQuery {
@@ -48,6 +48,8 @@ pub fn guarded(trusted: Vec<Expr>, untrusted: Vec<Expr>) -> Vec<Expr> {
 fn is_basic_type(ty: &Type) -> bool {
     matches!(ty, Type::Bool | Type::Bytea | Type::Uuid | Type::Oid)
         || matches!(ty.category(), Category::Numeric | Category::String | Category::DateTime | Category::Timespan)
+        || matches!(ty.category(), Category::Network | Category::BitString | Category::Enum)
+        || matches!(ty, Type::Extended(Extended::Ltree, _))
 }
 
 fn never_fails(op: &BinaryFn) -> bool {

@@ -32,7 +32,7 @@ impl Optimizer<'_, '_> {
         }
         let (mut rel, mut kept, mut semi_joins) = (rel, Vec::new(), Vec::new());
         for condition in conditions {
-            match self.semi_join(&condition) {
+            match self.semi_join(&condition).filter(|_| !self.saves_calls_below(&rel, &condition)) {
                 Some(semi_join) => semi_joins.push(semi_join),
                 None => kept.push(condition),
             }
@@ -49,6 +49,16 @@ impl Optimizer<'_, '_> {
             }
         }
         with_conditions(rel, kept)
+    }
+
+    /// Whether `rel` ends with calls or subqueries that a condition can precede, so that they run for fewer rows. As in
+    /// PostgreSQL, a volatile function runs before any join.
+    fn saves_calls_below(&self, rel: &Rel, condition: &Expr) -> bool {
+        let Rel::Map { values, .. } = rel else { return false };
+        values.iter().any(|(_, value)| self.has_subquery(value))
+            && !values.iter().any(|(_, value)| self.is_volatile(value))
+            && !self.is_volatile(condition)
+            && self.inline(condition, values).is_some()
     }
 
     /// Moves those of `conditions` into the inputs of `rel` that can be checked there.

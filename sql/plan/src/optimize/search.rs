@@ -125,6 +125,13 @@ impl Optimizer<'_, '_> {
             Rel::Group { input, grouping } => self.plan_group(input, grouping, required),
             Rel::With { ctes, input } => self.plan_with(ctes, input, required),
             Rel::Sort { input, keys } => self.plan_sort(input, keys, required),
+            Rel::Window { input, calls }
+                if ids(calls).all(|id| !required.columns.contains(&id))
+                    && self.order_within(required.order, &input.columns()).len() == required.order.len()
+                    && !rel.expressions().into_iter().any(|expr| self.is_volatile(expr)) =>
+            {
+                self.plan(input, required)
+            }
             Rel::Limit { input, limit, offset, .. }
                 if !required.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
             {

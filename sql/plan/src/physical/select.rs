@@ -92,6 +92,11 @@ impl SelectPlan {
     pub fn is_streaming(&self) -> bool {
         self.grouping.is_none() && !self.distinct && self.order_by.is_empty()
     }
+
+    /// Whether it stops reading once DISTINCT has found the rows for its LIMIT.
+    pub fn stops_after_distinct_rows(&self) -> bool {
+        self.distinct && self.limit.is_some() && self.grouping.is_none() && self.order_by.is_empty()
+    }
 }
 
 /// The rows of a query, once the stored rows that they came from are locked.

@@ -137,8 +137,9 @@ fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, frame: &Frame<'_>
         },
         _ => OutputSpec::Rows { projection: &spec.projection, keyed: is_keyed(access) },
     };
-    // The replicas can stop at the limit only if no later stage drops or reorders rows.
-    let limit = limit.filter(|_| plan.is_streaming() && spec.conditions == all.len());
+    // The replicas end a page at the limit, which helps only if no later stage needs all rows.
+    let may_stop = plan.is_streaming() || plan.stops_after_distinct_rows();
+    let limit = limit.filter(|_| may_stop && spec.conditions == all.len());
     let parts = PushdownSpec {
         codec: &access.codec,
         stored_ordinals: &access.stored_ordinals,

@@ -65,7 +65,8 @@ pub struct SelectStream {
     unlocked: std::vec::IntoIter<FoundRow>,
     skip: u64,
     remaining: Option<u64>,
-    /// The number of rows that the consumer expects to need. Set only if the query has no LIMIT of its own.
+    /// The number of rows that the consumer expects to need. Set only if the query has no LIMIT of its own,
+    /// or if DISTINCT makes that a mere guess of the rows to read.
     hint: Option<u64>,
     done: bool,
     /// Set by EXPLAIN ANALYZE.
@@ -92,7 +93,7 @@ impl SelectStream {
         let remaining = row_count(plan.limit.as_ref(), SqlState::INVALID_ROW_COUNT_IN_LIMIT, "LIMIT", frame)?;
         let skip =
             row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", frame)?.unwrap_or(0);
-        let hint = hint.filter(|_| remaining.is_none());
+        let hint = if plan.stops_after_distinct_rows() { remaining } else { hint.filter(|_| remaining.is_none()) };
         let limit = remaining.or(hint).map(|rows| rows.saturating_add(skip));
         let is_pushdown_deferred = !frame.arguments.is_empty()
             && matches!(&plan.source, Source::Table(access)
