@@ -79,7 +79,7 @@ pub(crate) struct Optimizer<'b, 'a> {
     pub(crate) scanned_partitions: HashSet<u32>,
     /// The statistics that the plan was chosen with.
     pub(crate) used_statistics: Vec<UsedStatistics>,
-    /// The check of a new row has a correlated subquery that may read the table which is written.
+    /// The check of a new row, or RETURNING, has a correlated subquery that may read the table which is written.
     pub(crate) checks_read_target: bool,
 }
 

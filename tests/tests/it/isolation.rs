@@ -171,6 +171,12 @@ async fn locks_end_as_on_postgresql_or_stricter() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn locks_reach_the_tables_of_subqueries_as_on_postgresql() {
+    check("locked_subqueries", &LEVELS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn table_locks_end_as_on_postgresql_at_read_committed() {
     check("table_locks", &LEVELS[..1]).await;
 }

@@ -16,6 +16,7 @@ pub(crate) mod text_results;
 mod aggregate_and_operator;
 mod aggregates;
 mod parent_rows;
+mod row_subqueries;
 mod sequences;
 pub(crate) mod sql_json;
 pub(crate) mod system_columns;

@@ -11,8 +11,10 @@ use super::privileges::ReferencedColumns;
 use super::typed_expr::{Collation, Declaration, TypedExpr};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
+use crate::logical::query::TableToLock;
 use crate::logical::relational::{AggregateCall, WindowCall};
 use crate::response::Column;
+use crate::storage::RowLock;
 use crate::types::Type;
 
 /// A column that a query can name.
@@ -50,6 +52,8 @@ impl From<&Column> for RelationColumn {
 /// A subquery refers to an aggregate of an enclosing query as the column at this ordinal plus the aggregate's number,
 /// until that query's grouping is bound.
 pub(crate) const OUTER_AGGREGATES: usize = usize::MAX / 2;
+/// The same for its calls of GROUPING.
+pub(crate) const OUTER_GROUPINGS: usize = usize::MAX / 4 * 3;
 
 /// An item of FROM.
 #[derive(Clone, Debug)]
@@ -70,6 +74,8 @@ pub struct Relation {
     pub system_oid: Option<u32>,
     /// Set if it is a view that is written or locked. `columns` are then those of the base table, without names.
     pub overlay: Option<Overlay>,
+    /// Set for a subquery or view that a locking clause applies to. Hidden columns have the rows of these tables.
+    pub tables_to_lock: Option<Vec<TableToLock>>,
 }
 
 /// The columns of a view over a relation that has the rows of the base table.
@@ -193,14 +199,12 @@ pub struct Level {
     pub used: Vec<UsedColumn>,
     /// The relations of FROM that refer to others on their left.
     pub lateral: Vec<usize>,
-    /// The relations of FROM that are subqueries.
-    pub derived: Vec<usize>,
     /// The relations for which an outer join may supply NULLs.
     pub nullable: Vec<usize>,
     /// The relations that are calls of a function with a scalar result. Their whole row is that value.
     pub scalar_functions: Vec<usize>,
-    /// The names after FOR UPDATE OF or FOR SHARE OF, or `None` for a clause without OF.
-    pub(crate) locked: Vec<Option<String>>,
+    /// The names after FOR UPDATE OF or FOR SHARE OF, or `None` for a clause without OF, each with its lock.
+    pub(crate) locked: Vec<(Option<String>, RowLock)>,
     /// Columns made by USING.
     pub merged: Vec<MergedColumn>,
     /// The aliases of joins, inner ones first.
@@ -217,6 +221,8 @@ pub struct Level {
     pub srf_calls: Vec<(Expr, Type)>,
     /// Whether GROUPING was found.
     pub grouping: bool,
+    /// The arguments of its calls of GROUPING that are written in subqueries.
+    pub(crate) groupings_in_subqueries: Vec<Vec<Expr>>,
     /// Whether FROM is certain to give no rows.
     pub is_always_empty: bool,
     /// The relations for the old and the new row of RETURNING, which come last.
@@ -237,7 +243,6 @@ impl Level {
             relations,
             used: Vec::new(),
             lateral: Vec::new(),
-            derived: Vec::new(),
             nullable: Vec::new(),
             scalar_functions: Vec::new(),
             locked: Vec::new(),
@@ -247,6 +252,7 @@ impl Level {
             windows: Vec::new(),
             srf_calls: Vec::new(),
             grouping: false,
+            groupings_in_subqueries: Vec::new(),
             is_always_empty: false,
             row_versions: 0..0,
             is_of_merge: false,

@@ -14,10 +14,12 @@ use super::binder::Binder;
 use super::level::Level;
 use super::name_scope::Clause;
 use super::privileges::CheckedAs;
+use super::queries::locking::own_columns;
 use crate::catalog::{Table, View};
 use crate::error::{Error, SqlState};
 use crate::logical::limits::check_limits;
-use crate::logical::query::BoundQuery;
+use crate::logical::query::{BoundQuery, TableToLock};
+use crate::storage::RowLock;
 
 /// The deepest nesting of views.
 const MAX_DEPTH: usize = 100;
@@ -66,14 +68,24 @@ impl Binder<'_> {
 
     /// The rows that the query of a view or materialized view returns.
     pub(crate) fn view_rows(&mut self, table: &Table, view: &View) -> Result<BoundQuery, Error> {
-        let plan = self.in_view(table, view, |binder, query| binder.query(query))?;
-        let is_alike = plan.columns.len() == table.columns.len()
+        Ok(self.view_rows_under_lock(table, view, None)?.0)
+    }
+
+    /// As [`Binder::query_under_lock`], for the query of a view.
+    pub(crate) fn view_rows_under_lock(
+        &mut self,
+        table: &Table,
+        view: &View,
+        lock: Option<RowLock>,
+    ) -> Result<(BoundQuery, Option<Vec<TableToLock>>), Error> {
+        let (plan, tables) = self.in_view(table, view, |binder, query| binder.query_under_lock(query, lock))?;
+        let is_alike = own_columns(&plan, tables.as_deref()).len() == table.columns.len()
             && plan.columns.iter().zip(&table.columns).all(|(found, stored)| found.ty.oid() == stored.ty.oid());
         if !is_alike {
             let message = format!("the query of view \"{}\" no longer returns the view's columns", table.name);
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
                 .with_hint("An object that it uses has changed. Drop the view, and create it again."));
         }
-        Ok(if view.security_barrier == Some(true) { plan.behind_barrier() } else { plan })
+        Ok((if view.security_barrier == Some(true) { plan.behind_barrier() } else { plan }, tables))
     }
 }

@@ -28,6 +28,12 @@ pub(crate) const PINNED_OBJECT_LITERALS: u32 = 5;
 pub(crate) const PARENT_ROW_CASTS: u32 = 5;
 /// A sort key with an aggregate or a window function matches the same expression in a list of DISTINCT.
 pub(crate) const REPEATED_CALLS: u32 = 5;
+/// A row is compared with `SELECT *` or a volatile subquery, or by any operator with ANY or ALL.
+pub(crate) const ROW_SUBQUERIES: u32 = 5;
+/// GROUPING refers to the keys of an outer query.
+pub(crate) const OUTER_GROUPING: u32 = 5;
+/// A locking clause applies to the tables of a subquery.
+pub(crate) const SUBQUERY_LOCKS: u32 = 5;
 
 fn of_cast(cast: &Cast) -> u32 {
     cast.from.feature_level().max(cast.to.feature_level())

@@ -11,7 +11,6 @@ use super::expression::{Expr, Scope};
 use super::fold::Fold;
 use super::query::{BoundQuery, BoundSource, Grouping};
 use super::relational::Node;
-use super::statement::Returning;
 use super::target::Target;
 use crate::catalog::Routine;
 use crate::context::RoutineCall;
@@ -196,12 +195,6 @@ impl Calls for BoundQuery {
                 BoundSource::Relational(node) => node.any_call(test),
                 _ => false,
             }
-    }
-}
-
-impl Calls for Returning {
-    fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        any(&self.output, test)
     }
 }
 

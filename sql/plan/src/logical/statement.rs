@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::format::copy::CopyOptions;
 use crate::parse::Statement;
 use crate::response::Column;
+use crate::types::Type;
 
 /// A statement whose names and types are resolved.
 #[derive(Clone, Debug)]
@@ -195,6 +196,8 @@ pub struct Returning {
     /// Where the old and then the new version of the row follow, if it needs them. Each is a whole row and the value
     /// true, or as many NULLs.
     pub versions_at: Option<usize>,
+    /// The types of the row that `output` is over.
+    pub input: Vec<Type>,
     /// The columns of the result.
     pub columns: Arc<[Column]>,
 }

@@ -100,6 +100,7 @@ impl Optimizer<'_, '_> {
             BoundInsertSource::Rows(rows) => InsertSource::Rows(rows),
             BoundInsertSource::Query(query, whole) => InsertSource::Query(Box::new(self.query(*query, None)?), whole),
         };
+        let returning = self.returning(returning, &target.table)?;
         Ok(InsertPlan { target, source, reads_target, upsert, checks, returning })
     }
 
@@ -107,6 +108,7 @@ impl Optimizer<'_, '_> {
         let BoundChange { target, rows, new_row, checks, returning } = change;
         let mut plan = ChangePlan {
             checks: self.row_checks(checks, &target.table)?,
+            returning: self.returning(returning, &target.table)?,
             access: Access::whole_rows(target.table.clone()),
             target,
             filter: None,
@@ -114,7 +116,6 @@ impl Optimizer<'_, '_> {
             source_query: None,
             candidate_scan: None,
             estimate: Estimate::default(),
-            returning,
         };
         match rows {
             ChangedRows::FromQuery(query) => plan.source_query = Some(Box::new(self.query(*query, None)?)),
@@ -131,6 +132,7 @@ impl Optimizer<'_, '_> {
     fn merge(&mut self, merge: BoundMerge) -> Result<MergePlan, Error> {
         let BoundMerge { target, rows, actions, checks, returning } = merge;
         let (checks, access) = (self.row_checks(checks, &target.table)?, Access::whole_rows(target.table.clone()));
+        let returning = self.returning(returning, &target.table)?;
         Ok(MergePlan { rows: self.query(rows, None)?, target, access, actions, checks, returning })
     }
 }

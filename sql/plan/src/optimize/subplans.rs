@@ -17,10 +17,11 @@ use crate::logical::conditions::has_same_key_encoding;
 use crate::logical::expression::Expr;
 use crate::logical::relational::SubqueryKind;
 use crate::logical::routine_call::Calls as _;
-use crate::logical::statement::BoundUpsert;
+use crate::logical::statement::{BoundUpsert, Returning};
 use crate::physical::estimate::Estimate;
 use crate::physical::operator::{CorrelatedPlan, Materialize, Operator, Subplan, SubplanExpr, SubplanKind, Subplans};
 use crate::physical::select::Source;
+use crate::physical::statement::ReturningPlan;
 use crate::types::Type;
 
 /// Starting a correlated plan for one outer row.
@@ -98,6 +99,28 @@ impl Optimizer<'_, '_> {
             condition.has_subquery() && self.binder.dependencies.duplicate_tables.contains(&table.id);
         let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, memory: 0.0 };
         self.computed(&lowered, &mut outer).map(Some)
+    }
+
+    /// Plans the correlated subqueries of RETURNING.
+    pub(super) fn returning(
+        &mut self,
+        bound: Option<Returning>,
+        table: &Table,
+    ) -> Result<Option<ReturningPlan>, Error> {
+        let Some(Returning { output, versions_at, input, columns }) = bound else { return Ok(None) };
+        let mut computed = Vec::new();
+        if output.iter().any(Expr::has_subquery) {
+            let layout: Vec<Id> = input.iter().map(|ty| self.new_column("", ty)).collect();
+            let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, memory: 0.0 };
+            let earlier = self.subqueries.len();
+            for expr in &output {
+                let lowered = self.lower_expression(expr, &layout, &mut Scopes::default())?;
+                computed.push(self.computed(&lowered, &mut outer)?);
+            }
+            let mut read = self.subqueries[earlier..].iter().map(|subquery| &subquery.query.rel);
+            self.checks_read_target |= read.any(|rel| rel.reads(table) || rel.reads_cte());
+        }
+        Ok(Some(ReturningPlan { output, computed, versions_at, columns }))
     }
 
     /// Plans the condition and each column of ON CONFLICT DO UPDATE, if any has a correlated subquery.

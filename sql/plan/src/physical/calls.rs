@@ -2,7 +2,7 @@
 
 use super::operator::{Operator, SubplanExpr, SubplanKind};
 use super::select::{SelectPlan, Source};
-use super::statement::{ChangePlan, InsertPlan, InsertSource, MergePlan, RowCheck};
+use super::statement::{ChangePlan, InsertPlan, InsertSource, MergePlan, ReturningPlan, RowCheck};
 use crate::logical::routine_call::{Callee, Calls, any};
 
 impl Calls for SelectPlan {
@@ -36,6 +36,12 @@ impl Calls for SubplanExpr {
                 any(branches.iter().flat_map(|(when, then)| [when, then]).chain([&**otherwise]), test)
             }
         }
+    }
+}
+
+impl Calls for ReturningPlan {
+    fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
+        any(&self.output, test)
     }
 }
 

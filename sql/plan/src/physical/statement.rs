@@ -10,7 +10,7 @@ use crate::catalog::Table;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::{InitPlan, TimedInitPlan};
-use crate::logical::statement::{CheckStage, CopyInPlan, InsertRows, Returning, RowAction};
+use crate::logical::statement::{CheckStage, CopyInPlan, InsertRows, RowAction};
 use crate::logical::target::{BoundIndex, Target};
 use crate::parse::Statement;
 use crate::parse::ddl::TriggerEvent;
@@ -19,6 +19,16 @@ use crate::types::Type;
 
 /// A planned [`InitPlan`].
 pub type PlannedInitPlan = InitPlan<SelectPlan, Body>;
+
+/// A planned [`Returning`](crate::logical::statement::Returning).
+#[derive(Clone, Debug)]
+pub struct ReturningPlan {
+    pub output: Vec<Expr>,
+    /// Takes the place of `output` if that has a correlated subquery. Otherwise empty.
+    pub computed: Vec<SubplanExpr>,
+    pub versions_at: Option<usize>,
+    pub columns: Arc<[Column]>,
+}
 
 /// A planned [`TimedInitPlan`].
 pub type PlannedTimedInitPlan = TimedInitPlan<SelectPlan, Body>;
@@ -126,7 +136,7 @@ pub struct MergePlan {
     /// The conditions for new rows.
     pub checks: Vec<RowCheck>,
     /// RETURNING.
-    pub returning: Option<Returning>,
+    pub returning: Option<ReturningPlan>,
 }
 
 impl InsertPlan {
@@ -200,7 +210,7 @@ pub struct InsertPlan {
     /// The conditions for each new row, whether it is inserted or updated.
     pub checks: Vec<RowCheck>,
     /// RETURNING.
-    pub returning: Option<Returning>,
+    pub returning: Option<ReturningPlan>,
 }
 
 /// Rows to insert.
@@ -234,7 +244,7 @@ pub struct ChangePlan {
     /// The conditions for each new row.
     pub checks: Vec<RowCheck>,
     /// RETURNING.
-    pub returning: Option<Returning>,
+    pub returning: Option<ReturningPlan>,
 }
 
 /// A scan for rows to change. It passes over most, so it decodes only what its condition needs.

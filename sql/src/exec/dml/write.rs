@@ -28,6 +28,7 @@ use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::exec::profile::Part;
 use crate::exec::query::locking::{lock_matching_rows, lock_read_rows, row_to_compare, storage_key_of};
+use crate::exec::query::operator::evaluate_for_row;
 use crate::exec::query::pushdown::condition;
 use crate::exec::query::reader::{KEYS_AT_ONCE, RangeReader, is_self_modified};
 use crate::exec::query::select::filter_rows;
@@ -36,12 +37,12 @@ use crate::exec::query::{Frame, Reader, Run, SelectStream};
 use crate::exec::rows::BATCH_ROWS;
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Calls;
-use crate::logical::statement::{CheckStage, Returning};
+use crate::logical::statement::CheckStage;
 use crate::logical::target::Target;
 use crate::parse::ddl::TriggerEvent;
 use crate::physical::measurements::{CHANGE_SCAN, Stage};
 use crate::physical::select::{SelectPlan, Source};
-use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource};
+use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource, ReturningPlan};
 use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
@@ -61,7 +62,7 @@ pub struct Written {
 /// The changes of one statement, and its result so far.
 pub(crate) struct Changes<'a> {
     writer: RowWriter,
-    returning: Option<&'a Returning>,
+    returning: Option<&'a ReturningPlan>,
     pub(crate) checks: &'a [crate::physical::statement::RowCheck],
     pub(crate) run: &'a Run,
     written: Written,
@@ -82,7 +83,7 @@ pub(crate) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    pub(crate) fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
+    pub(crate) fn new(target: Arc<Target>, returning: Option<&'a ReturningPlan>, run: &'a Run) -> Changes<'a> {
         // A duplicate key must be reported before AFTER triggers fire.
         let check = if run.commits && target.triggers.is_none() { KeyCheck::Storage } else { KeyCheck::Statement };
         Changes {
@@ -306,7 +307,12 @@ impl<'a> Changes<'a> {
                 row.resize(start, Value::Null);
                 row.extend(versions);
             }
-            let output = self.evaluate(&returning.output, &row, transaction).await?;
+            let output = if returning.computed.is_empty() {
+                self.evaluate(&returning.output, &row, transaction).await?
+            } else {
+                let (frame, storage) = (&Frame::new(run), &mut Reader::Direct(transaction));
+                Box::pin(evaluate_for_row(&returning.computed, &row, frame, storage)).await?
+            };
             // The RETURNING rows of a CTE count only against the session's memory, not `work_memory`, so that one
             // statement can move all rows of a table into another.
             self.returning_bytes += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
@@ -382,7 +388,7 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// The old and the new row, as [`Returning::versions_at`] describes them.
+/// The old and the new row, as [`ReturningPlan::versions_at`] describes them.
 fn row_versions(versions: [Option<&Row>; 2]) -> Row {
     let width = versions.iter().flatten().next().map_or(0, |row| row.len());
     let mut values = Row::with_capacity(2 * (width + 1));

@@ -8,6 +8,7 @@ use super::literals::coalesce_to_empty;
 use super::records::row_items;
 use super::sql_json::has_json_syntax;
 use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::init_calls::SubqueryStart;
 use crate::bind::name_scope::Clause;
 use crate::cast::{CastContext, resolve_cast};
 use crate::corrections::Correction;
@@ -481,10 +482,7 @@ impl Binder<'_> {
             ) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("window function {name} requires an OVER clause")))
             }
-            ("grouping", 1..) => {
-                self.level.grouping = true;
-                Ok(TypedExpr::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
-            }
+            ("grouping", 1..) => self.grouping_call(arguments.into_iter().map(|key| key.expr).collect()),
             _ if name.starts_with("pg_advisory_") => {
                 self.effects.may_wait = true;
                 self.call(name, arguments)
@@ -527,7 +525,7 @@ impl Binder<'_> {
     }
 
     /// Binds a subquery at a level of its own, from which names of the current level can be seen.
-    fn subquery(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+    pub(super) fn subquery(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         self.recurse(|binder| binder.nested(|binder| binder.query(query)))
     }
 
@@ -545,7 +543,13 @@ impl Binder<'_> {
 
     fn scalar_subquery(&mut self, query: &ast::Query) -> Result<TypedExpr, Error> {
         let start = self.subquery_start();
-        let (plan, ty) = self.one_column(query)?;
+        let (plan, _) = self.one_column(query)?;
+        Ok(self.only_value(plan, start))
+    }
+
+    /// The value of a subquery with one column, whose binding began at `start`.
+    pub(super) fn only_value(&mut self, plan: BoundQuery, start: SubqueryStart) -> TypedExpr {
+        let ty = plan.columns[0].ty.clone();
         let declaration = plan.columns[0].domain.map_or(Declaration::Unknown, Declaration::Domain);
         let expr = match plan.correlated() {
             Ok(mut plan) => {
@@ -565,7 +569,7 @@ impl Binder<'_> {
             }
             Err(plan) => self.subquery_result(BoundInitPlan::Scalar(plan), start),
         };
-        Ok(TypedExpr { declaration, ..TypedExpr::new(expr, ty) })
+        TypedExpr { declaration, ..TypedExpr::new(expr, ty) }
     }
 
     /// A subquery whose column becomes an array, and the type of its elements.

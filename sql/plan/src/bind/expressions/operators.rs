@@ -7,8 +7,8 @@ use super::collation::{Collation, key_of};
 use super::domains::Declaration;
 use super::literals::{coalesce_to_empty, number, text_of};
 use super::records::row_items;
+use super::row_subqueries::has_several_columns;
 use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
-use crate::bind::writes::assignment::has_several_columns;
 use crate::bind::writes::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
@@ -63,7 +63,7 @@ impl Binder<'_> {
                     && let Some(items) = row_items(left).filter(|_| has_several_columns(query))
                 {
                     let left = self.row_values(&items)?;
-                    let right = self.subquery_row(query, left.len())?;
+                    let right = self.compared_row(query, left.len())?;
                     return self.row_comparison(op, left.into_iter().zip(right).collect());
                 }
                 if let Some(op) = comparison
@@ -406,7 +406,11 @@ impl Binder<'_> {
     }
 
     /// `(a, b) op (c, d)`: equality column by column, order as in a dictionary.
-    fn row_comparison(&mut self, op: BinaryOp, pairs: Vec<(TypedExpr, TypedExpr)>) -> Result<TypedExpr, Error> {
+    pub(super) fn row_comparison(
+        &mut self,
+        op: BinaryOp,
+        pairs: Vec<(TypedExpr, TypedExpr)>,
+    ) -> Result<TypedExpr, Error> {
         if pairs.is_empty() {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot compare rows of zero length"));
         }
@@ -574,6 +578,12 @@ impl Binder<'_> {
         all: bool,
     ) -> Result<TypedExpr, Error> {
         let op = binary_operator(op)?;
+        if let (Some(items), ast::Expr::Subquery(query)) = (row_items(left), strip_parentheses(right))
+            && has_several_columns(query)
+        {
+            let values = self.row_values(&items)?;
+            return self.quantified_row(values, op, query, all);
+        }
         let operand = self.expression(left)?;
         if let ast::Expr::Subquery(query) = strip_parentheses(right) {
             let (init_plan, element) = self.list_subquery(query)?;
@@ -639,7 +649,7 @@ impl Binder<'_> {
 
 /// Whether `left = ANY (query)` compares the fields of a row with the query's columns.
 fn compares_fields(left: &ast::Expr, query: &ast::Query) -> bool {
-    has_several_columns(query) || row_items(left).is_some_and(|items| items.len() == 1)
+    row_items(left).is_some_and(|items| items.len() == 1 || has_several_columns(query))
 }
 
 fn is_ordering(op: BinaryOp) -> bool {

@@ -157,7 +157,7 @@ impl Binder<'_> {
                 Err(Error::unsupported(feature, "Use BEGIN AS OF SYSTEM TIME.").located(position))
             }
             ("tableoid", Some(table), _) if table.has_children() => {
-                if is_returning && distance == 0 {
+                if is_returning {
                     let feature = "tableoid of a table with children in RETURNING";
                     return Err(Error::unsupported(feature, "Name the child table instead.").located(position));
                 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, TableFactor};
 
+use super::locking::own_columns;
 use crate::bind::binder::Binder;
 use crate::response::Column;
 
@@ -19,10 +20,11 @@ use crate::logical::expression::Expr;
 use crate::logical::query::{BoundQuery, BoundScan, BoundSource};
 use crate::logical::relational::Node;
 use crate::parse::ddl::PolicyCommand;
+use crate::parse::privileges::Privileges;
 use crate::parse::sql_json::has_json_clauses;
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{TableName, fold};
-use crate::storage::HistoricalSnapshot;
+use crate::storage::{HistoricalSnapshot, RowLock};
 use crate::virtual_tables::Resolved;
 
 impl Relation {
@@ -44,6 +46,7 @@ impl Relation {
             is_pinned: false,
             system_oid: None,
             overlay: None,
+            tables_to_lock: None,
         }
     }
 
@@ -65,6 +68,7 @@ impl Relation {
             is_pinned: false,
             system_oid: None,
             overlay: None,
+            tables_to_lock: None,
         }
     }
 }
@@ -78,9 +82,8 @@ impl Binder<'_> {
             } => {
                 let name = self.table_name(name)?;
                 let own = alias.as_ref().map_or_else(|| name.name.clone(), |alias| fold(&alias.name));
-                let locked = self.outer.last().map_or(&[][..], |level| &level.locked);
-                let is_locked = locked.iter().any(|of| of.as_ref().is_none_or(|of| *of == own));
-                let (mut source, relation) = self.named_source(&name, alias.as_ref(), is_locked)?;
+                let (mut source, mut relation) = self.named_source(&name, alias.as_ref(), self.lock_of_item(&own))?;
+                relation.add_rows_to_lock(&source);
                 self.apply_only_for_scan(&mut source, is_only(factor));
                 Ok((source, relation, false))
             }
@@ -105,21 +108,25 @@ impl Binder<'_> {
                 self.function_source(&name, &arrays.collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
-                let plan = self.query(subquery)?;
+                let lock = self.lock_of_item(&alias.as_ref().map(|alias| fold(&alias.name)).unwrap_or_default());
+                let (plan, tables_to_lock) = self.query_under_lock(subquery, lock)?;
                 self.unnamed_subqueries += u32::from(alias.is_none());
                 let unnamed = || match self.unnamed_subqueries {
                     1 => "unnamed_subquery".to_owned(),
                     count => format!("unnamed_subquery_{}", count - 1),
                 };
                 let name = alias.as_ref().map_or_else(unnamed, |alias| fold(&alias.name));
-                let mut relation = Relation::of_columns(name, plan.columns.iter());
+                let mut relation = Relation::of_columns(name, own_columns(&plan, tables_to_lock.as_deref()));
+                relation.tables_to_lock = tables_to_lock;
                 rename(&mut relation, alias.as_ref())?;
                 // Rows that are taken from a queue must be chosen only once.
-                if !subquery.locks.is_empty() && plan.limit.is_some() && plan.is_volatile() {
+                if (lock.is_some() || !subquery.locks.is_empty()) && plan.limit.is_some() && plan.is_volatile() {
                     let scan = self.materialize(&relation.alias, plan.columns.clone(), plan);
                     return Ok((BoundSource::Cte(scan), relation, false));
                 }
-                Ok((plan.into_source(), relation, false))
+                let source = plan.into_source();
+                relation.add_rows_to_lock(&source);
+                Ok((source, relation, false))
             }
             other => Err(Error::unsupported(format_args!("FROM {other}"), "")),
         }
@@ -129,27 +136,27 @@ impl Binder<'_> {
         &mut self,
         name: &TableName,
         alias: Option<&ast::TableAlias>,
-        is_locked: bool,
+        lock: Option<RowLock>,
     ) -> Result<(BoundSource, Relation), Error> {
         if let Some((source, mut relation)) = self.cte_source(name, alias.map(|alias| fold(&alias.name)))? {
             return rename(&mut relation, alias).map(|()| (source, relation));
         }
         let (source, mut relation) = match self.as_of_source(name)? {
-            Some((BoundSource::Subquery(..) | BoundSource::Relational(_), _)) if is_locked => {
+            Some((BoundSource::Subquery(..) | BoundSource::Relational(_), _)) if lock.is_some() => {
                 return Err(Error::unsupported(
                     "FOR UPDATE with AS OF SYSTEM TIME",
                     "Historical rows cannot be locked.",
                 ));
             }
             Some(found) => found,
-            None => self.current_source(name, is_locked)?,
+            None => self.current_source(name, lock)?,
         };
         self.apply_names(&mut relation, name, alias)?;
         Ok((source, relation))
     }
 
-    fn current_source(&mut self, name: &TableName, is_locked: bool) -> Result<(BoundSource, Relation), Error> {
-        let found = self.resolve(name)?;
+    fn current_source(&mut self, name: &TableName, lock: Option<RowLock>) -> Result<(BoundSource, Relation), Error> {
+        let (found, is_locked) = (self.resolve(name)?, lock.is_some());
         if let Some(Resolved::System(system)) = found {
             self.dependencies.shows_catalog = true;
             self.require_system_table_select(&name.name);
@@ -167,7 +174,16 @@ impl Binder<'_> {
                 let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            Some(_) if is_locked && !self.mode.is_describe_only => table = self.base_of_view(&table, None)?,
+            Some(view) if is_locked && !self.mode.is_describe_only => match self.base_of_view(&table, None) {
+                // It is not automatically updatable.
+                Err(error) if error.code == SqlState::FEATURE_NOT_SUPPORTED => {
+                    let relation = self.relation_for_read(&table, None, PrivilegeScope::Columns);
+                    self.require_column_privilege(&table, Privileges::UPDATE, &[]);
+                    let (rows, tables_to_lock) = self.view_rows_under_lock(&table, view, lock)?;
+                    return Ok((rows.into_source(), Relation { tables_to_lock, ..relation }));
+                }
+                base => table = base?,
+            },
             _ => {}
         }
         let relation = self.relation_for_read(&table, None, PrivilegeScope::Columns);
@@ -240,7 +256,7 @@ impl Binder<'_> {
     }
 
     fn table_columns(&mut self, name: &TableName, wanted: Option<Vec<usize>>) -> Result<BoundQuery, Error> {
-        let (mut source, relation) = self.named_source(name, None, false)?;
+        let (mut source, relation) = self.named_source(name, None, None)?;
         // COPY names its columns, and excludes child tables.
         if wanted.is_none() {
             self.apply_only_for_scan(&mut source, false);

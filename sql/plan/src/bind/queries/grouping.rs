@@ -5,11 +5,12 @@ use sqlparser::ast;
 use super::output::Output;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Level;
-use crate::bind::level::OUTER_AGGREGATES;
+use crate::bind::level::{OUTER_AGGREGATES, OUTER_GROUPINGS};
 use crate::bind::name_scope::Clause;
 use crate::error::{Error, SqlState};
 use crate::logical::conditions::same;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::logical::query::Grouping;
 use crate::logical::relational::WindowCall;
 use crate::parse::syntax::DeepCopy;
@@ -163,6 +164,24 @@ impl Binder<'_> {
         Ok(keys.add_key(key, column))
     }
 
+    /// A call of GROUPING. Like an aggregate, it belongs to the innermost query whose columns its arguments use.
+    pub(crate) fn grouping_call(&mut self, mut keys: Vec<Expr>) -> Result<TypedExpr, Error> {
+        let levels = keys.iter().filter_map(Expr::min_referenced_level).min();
+        let Some(levels) = levels.filter(|levels| *levels > 0 && !keys.iter().any(Expr::has_subquery)) else {
+            self.level.grouping = true;
+            return Ok(TypedExpr::new(Expr::Grouping(keys), Type::Int32));
+        };
+        self.require_level_to_store(feature_level::OUTER_GROUPING, "GROUPING of an outer query")?;
+        keys.iter_mut().for_each(|key| key.outer_to_columns(levels));
+        let at = self.outer.len() - levels;
+        let owner = &mut self.outer[at];
+        owner.scope.clause.check_aggregate_allowed()?;
+        owner.grouping = true;
+        let ordinal = OUTER_GROUPINGS + owner.groupings_in_subqueries.len();
+        owner.groupings_in_subqueries.push(keys);
+        Ok(TypedExpr::new(Expr::Outer { levels, ordinal }, Type::Int32))
+    }
+
     /// The grouping, if there is any; output, HAVING and window functions are rewritten to refer to its rows.
     ///
     /// # Errors
@@ -203,7 +222,11 @@ impl Binder<'_> {
             call.frame = frame;
         }
         elements.iter_mut().for_each(|(expr, _)| above.rewrite(expr));
-        let GroupedExprRewriter { keys, ungrouped, groupings, misplaced, .. } = above;
+        let in_subqueries = Vec::from_iter(self.level.groupings_in_subqueries.iter().map(|it| above.grouping_of(it)));
+        let GroupedExprRewriter { mut keys, ungrouped, groupings, misplaced, .. } = above;
+        // A subquery can refer only to columns, so without grouping sets the result 0 becomes a key.
+        let zero = (keys.sets.is_none() && !in_subqueries.is_empty())
+            .then(|| keys.add_key(TypedExpr::new(Expr::Constant(Value::Int32(0)), Type::Int32), None));
         if misplaced {
             let message = "arguments to GROUPING must be grouping expressions of the associated query level";
             return Err(Error::new(SqlState::GROUPING_ERROR, message));
@@ -233,7 +256,11 @@ impl Binder<'_> {
             elements.iter_mut().for_each(|(expr, _)| change(expr));
         };
         each(&mut |expr| {
-            expr.map_columns(&mut |ordinal| ordinal.checked_sub(OUTER_AGGREGATES).map_or(ordinal, |n| count + n));
+            expr.map_columns(&mut |ordinal| match ordinal {
+                OUTER_GROUPINGS.. => zero.unwrap_or(behind + in_subqueries[ordinal - OUTER_GROUPINGS]),
+                OUTER_AGGREGATES.. => count + (ordinal - OUTER_AGGREGATES),
+                _ => ordinal,
+            });
             expr.rewrite(&mut |part| match part {
                 Expr::Aggregate(n) => Some(Expr::Column(count + n)),
                 // Without grouping sets every key is always grouped by.
@@ -320,16 +347,8 @@ impl GroupedExprRewriter<'_> {
                 // Moved after the keys later.
                 Expr::Aggregate(n) => Some(Expr::Aggregate(*n)),
                 Expr::Grouping(arguments) => {
-                    let ordinals: Option<Vec<usize>> = arguments
-                        .iter()
-                        .map(|argument| self.keys.exprs.iter().position(|key| same(key, argument)))
-                        .collect();
-                    self.misplaced |= ordinals.is_none();
-                    let ordinals = ordinals.unwrap_or_default();
-                    if !self.groupings.contains(&ordinals) {
-                        self.groupings.push(ordinals.clone());
-                    }
-                    Some(Expr::Grouping(ordinals.into_iter().map(Expr::Column).collect()))
+                    let index = self.grouping_of(arguments);
+                    Some(Expr::Grouping(self.groupings[index].iter().copied().map(Expr::Column).collect()))
                 }
                 Expr::Column(ordinal) => Some(Expr::Column(self.key_of(*ordinal))),
                 Expr::Subquery(subquery) => {
@@ -343,6 +362,18 @@ impl GroupedExprRewriter<'_> {
                 _ => None,
             }
         });
+    }
+
+    /// The index in `groupings` of a call with these arguments.
+    fn grouping_of(&mut self, arguments: &[Expr]) -> usize {
+        let ordinals: Option<Vec<usize>> =
+            arguments.iter().map(|argument| self.keys.exprs.iter().position(|key| same(key, argument))).collect();
+        self.misplaced |= ordinals.is_none();
+        let ordinals = ordinals.unwrap_or_default();
+        self.groupings.iter().position(|known| *known == ordinals).unwrap_or_else(|| {
+            self.groupings.push(ordinals);
+            self.groupings.len() - 1
+        })
     }
 
     /// The key that a column of the source is, or becomes if it is determined by others.

@@ -242,10 +242,6 @@ impl Binder<'_> {
             }
         }
         let number = self.level.relations.len();
-        if matches!(factor, TableFactor::Derived { subquery, .. } if !matches!(*subquery.body, ast::SetExpr::Values(_)))
-        {
-            self.level.derived.push(number);
-        }
         let star = relation.visible_columns().into_iter().map(|column| Star::Column { relation: number, column });
         let star = star.collect();
         self.level.relations.push(relation);

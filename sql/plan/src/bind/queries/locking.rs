@@ -2,6 +2,10 @@
 //!
 //! A query over one table locks as it reads. Any other query appends the whole rows of the tables to be locked to its
 //! own columns. They are locked in the query's order, above it and below LIMIT.
+//!
+//! A clause that applies to a subquery or a view is passed down to its tables. The subquery returns their rows in
+//! hidden columns, and the query with the clause locks those that remain. Only a subquery with a LIMIT, an OFFSET or a
+//! locking clause of its own locks rows itself.
 
 use std::sync::Arc;
 
@@ -11,6 +15,7 @@ use super::joins::FromTree;
 use super::output::Output;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::system_columns::{row_key, row_xmin};
+use crate::bind::level::{Relation, RelationColumn};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::logical::query::{BoundLocks, BoundQuery, BoundSource, TableToLock};
@@ -37,20 +42,86 @@ pub(crate) fn strength_and_names(clause: &ast::LockClause) -> (LockStrength, Opt
     (strength, names)
 }
 
+/// The lock that a subquery gets from the query around it.
+pub(crate) struct PassedLock {
+    pub lock: RowLock,
+    /// The tables that the subquery has left to that query. Their ordinals refer to the subquery's columns.
+    pub tables: Vec<TableToLock>,
+}
+
+fn combined(lock: RowLock, other: RowLock) -> RowLock {
+    RowLock { strength: lock.strength.max(other.strength), if_locked: lock.if_locked.max(other.if_locked), ..lock }
+}
+
+/// The locks of a query, each with the names after its OF.
+fn clauses(query: &ast::Query, passed: Option<RowLock>) -> Vec<(RowLock, Option<&[ast::ObjectNamePart]>)> {
+    let own = query.locks.iter().map(|clause| {
+        let (strength, names) = strength_and_names(clause);
+        let if_locked = match clause.nonblock {
+            None => IfLocked::Wait,
+            Some(ast::NonBlock::SkipLocked) => IfLocked::Skip,
+            Some(ast::NonBlock::Nowait) => IfLocked::Fail,
+        };
+        (RowLock { if_locked, is_explicit: true, ..RowLock::of_rows(strength) }, names)
+    });
+    let ordered = |(lock, names): (RowLock, _)| (RowLock { in_order: query.order_by.is_some(), ..lock }, names);
+    own.chain(passed.map(|lock| (lock, None))).map(ordered).collect()
+}
+
+/// Whether the rows of a subquery depend on which of them it can lock.
+pub(super) fn locks_by_itself(query: &ast::Query) -> bool {
+    query.limit_clause.is_some() || query.fetch.is_some() || !query.locks.is_empty()
+}
+
+/// The columns of a subquery without the hidden ones that have the rows of `tables`.
+pub(crate) fn own_columns<'q>(query: &'q BoundQuery, tables: Option<&[TableToLock]>) -> &'q [Column] {
+    let hidden = query.columns.iter().rev().take_while(|column| column.name.is_empty());
+    &query.columns[..query.columns.len() - if tables.is_none_or(<[_]>::is_empty) { 0 } else { hidden.count() }]
+}
+
+impl Relation {
+    /// Adds the hidden columns with which `source` passes on the rows to lock.
+    pub(super) fn add_rows_to_lock(&mut self, source: &BoundSource) {
+        let types = match source {
+            _ if self.tables_to_lock.as_ref().is_none_or(Vec::is_empty) => return,
+            BoundSource::Relational(node) => node.types(),
+            BoundSource::Subquery(query, _) => query.columns.iter().map(|column| column.ty.clone()).collect(),
+            _ => return,
+        };
+        let hidden = types.into_iter().skip(self.columns.len());
+        self.columns.extend(hidden.map(|ty| RelationColumn::from((String::new(), ty))));
+    }
+}
+
 impl Binder<'_> {
+    /// Makes the locking clauses of a query known to its FROM.
+    pub(super) fn declare_locks(&mut self, query: &ast::Query, passed: Option<RowLock>) {
+        for (lock, names) in clauses(query, passed) {
+            match names {
+                Some(names) => self.level.locked.extend(names.iter().map(|name| (name.as_ident().map(fold), lock))),
+                None => self.level.locked.push((None, lock)),
+            }
+        }
+    }
+
+    /// The lock for the item of FROM that is being bound, which has this name.
+    pub(super) fn lock_of_item(&self, name: &str) -> Option<RowLock> {
+        let locked = self.outer.last()?.locked.iter();
+        locked.filter(|(of, _)| of.as_ref().is_none_or(|of| of == name)).map(|(_, lock)| *lock).reduce(combined)
+    }
+
     /// The relations that a query locks, by their indexes in FROM. `condensed`: its rows do not correspond to stored
     /// ones.
     pub(crate) fn locks(
         &mut self,
-        query: &ast::Query,
+        (query, passed): (&ast::Query, Option<RowLock>),
         sources: &[BoundSource],
         tree: Option<&FromTree>,
         condensed: bool,
     ) -> Result<Vec<(usize, RowLock)>, Error> {
         let mut locks: Vec<(usize, RowLock)> = Vec::new();
-        for clause in &query.locks {
-            let (strength, names) = strength_and_names(clause);
-            let words = strength.clause();
+        for (lock, names) in clauses(query, passed) {
+            let words = lock.strength.clause();
             if condensed {
                 return Err(not_supported(format!(
                     "{words} is not allowed with GROUP BY, aggregate functions or DISTINCT"
@@ -59,21 +130,15 @@ impl Binder<'_> {
             if !self.level.windows.is_empty() {
                 return Err(not_supported(format!("{words} is not allowed with window functions")));
             }
-            let if_locked = match clause.nonblock {
-                None => IfLocked::Wait,
-                Some(ast::NonBlock::SkipLocked) => IfLocked::Skip,
-                Some(ast::NonBlock::Nowait) => IfLocked::Fail,
-            };
             for relation in self.relations_of(names, words)? {
+                let passed_tables = self.level.relations[relation].tables_to_lock.as_ref().map(Vec::len);
                 match &sources[relation] {
                     BoundSource::Table(access) => self.require_column_privilege(&access.table, Privileges::UPDATE, &[]),
                     BoundSource::Virtual(..) => {
                         return Err(not_supported(format!("{words} cannot be applied to a system table")));
                     }
-                    _ if self.level.derived.contains(&relation) => {
-                        let hint = "Put it into the subquery, or name the tables to lock with OF.";
-                        return Err(Error::unsupported(format_args!("{words} of a subquery"), hint));
-                    }
+                    _ if passed_tables == Some(0) => continue,
+                    _ if passed_tables.is_some() => {}
                     _ if names.is_some() => {
                         return Err(not_supported(format!("{words} cannot be applied to a function or a WITH query")));
                     }
@@ -85,13 +150,8 @@ impl Binder<'_> {
                     )));
                 }
                 match locks.iter_mut().find(|(known, _)| *known == relation) {
-                    Some((_, lock)) => {
-                        (lock.strength, lock.if_locked) = (lock.strength.max(strength), lock.if_locked.max(if_locked))
-                    }
-                    None => {
-                        let (in_order, plain) = (query.order_by.is_some(), RowLock::of_rows(strength));
-                        locks.push((relation, RowLock { if_locked, is_explicit: true, in_order, ..plain }))
-                    }
+                    Some((_, known)) => *known = combined(*known, lock),
+                    None => locks.push((relation, lock)),
                 }
             }
         }
@@ -122,7 +182,8 @@ impl Binder<'_> {
         let mut tables = Vec::new();
         for (relation, lock) in locks {
             let BoundSource::Table(read) = &sources[*relation] else {
-                return Err(Error::internal("no table is locked"));
+                tables.extend(self.passed_rows(*relation, lock.in_order, output));
+                continue;
             };
             if read.as_of.is_some() {
                 return Err(Error::unsupported(
@@ -146,6 +207,21 @@ impl Binder<'_> {
             }
         }
         Ok(tables)
+    }
+
+    /// Adds the rows that a subquery passes on to a query's output.
+    fn passed_rows(&mut self, relation: usize, in_order: bool, output: &mut Output) -> Vec<TableToLock> {
+        let mut tables = self.level.relations[relation].tables_to_lock.clone().unwrap_or_default();
+        for TableToLock { table, lock, ordinal } in &mut tables {
+            let width = table.columns.len() + usize::from(table.needs_row_key()) + usize::from(self.reads_xmin);
+            let first = std::mem::replace(ordinal, output.exprs.len());
+            for column in first..first + width {
+                output.exprs.push(Expr::Column(self.level.hidden_ordinal(relation, column, None)));
+                output.types.push(self.level.relations[relation].columns[column].ty.clone());
+            }
+            lock.in_order |= in_order;
+        }
+        tables
     }
 }
 

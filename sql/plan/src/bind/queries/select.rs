@@ -4,6 +4,7 @@
 
 use sqlparser::ast::{self, SetExpr};
 
+use super::locking::{PassedLock, locks_by_itself};
 use super::output::{Output, order_expressions};
 use super::stages::Stages;
 use crate::bind::binder::Binder;
@@ -15,11 +16,14 @@ use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
 use crate::logical::conditions::{conjunction, conjuncts};
 use crate::logical::expression::Expr;
-use crate::logical::query::{BoundQuery, BoundScan, BoundSource, Grouping, SortKey};
+use crate::logical::feature_level;
+use crate::logical::query::{BoundQuery, BoundScan, BoundSource, Grouping, SortKey, TableToLock};
 use crate::logical::relational::{AggregateCall, Node, SetKind};
 use crate::logical::volatile::refuse_cross_session_calls;
 use crate::parse::syntax::DeepCopy;
-use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
+use crate::parse::{SortOrder, refuse_clauses, sort_order};
+use crate::response::Column;
+use crate::storage::RowLock;
 use crate::types::Type;
 
 impl Binder<'_> {
@@ -28,38 +32,58 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding.
     pub fn query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
-        self.query_with_ctes(query, false)
+        self.query_with_ctes(query, false, None)
     }
 
     /// Binds the outermost query of a statement, whose WITH clause may modify data.
     pub(crate) fn top_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
-        self.query_with_ctes(query, true)
+        self.query_with_ctes(query, true, None)
     }
 
-    fn query_with_ctes(&mut self, query: &ast::Query, is_top_level: bool) -> Result<BoundQuery, Error> {
+    /// Binds a subquery in FROM, or the query of a view, to which a locking clause may apply. Also returns the tables
+    /// that are left to lock, whose rows follow the subquery's own columns without names.
+    pub(crate) fn query_under_lock(
+        &mut self,
+        query: &ast::Query,
+        lock: Option<RowLock>,
+    ) -> Result<(BoundQuery, Option<Vec<TableToLock>>), Error> {
+        let Some(lock) = lock.filter(|_| !matches!(*query.body, SetExpr::Values(_))) else {
+            return Ok((self.query(query)?, None));
+        };
+        self.require_level_to_store(feature_level::SUBQUERY_LOCKS, "a locking clause for a subquery")?;
+        let mut passed = PassedLock { lock, tables: Vec::new() };
+        Ok((self.query_with_ctes(query, false, Some(&mut passed))?, Some(passed.tables)))
+    }
+
+    fn query_with_ctes(
+        &mut self,
+        query: &ast::Query,
+        is_top_level: bool,
+        passed: Option<&mut PassedLock>,
+    ) -> Result<BoundQuery, Error> {
         refuse_clauses(query)?;
         let visible = self.visible_ctes.len();
         self.bind_ctes_of(query, is_top_level)?;
-        let plan = self.query_body(query).map(|plan| self.end_with(visible, plan));
+        let plan = self.query_body(query, passed).map(|plan| self.end_with(visible, plan));
         self.visible_ctes.truncate(visible);
         plan
     }
 
-    fn query_body(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+    fn query_body(&mut self, query: &ast::Query, passed: Option<&mut PassedLock>) -> Result<BoundQuery, Error> {
         match &*query.body {
             SetExpr::Select(select) => {
                 let mut keyed = Vec::new();
-                self.select(query, select, &mut keyed).map(|plan| plan.with_values_of_keys(&keyed))
+                self.select(query, select, &mut keyed, passed).map(|plan| plan.with_values_of_keys(&keyed))
             }
+            SetExpr::Query(inner) if query.order_by.is_none() && !locks_by_itself(query) => {
+                self.query_with_ctes(inner, false, passed)
+            }
+            _ if passed.is_some() => Err(Error::unsupported(
+                "a locking clause for a subquery that is not a plain SELECT",
+                "Name the tables to lock with OF.",
+            )),
             SetExpr::Values(values) => self.values(query, values),
             SetExpr::Query(inner) => {
-                if query.order_by.is_none()
-                    && query.limit_clause.is_none()
-                    && query.fetch.is_none()
-                    && query.locks.is_empty()
-                {
-                    return self.query(inner);
-                }
                 let plan = self.query(inner)?;
                 self.over_subquery(query, plan)
             }
@@ -86,7 +110,7 @@ impl Binder<'_> {
             other => {
                 let query = bare_query(other.deep_copy());
                 refuse_clauses(&query)?;
-                self.query_body(&query)
+                self.query_body(&query, None)
             }
         }
     }
@@ -97,14 +121,11 @@ impl Binder<'_> {
         query: &ast::Query,
         select: &ast::Select,
         keyed: &mut Vec<usize>,
+        passed: Option<&mut PassedLock>,
     ) -> Result<BoundQuery, Error> {
         self.level = Level::new(None, Clause::From);
-        for clause in &query.locks {
-            match crate::parse::split_lock_clause(clause).1 {
-                Some(names) => self.level.locked.extend(names.iter().map(|name| name.as_ident().map(fold))),
-                None => self.level.locked.push(None),
-            }
-        }
+        let passed_lock = passed.as_ref().map(|passed| passed.lock);
+        self.declare_locks(query, passed_lock);
         let (mut sources, mut tree) = self.bind_from(&select.from)?;
         if let Some(tree) = &mut tree {
             self.guard_join_conditions(tree);
@@ -163,7 +184,8 @@ impl Binder<'_> {
         let has_correlated_limit = limit.iter().chain(&offset).any(Expr::has_outer_references);
         let ties = tie_keys(query, &order_by)?;
         let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
-        let locks = self.locks(query, &sources, tree.as_ref(), condensed)?;
+        let locks = self.locks((query, passed_lock), &sources, tree.as_ref(), condensed)?;
+        let passed = passed.filter(|_| !locks.is_empty() && !locks_by_itself(query));
 
         if locks.is_empty() {
             filter.iter_mut().for_each(|condition| self.any_to_semi_join(condition));
@@ -186,7 +208,8 @@ impl Binder<'_> {
         });
         let relational = sources.len() > 1
             || self.level.uses_key()
-            || (!locks.is_empty() && matches!(&sources[..], [BoundSource::Table(it)] if it.table.is_partitioned()))
+            || passed.is_some()
+            || (!locks.is_empty() && !matches!(&sources[..], [BoundSource::Table(it)] if !it.table.is_partitioned()))
             || matches!(sources.first(), Some(BoundSource::Relational(_)))
             || !windows.is_empty()
             || !sets.is_empty()
@@ -227,7 +250,12 @@ impl Binder<'_> {
             if !locked.is_empty() {
                 let (limit, offset, all) = (stages.limit.take(), stages.offset.take(), stages.output.len());
                 let node = self.stages(sources, tree, stages, all)?;
-                return Ok(BoundQuery { limit, offset, ..BoundQuery::locked(node, locked, columns)? });
+                let Some(passed) = passed else {
+                    return Ok(BoundQuery { limit, offset, ..BoundQuery::locked(node, locked, columns)? });
+                };
+                passed.tables = locked;
+                let hidden = node.types().into_iter().skip(visible).map(|ty| Column::plain("", ty));
+                return Ok(BoundQuery::of_node(node, columns.into_iter().chain(hidden).collect()));
             }
             let node = self.stages(sources, tree, stages, visible)?;
             return Ok(BoundQuery::of_node(node, columns.into()));

@@ -1,12 +1,11 @@
 //! Binds INSERT, UPDATE, DELETE and COPY FROM.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use sqlparser::ast::{self, InsertOverriding, SetExpr};
 
-use super::assignment::assigned_pairs;
 use super::assignment::target::AssignmentTarget;
+use super::assignment::{AssignedValue, SHARED_ROWS, SharedRows};
 use super::partitions::is_only;
 use super::values::{too_few_values, too_many_values};
 use crate::bind::binder::{Binder, TypedExpr};
@@ -44,6 +43,8 @@ use crate::virtual_tables::Resolved;
 struct JoinedRelations {
     sources: Vec<BoundSource>,
     tree: Option<FromTree>,
+    /// Those of the assignments of UPDATE.
+    shared_rows: SharedRows,
 }
 
 impl Binder<'_> {
@@ -349,31 +350,36 @@ impl Binder<'_> {
         let (table, relation) = self.target_relation(&update.table, &[TriggerEvent::Update], "UPDATE")?;
         self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();
-        let others = self.bind_from_or_using(&table, from)?;
-        let new_row = self.new_row(&table, &update.assignments)?;
+        let mut others = self.bind_from_or_using(&table, from)?;
+        let new_row = self.new_row(&table, &update.assignments, Some(&mut others.shared_rows))?;
         self.change(table, others, update.selection.as_ref(), Some(new_row), update.returning.as_deref())
     }
 
     /// The whole row after SET, over the old one.
-    pub(crate) fn new_row(&mut self, table: &Arc<Table>, assignments: &[ast::Assignment]) -> Result<Vec<Expr>, Error> {
+    pub(crate) fn new_row(
+        &mut self,
+        table: &Arc<Table>,
+        assignments: &[ast::Assignment],
+        mut shared: Option<&mut SharedRows>,
+    ) -> Result<Vec<Expr>, Error> {
         let mut new_row: Vec<Expr> = (0..table.columns.len()).map(Expr::Column).collect();
         let mut last_targets: Vec<Option<AssignmentTarget>> = table.columns.iter().map(|_| None).collect();
         for assignment in assignments {
-            for (name, value) in assigned_pairs(assignment)? {
+            for (name, value) in self.assigned_pairs(assignment, shared.as_deref_mut())? {
                 let target = self.assignment_target(table, name)?;
                 let (ordinal, column) = (target.column, &table.columns[target.column]);
                 if last_targets[ordinal].as_ref().is_some_and(|last| last.conflicts_with(&target)) {
                     let message = format!("multiple assignments to same column \"{}\"", column.name);
                     return Err(self.locate_at(Error::syntax(message), target.position));
                 }
-                let value = match &value {
-                    value if is_default(value) => self.target_default(table, &target)?,
+                let value = match value {
+                    AssignedValue::Written(value) if is_default(value) => self.target_default(table, &target)?,
                     _ if matches!(column.generated, Some(Generated::Stored | Generated::IdentityAlways)) => {
                         let message = format!("column \"{}\" can only be updated to DEFAULT", column.name);
                         return Err(generated_always(column, message));
                     }
-                    Cow::Borrowed(value) => self.assigned(value, &target)?,
-                    Cow::Owned(value) => self.assigned_of_row(value, &target)?,
+                    AssignedValue::Written(value) => self.assigned(value, &target)?,
+                    AssignedValue::Bound(value) => self.assign_to(value, &target)?,
                 };
                 target.store(table, &mut new_row[ordinal], value);
                 last_targets[ordinal] = Some(target);
@@ -417,7 +423,7 @@ impl Binder<'_> {
         let mut sources = vec![self.stored_source(table, None)?];
         let mut tree = Some(FromTree::Relation(0));
         self.join_all(from, &mut sources, &mut tree)?;
-        Ok(JoinedRelations { sources, tree })
+        Ok(JoinedRelations { sources, tree, shared_rows: Vec::new() })
     }
 
     /// A change of rows that a query finds.
@@ -436,10 +442,18 @@ impl Binder<'_> {
         let address = (self.reads_xmin && table.has_storage()).then(|| self.level.key_ordinal(0));
         let mut filter = conjuncts(filter);
         filter.iter_mut().for_each(|condition| self.any_to_semi_join(condition));
-        let (node, layout) = self.join_tree(others.sources, others.tree, filter)?;
-        let mut ordinal = |column: usize| {
-            layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
+        let (mut node, layout) = self.join_tree(others.sources, others.tree, filter)?;
+        let (joined, mut shared_rows) = (node.types(), others.shared_rows);
+        let joined_width = joined.len();
+        let mut ordinal = |column: usize| match column.checked_sub(SHARED_ROWS) {
+            Some(index) => joined_width + index,
+            None => layout.iter().position(|used| *used == column).expect("every column used comes out of FROM"),
         };
+        if !shared_rows.is_empty() {
+            shared_rows.iter_mut().for_each(|(row, _)| row.map_columns(&mut ordinal));
+            let output = (0..).map(Expr::Column).zip(joined).chain(shared_rows).collect();
+            node = Node::Project { input: Box::new(node), output };
+        }
         let types = table.columns.iter().map(|column| column.ty.clone());
         let mut output: Vec<(Expr, Type)> = old.iter().map(|column| Expr::Column(*column)).zip(types.clone()).collect();
         let is_update = new_row.is_some();
@@ -493,6 +507,7 @@ impl Binder<'_> {
             && assigned().any(Expr::has_effects)
             && !assigned().any(|value| value.any_call(|callee| matches!(callee, Callee::Subquery { .. })));
         if others.sources.len() > 1
+            || !others.shared_rows.is_empty()
             || self.level.uses_key()
             || !table.has_storage()
             || table.is_partitioned()

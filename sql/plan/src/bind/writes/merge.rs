@@ -181,7 +181,7 @@ impl Binder<'_> {
             }
             MergeAction::Update(assignments) => (
                 RowAction::Update,
-                self.in_scope(Clause::Set.with_relations(visible), |binder| binder.new_row(table, assignments))?,
+                self.in_scope(Clause::Set.with_relations(visible), |binder| binder.new_row(table, assignments, None))?,
             ),
             MergeAction::Insert { values: None, .. } => {
                 self.require_column_privilege(table, Privileges::INSERT, &[]);

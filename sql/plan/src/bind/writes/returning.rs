@@ -16,10 +16,6 @@ use crate::parse::split_returning;
 use crate::types::Type;
 use crate::value::Value;
 
-fn correlated_subquery_error() -> Error {
-    Error::unsupported("a correlated subquery in RETURNING", "Read the value with a separate SELECT.")
-}
-
 impl Binder<'_> {
     /// Whether a name is that of a relation of the statement.
     fn is_relation_name(&self, name: &str) -> bool {
@@ -71,9 +67,6 @@ impl Binder<'_> {
         for item in self.enter_returning(items)? {
             self.in_scope(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
         }
-        if output.exprs.iter().any(Expr::is_relational) {
-            return Err(correlated_subquery_error());
-        }
         let (level, mut versions_at) = (&self.level, None);
         for expr in &mut output.exprs {
             expr.map_columns(&mut |ordinal| {
@@ -82,7 +75,20 @@ impl Binder<'_> {
                 *versions_at.insert(level.used.len()) + version * (width + 1) + used.column.min(width)
             });
         }
-        Ok(Returning { output: output.exprs, columns: output.columns.into(), versions_at })
+        let input = self.returning_input(width, &[], versions_at);
+        Ok(Returning { output: output.exprs, columns: output.columns.into(), versions_at, input })
+    }
+
+    /// As [`Returning::input`]. `joined` has the ordinals in the level of the columns of other relations.
+    fn returning_input(&self, width: usize, joined: &[usize], versions_at: Option<usize>) -> Vec<Type> {
+        let whole = || self.level.relations[0].columns[..width].iter().map(|column| column.ty.clone());
+        let mut types = Vec::from_iter(whole().chain(joined.iter().map(|it| self.level.column_at(*it).1.ty.clone())));
+        // An upsert has the value of `xmax` after the row.
+        types.resize(versions_at.unwrap_or(types.len().max(width + 1)), Type::Int64);
+        if versions_at.is_some() {
+            types.extend(whole().chain([Type::Bool]).chain(whole()).chain([Type::Bool]));
+        }
+        types
     }
 
     /// Makes RETURNING refer to the whole row, followed by the columns of other relations. Returns their ordinals in
@@ -103,6 +109,7 @@ impl Binder<'_> {
                 width + known
             });
         }
+        returning.input = self.returning_input(width, &beside, returning.versions_at);
         beside
     }
 
@@ -110,7 +117,7 @@ impl Binder<'_> {
     pub(crate) fn merge_action(&mut self) -> Result<TypedExpr, Error> {
         let admits = |level: &crate::bind::level::Level| level.is_of_merge && !level.row_versions.is_empty();
         if self.outer.iter().any(admits) {
-            return Err(correlated_subquery_error());
+            return Err(Error::unsupported("merge_action() in a subquery", "Call it outside the subquery."));
         }
         if !admits(&self.level) {
             return Err(Error::syntax("MERGE_ACTION() can only be used in the RETURNING list of a MERGE command"));

@@ -101,7 +101,7 @@ impl Binder<'_> {
         for column in 0..table.columns.len() {
             self.level.hidden_ordinal(1, column, None);
         }
-        let new_row = self.new_row(table, &update.assignments)?;
+        let new_row = self.new_row(table, &update.assignments, None)?;
         let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
         if self.level.uses_key() {
             return Err(Error::unsupported("this system column in ON CONFLICT", "Use UPDATE."));

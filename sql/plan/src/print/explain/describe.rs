@@ -15,11 +15,11 @@ use crate::logical::cte::CteId;
 use crate::logical::expression::Expr;
 use crate::logical::query::SortKey;
 use crate::logical::relational::AggregateCall;
-use crate::logical::statement::Returning;
 use crate::physical::estimate::{Estimate, Estimates};
 use crate::physical::measurements::{CHANGE_SCAN, Measurements, PlanActuals, Stage, Timing};
 use crate::physical::pushdown::conditions;
 use crate::physical::select::{Cte, SelectPlan, Source};
+use crate::physical::statement::ReturningPlan;
 use crate::physical::statement::{Body, ChangePlan, InsertPlan, InsertSource, PlannedInitPlan};
 use crate::physical::system_lookup::SystemLookup;
 use crate::plan::Plan;
@@ -431,7 +431,7 @@ impl Describer<'_> {
     }
 
     /// The node of INSERT, UPDATE or DELETE. Its rows are those of RETURNING.
-    fn modify(&self, operation: &str, table: &Table, returning: Option<&Returning>, input: PlanNode) -> PlanNode {
+    fn modify(&self, operation: &str, table: &Table, returning: Option<&ReturningPlan>, input: PlanNode) -> PlanNode {
         let actual = self.measurements.map(|measured| Actual {
             loops: 1,
             rows: measured.rows,
