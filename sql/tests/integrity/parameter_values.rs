@@ -250,3 +250,33 @@ fn a_regular_expression_in_a_parameter_uses_an_index_if_it_has_a_prefix() {
         }
     });
 }
+
+#[test]
+fn statements_in_routines_are_planned_with_the_values_of_their_variables() {
+    with_shop(async |session| {
+        let routines = "
+            CREATE FUNCTION counted(wanted text) RETURNS bigint LANGUAGE sql
+                AS 'SELECT count(created) FROM orders WHERE status = wanted';
+            CREATE FUNCTION found(who int, wanted text) RETURNS bigint LANGUAGE plpgsql AS $$
+            DECLARE total bigint := 0; one record;
+            BEGIN
+                FOR one IN SELECT * FROM orders WHERE (who IS NULL OR usr = who) AND (wanted IS NULL OR status = wanted)
+                LOOP total := total + 1; END LOOP;
+                RETURN total;
+            END $$";
+        run(session, routines).await.unwrap();
+        for (call, count, most) in [
+            ("counted('done')", 3992, 8000),
+            ("counted('pending')", 8, 20),
+            ("found(7, NULL)", 4, 20),
+            ("found(NULL, 'pending')", 8, 20),
+            ("found(NULL, NULL)", 4000, 4000),
+            ("found(8, NULL)", 4, 20),
+        ] {
+            let sql = format!("SELECT {call}");
+            assert_eq!(super::reports::answer(session, &sql).await.unwrap(), format!("[[Int64({count})]]"), "{call}");
+            let (read, plan) = analyze(session, &sql).await;
+            assert!((count..=most).contains(&read), "{call} read {read} rows:\n{plan}");
+        }
+    });
+}

@@ -37,6 +37,15 @@ pub enum PlanFor<'a> {
 pub(crate) struct Variants(Mutex<Vec<(Arc<Plan>, RetainedMemory)>>);
 
 impl Plan {
+    /// Whether [`Plan::for_values`] may choose another plan than this generic one.
+    pub fn depends_on_values(&self, mode: PlanCacheMode) -> bool {
+        match mode {
+            PlanCacheMode::Auto => !self.assumptions.is_empty(),
+            PlanCacheMode::ForceGeneric => false,
+            PlanCacheMode::ForceCustom => !self.parameters.is_empty(),
+        }
+    }
+
     /// The plan to run instead of this generic one. `is_current` tells whether a plan of the statement is still valid,
     /// and `make` plans the statement again.
     ///
@@ -50,13 +59,8 @@ impl Plan {
         is_current: &dyn Fn(&Plan) -> bool,
         make: &dyn Fn(PlanFor<'_>) -> Result<Plan, Error>,
     ) -> Result<Arc<Plan>, Error> {
-        let values_matter = match mode {
-            PlanCacheMode::Auto => !self.assumptions.is_empty(),
-            PlanCacheMode::ForceGeneric => false,
-            PlanCacheMode::ForceCustom => !self.parameters.is_empty(),
-        };
         // The caller reports missing values.
-        if !values_matter || values.len() < self.parameters.len() {
+        if !self.depends_on_values(mode) || values.len() < self.parameters.len() {
             return Ok(self);
         }
         if mode == PlanCacheMode::ForceCustom {

@@ -23,7 +23,8 @@ use crate::exec::statement::{
 use crate::logical::expression::Scope;
 use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
-use crate::plan::Plan;
+use crate::plan::{Plan, PlanFor};
+use crate::planner::PlanInputs;
 use crate::response::{Column, CommandTag};
 use crate::storage::{DetachedReadView, TableAccess};
 use crate::types::Type;
@@ -36,7 +37,7 @@ const PREFETCH_BYTES: usize = 4 << 20;
 const FIRST_FETCH_ROWS: usize = 10;
 const LATER_FETCH_ROWS: usize = 50;
 
-/// A statement inside a routine, with its newest plan. It must always be used with the same result type.
+/// A statement inside a routine, with its newest generic plan. It must always be used with the same result type.
 #[derive(Debug)]
 pub(crate) struct NestedStatement {
     pub parsed: Parsed,
@@ -109,26 +110,50 @@ impl NestedStatement {
 
     fn cached(&self, context: &StatementContext, variables: &dyn Variables) -> Option<Arc<Plan>> {
         let plan = self.plan.lock().as_ref()?.0.clone();
-        let fits = plan.is_valid_for(&context.catalog, &context.search_path().ok()?)
-            && plan.nested.as_ref().is_some_and(|nested| nested.is_valid_for(variables));
-        (fits && plan.has_current_statistics(context)).then_some(plan)
+        is_current(&plan, context, variables).then_some(plan)
     }
 
+    /// The plan for the current values of the variables.
     fn planned(&self, context: &StatementContext, scope: RoutineScope<'_>) -> Result<Arc<Plan>, Error> {
+        let (generic, mode) = (self.generic_plan(context, scope)?, context.settings.plan_cache_mode());
+        let nested = nested_plan(&generic)?;
+        if nested.is_simple || !generic.depends_on_values(mode) {
+            return Ok(generic);
+        }
+        let values = nested.parameters(scope.variables);
+        let make = |values: PlanFor<'_>| self.new_plan(context, scope, values);
+        generic.for_values(&values, mode, context, &|plan| is_current(plan, context, scope.variables), &make)
+    }
+
+    fn generic_plan(&self, context: &StatementContext, scope: RoutineScope<'_>) -> Result<Arc<Plan>, Error> {
         if let Some(plan) = self.cached(context, scope.variables) {
             return Ok(plan);
         }
-        let (plan, memory) = RetainedMemory::of(|| {
-            let mut plan = Plan::in_routine(&self.parsed, &context.catalog, context, scope)?;
-            if let (true, Body::Select(select)) = (self.is_of_cursor.load(Ordering::Relaxed), &mut plan.body) {
-                select.add_row_keys();
-            }
-            Ok::<_, Error>(Arc::new(plan))
-        });
+        let (plan, memory) = RetainedMemory::of(|| self.new_plan(context, scope, PlanFor::AnyValues).map(Arc::new));
         let plan = plan?;
         *self.plan.lock() = Some((plan.clone(), memory));
         Ok(plan)
     }
+
+    fn new_plan(
+        &self,
+        context: &StatementContext,
+        scope: RoutineScope<'_>,
+        values: PlanFor<'_>,
+    ) -> Result<Plan, Error> {
+        let inputs = PlanInputs { scope: Some(scope), values, ..PlanInputs::default() };
+        let mut plan = Plan::new(&self.parsed, &context.catalog, context, inputs)?;
+        if let (true, Body::Select(select)) = (self.is_of_cursor.load(Ordering::Relaxed), &mut plan.body) {
+            select.add_row_keys();
+        }
+        Ok(plan)
+    }
+}
+
+fn is_current(plan: &Plan, context: &StatementContext, variables: &dyn Variables) -> bool {
+    context.search_path().is_ok_and(|path| plan.is_valid_for(&context.catalog, &path))
+        && plan.nested.as_ref().is_some_and(|nested| nested.is_valid_for(variables))
+        && plan.has_current_statistics(context)
 }
 
 impl NestedRows {
