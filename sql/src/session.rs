@@ -28,6 +28,7 @@ mod parameters;
 mod pipeline;
 mod placement;
 mod prepared;
+mod reindex;
 mod replication;
 mod retry;
 mod roles;

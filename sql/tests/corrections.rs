@@ -717,3 +717,21 @@ fn columns_in_byte_order_from_level_4_keep_their_case_mapping_and_match_new_part
     client.run("insert into t values ('É')");
     assert_eq!((client.run("select lower(s) from t where lower(s) = 'é'"), client.outdated()), ("é".into(), "".into()));
 }
+
+#[test]
+fn reindex_table_concurrently_rebuilds_every_index_of_a_table_or_its_partitions() {
+    let mut client = Client::at_level(4);
+    client.run("create table t (id int primary key, s text); create table p (like t) partition by hash (id)");
+    client.run(r#"create table "P 1" partition of p for values with (modulus 1, remainder 0)"#);
+    for (table, name) in [("t", "a"), ("t", "b"), (r#""P 1""#, "c")] {
+        client.run(&format!(r#"create index {name} on {table} (lower(s collate "C"))"#));
+    }
+    client.run("insert into t select g, 'É' || g from generate_series(1, 600) g; insert into p table t");
+    client.database.set_feature_level(5);
+    assert_eq!(client.refused("reindex table concurrently a"), SqlState::WRONG_OBJECT_TYPE);
+    assert_eq!(client.refused("reindex table concurrently missing"), SqlState::UNDEFINED_TABLE);
+    for (table, left) in [("t", "c"), ("p", "")] {
+        client.run(&format!("reindex table concurrently {table}"));
+        assert_eq!((client.outdated(), client.entries()), (left.to_owned(), vec![600; 3]));
+    }
+}

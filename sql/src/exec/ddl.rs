@@ -114,8 +114,10 @@ pub(crate) async fn run(
         Change::Truncate { names, only, restart_identity, cascade } => {
             editor.truncate(names, only, *restart_identity, *cascade).await?
         }
-        Change::Reindex(name) if ddl.concurrently => Box::pin(editor.reindex_concurrently(name)).await?,
-        Change::Reindex(name) => editor.reindex(name).await?,
+        // The session goes on with each index.
+        Change::Reindex { name, is_table: true } if ddl.concurrently => drop(editor.find_stored_table(name)?),
+        Change::Reindex { name, .. } if ddl.concurrently => Box::pin(editor.reindex_concurrently(name)).await?,
+        Change::Reindex { name, .. } => editor.reindex(name).await?,
         Change::Hint { feature, table } => {
             if let Some(name) = table {
                 let table = editor.table(editor.find_stored_table(name)?);

@@ -253,6 +253,11 @@ impl Session {
         {
             return Box::pin(self.detach_concurrently(parent, compiled, commit_mode)).await;
         }
+        if let Statement::Ddl(ddl) = &*statement
+            && let (Change::Reindex { name, is_table: true }, true) = (&ddl.change, ddl.concurrently)
+        {
+            return Box::pin(self.reindex_table_concurrently(name, compiled, commit_mode)).await;
+        }
         self.run_planned(compiled, parameters, commit_mode).await
     }
 

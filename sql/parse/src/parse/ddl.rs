@@ -93,7 +93,11 @@ pub enum Change {
         restart_identity: bool,
         cascade: bool,
     },
-    Reindex(TableName),
+    Reindex {
+        name: TableName,
+        /// REINDEX TABLE, and not INDEX.
+        is_table: bool,
+    },
     /// A statement that only tunes PostgreSQL, such as CLUSTER. The table that it names must exist.
     Hint {
         feature: &'static str,

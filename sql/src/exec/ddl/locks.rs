@@ -204,7 +204,7 @@ impl Editor<'_> {
             | Change::Policy { table: name, .. }
             | Change::Trigger { table: name, .. }
             | Change::Refresh { name, .. }
-            | Change::Reindex(name) => Vec::from_iter(relation(name)),
+            | Change::Reindex { name, .. } => Vec::from_iter(relation(name)),
             Change::Drop { names, .. } | Change::Grant(Grant { on: Objects::Relations(names), .. }) => {
                 names.iter().filter_map(relation).collect()
             }

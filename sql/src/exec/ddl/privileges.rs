@@ -54,7 +54,7 @@ impl Editor<'_> {
             )
             | Change::Policy { table: name, .. }
             | Change::Trigger { table: name, .. } => owns(name),
-            Change::Refresh { name, .. } | Change::Reindex(name) => maintains(name),
+            Change::Refresh { name, .. } | Change::Reindex { name, .. } => maintains(name),
             Change::Hint { table, .. } => table.iter().try_for_each(maintains),
             // The owner of a schema may drop everything in it.
             Change::Drop { names, .. } => names.iter().filter(|name| !self.owns_schema_of(name)).try_for_each(owns),

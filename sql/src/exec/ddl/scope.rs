@@ -143,7 +143,7 @@ fn scope_of_existing(change: &Change, context: &StatementContext) -> Result<DdlS
         | Change::AlterTable { name, .. }
         | Change::AlterSequence { name, .. }
         | Change::Rename { name, .. }
-        | Change::Reindex(name)
+        | Change::Reindex { name, .. }
         | Change::Comment(
             CommentTarget::Relation(_, name) | CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _),
             _,
