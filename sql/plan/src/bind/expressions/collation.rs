@@ -181,7 +181,8 @@ impl Binder<'_> {
             self.dependencies.correction = Some(Correction::Collations);
         }
         let collation = Collation::of_all(arguments.iter().copied().filter(|value| is_collatable(&value.ty)));
-        let name = collation.for_column()?;
+        // As in PostgreSQL, arguments that disagree leave the default.
+        let name = collation.for_column().filter(|name| &**name != INDETERMINATE)?;
         // No expression of an earlier release has a column with such a name.
         if is_ascii_collation(&name) {
             return Some(name);

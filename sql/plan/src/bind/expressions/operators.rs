@@ -7,7 +7,6 @@ use super::collation::{Collation, key_of};
 use super::domains::Declaration;
 use super::literals::{coalesce_to_empty, number, text_of};
 use super::records::row_items;
-use super::row_subqueries::has_several_columns;
 use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::bind::writes::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
@@ -60,7 +59,8 @@ impl Binder<'_> {
                 let comparison = binary_operator(op).ok().filter(|op| op.is_comparison());
                 if let Some(op) = comparison
                     && let ast::Expr::Subquery(query) = strip_parentheses(right)
-                    && let Some(items) = row_items(left).filter(|_| has_several_columns(query))
+                    && let Some(items) = row_items(left)
+                    && self.has_several_columns(query)?
                 {
                     let left = self.row_values(&items)?;
                     let right = self.compared_row(query, left.len())?;
@@ -138,15 +138,6 @@ impl Binder<'_> {
             ast::Expr::AtTimeZone { timestamp, time_zone } => {
                 let (timestamp, zone) = (self.expression(timestamp)?, self.expression(time_zone)?);
                 self.binary(BinaryOp::AtTimeZone, timestamp, zone)
-            }
-            ast::Expr::AnyOp { left, compare_op: op @ BinaryOperator::Eq, right, .. }
-            | ast::Expr::AllOp { left, compare_op: op @ BinaryOperator::NotEq, right }
-                if matches!(strip_parentheses(right), ast::Expr::Subquery(query) if compares_fields(left, query)) =>
-            {
-                let ast::Expr::Subquery(query) = strip_parentheses(right) else {
-                    unreachable!("the guard has checked it")
-                };
-                self.in_subquery(left, query, *op == BinaryOperator::NotEq)
             }
             ast::Expr::AnyOp { left, compare_op, right, .. } => self.quantified(left, compare_op, right, false),
             ast::Expr::AllOp { left, compare_op, right } => self.quantified(left, compare_op, right, true),
@@ -577,10 +568,14 @@ impl Binder<'_> {
         right: &ast::Expr,
         all: bool,
     ) -> Result<TypedExpr, Error> {
+        let is_in = *op == if all { BinaryOperator::NotEq } else { BinaryOperator::Eq };
         let op = binary_operator(op)?;
         if let (Some(items), ast::Expr::Subquery(query)) = (row_items(left), strip_parentheses(right))
-            && has_several_columns(query)
+            && ((is_in && items.len() == 1) || self.has_several_columns(query)?)
         {
+            if is_in {
+                return self.in_subquery(left, query, all);
+            }
             let values = self.row_values(&items)?;
             return self.quantified_row(values, op, query, all);
         }
@@ -645,11 +640,6 @@ impl Binder<'_> {
             Type::Bool,
         ))
     }
-}
-
-/// Whether `left = ANY (query)` compares the fields of a row with the query's columns.
-fn compares_fields(left: &ast::Expr, query: &ast::Query) -> bool {
-    row_items(left).is_some_and(|items| items.len() == 1 || has_several_columns(query))
 }
 
 fn is_ordering(op: BinaryOp) -> bool {

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::logical::expression::Expr;
 use crate::logical::feature_level;
+use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::query::BoundQuery;
 use crate::logical::relational::{Node, Subquery, SubqueryKind};
 use crate::logical::volatile::is_volatile;
@@ -71,10 +72,24 @@ fn move_into_subquery(value: &mut Expr) -> Result<(), Error> {
 }
 
 impl Binder<'_> {
+    /// Whether a subquery that is compared with a row has more than one column. A single one is compared as a record.
+    pub(super) fn has_several_columns(&mut self, query: &ast::Query) -> Result<bool, Error> {
+        if let Some(width) = width_of(&query.body) {
+            return Ok(width > 1);
+        }
+        let init_plans = self.init_plans.len();
+        let has_several = self.subquery(query)?.columns.len() > 1;
+        self.init_plans[init_plans..].fill_with(|| BoundInitPlan::Unused);
+        if has_several {
+            self.require_level_to_store(feature_level::ROW_SUBQUERIES, "comparing a row with SELECT *")?;
+        }
+        Ok(has_several)
+    }
+
     pub(crate) fn row_subquery(&mut self, query: &ast::Query) -> Result<SubqueryRow, Error> {
         let start = self.subquery_start();
         let plan = self.subquery(query)?;
-        if width_of(&query.body).is_none() || plan.is_volatile() {
+        if plan.is_volatile() {
             self.require_level_to_store(feature_level::ROW_SUBQUERIES, "this subquery of several columns")?;
         }
         let columns = plan.columns.to_vec();
@@ -121,11 +136,6 @@ impl Binder<'_> {
         let results = TypedExpr::new(Expr::Subquery(Box::new(Subquery { kind, plan, ty: ty.clone() })), ty);
         self.quantified_array(BinaryOp::Equal, TypedExpr::new(Expr::boolean(true), Type::Bool), results, all, false)
     }
-}
-
-/// Whether a query has more than one column. One with `*` is taken to have.
-pub(super) fn has_several_columns(query: &ast::Query) -> bool {
-    width_of(&query.body).is_none_or(|width| width > 1)
 }
 
 /// The number of a query's columns; `None` if its text alone does not determine it.

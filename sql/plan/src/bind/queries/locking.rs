@@ -212,14 +212,16 @@ impl Binder<'_> {
     /// Adds the rows that a subquery passes on to a query's output.
     fn passed_rows(&mut self, relation: usize, in_order: bool, output: &mut Output) -> Vec<TableToLock> {
         let mut tables = self.level.relations[relation].tables_to_lock.clone().unwrap_or_default();
-        for TableToLock { table, lock, ordinal } in &mut tables {
-            let width = table.columns.len() + usize::from(table.needs_row_key()) + usize::from(self.reads_xmin);
-            let first = std::mem::replace(ordinal, output.exprs.len());
-            for column in first..first + width {
-                output.exprs.push(Expr::Column(self.level.hidden_ordinal(relation, column, None)));
-                output.types.push(self.level.relations[relation].columns[column].ty.clone());
-            }
+        // They are the last of the subquery's columns. Those that this level has added have negative numbers.
+        let end = self.level.relations[relation].columns.iter().take_while(|column| column.number >= 0).count();
+        let first = tables.first().map_or(end, |table| table.ordinal);
+        for TableToLock { lock, ordinal, .. } in &mut tables {
+            *ordinal = output.exprs.len() + (*ordinal - first);
             lock.in_order |= in_order;
+        }
+        for column in first..end {
+            output.exprs.push(Expr::Column(self.level.hidden_ordinal(relation, column, None)));
+            output.types.push(self.level.relations[relation].columns[column].ty.clone());
         }
         tables
     }
@@ -234,6 +236,6 @@ impl BoundQuery {
         }
         let all: Arc<[Column]> = node.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
         let locked = BoundLocks { rows: BoundQuery::of_node(node, all), tables };
-        Ok(BoundQuery::of_rows(BoundSource::Locked(Box::new(locked)), Vec::new(), columns))
+        Ok(BoundQuery::of_source(BoundSource::Locked(Box::new(locked)), columns.into()))
     }
 }
