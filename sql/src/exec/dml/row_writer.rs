@@ -4,10 +4,10 @@
 //! generated columns, evaluates checks, maintains index entries, and records the work for [`super::integrity`]. A row's
 //! placement follows from its key alone ([`Placement::of_key`]).
 //!
-//! In a transaction block, the keys of the first rows of an INSERT are looked up before they are written, so that the
-//! statement that causes a duplicate also reports it. Later rows are written without a lookup, as are all rows of a
-//! statement that commits by itself. The leaders then refuse an existing key when the write reaches them, at the latest
-//! on commit ([`Transaction::put`]).
+//! In a transaction block, the keys of an INSERT are looked up before they are written, so that the statement that
+//! causes a duplicate also reports it. Below SERIALIZABLE the lookup also locks them. At SERIALIZABLE and in COPY,
+//! only the first rows are looked up, and a statement that commits by itself first tries without any lookup. The
+//! leaders then refuse an existing key when the write reaches them, at the latest on commit ([`Transaction::put`]).
 //!
 //! After an error, some of the statement's rows may have been written. The transaction must be rolled back, at least to
 //! a savepoint.
@@ -40,7 +40,7 @@ use crate::value::{Row, Value};
 
 /// The number of rows that are looked up and written together.
 const CHUNK_ROWS: u64 = 500;
-/// The number of a statement's rows that are looked up before they are written.
+/// The number of a statement's rows that are looked up before they are written, unless all are.
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
 /// Changed entries of unique indexes are buffered until the end of their statement, or until they take this many bytes.
 const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
@@ -48,8 +48,10 @@ const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
 /// The component that detects a duplicate key of an inserted row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyCheck {
-    /// The statement looks up the keys of its first rows. Storage detects duplicates among the later rows.
+    /// The statement looks up its keys. At SERIALIZABLE it may leave those of later rows to storage.
     Statement,
+    /// The same at every level. For COPY, which would take about twice as long if it locked all keys.
+    FirstRows,
     /// Storage detects all duplicates, which saves a read.
     Storage,
 }
@@ -110,6 +112,7 @@ pub(crate) struct RowWriter {
     lookups_left: u64,
     /// Whether `lookups_left` starts over when it runs out.
     checks_all: bool,
+    check: KeyCheck,
     /// Inserted rows and their index entries, buffered so that their keys are looked up together.
     inserted: WriteBuffer,
     /// Rows whose key changes, with their entries. They are written after all old rows were deleted, so that `SET id =
@@ -141,13 +144,14 @@ impl RowWriter {
     pub(crate) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
         // A generated row id is always unique.
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
-        let lookups_left = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
+        let lookups_left = if check != KeyCheck::Storage && may_be_taken { CHECKED_ROWS } else { 0 };
         let (inserted, moved, unique_entries, pending_checks) = Default::default();
         RowWriter {
             capture: target.table.is_captured.then(|| Box::new(ChangeCapture::new(&target.table))),
             target,
             lookups_left,
             checks_all: false,
+            check,
             inserted,
             moved,
             unique_entries,
@@ -170,7 +174,7 @@ impl RowWriter {
         self.capture.iter_mut().for_each(|capture| capture.keys.tracks_inserts = true);
     }
 
-    /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
+    /// Extends the lookups to all rows, so that no AFTER trigger acts on a duplicate.
     pub(super) fn check_all_keys(&mut self) {
         self.checks_all = true;
     }
@@ -278,7 +282,10 @@ impl RowWriter {
             // Keep looking up keys under a savepoint or an exception handler. They can recover from a duplicate key
             // only if the statement reports it, not the commit.
             let may_recover = context.nesting.in_subtransaction || context.nesting.has_client_savepoint;
-            if self.lookups_left == 0 && (self.checks_all || may_recover) {
+            // Below SERIALIZABLE, another writer of an unlocked key would fail the commit instead of waiting.
+            let must_lock =
+                || self.check == KeyCheck::Statement && context.settings.isolation() != Isolation::Serializable;
+            if self.lookups_left == 0 && (self.checks_all || may_recover || must_lock()) {
                 self.lookups_left = CHECKED_ROWS;
             }
         }
