@@ -238,6 +238,9 @@ impl<'a> Upserter<'a> {
         if updates {
             return self.conflicting_rows(arbiters, &seen).map(Some);
         }
+        if self.indexes.iter().any(|bound| bound.index.is_newer_than_snapshot) {
+            Box::pin(require_visible(&self.conflicting_rows(arbiters, &seen)?, transaction)).await?;
+        }
         let mut seen = seen.into_iter();
         for (row, row_arbiters) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
             if seen.by_ref().take(row_arbiters.len()).flatten().count() == 0 {
@@ -339,6 +342,20 @@ impl<'a> Upserter<'a> {
         }
         let row = fetch(&self.access, &keys, ReadMode::EXCLUSIVE, transaction).await?.pop();
         row.ok_or_else(|| Error::serialization_failure("could not serialize access due to concurrent delete"))
+    }
+}
+
+/// Fails with 40001 unless the snapshot shows the newest versions of these rows. The entries of an index that a
+/// REPEATABLE READ block has built are its own writes, so it sees them even if it does not see their rows.
+async fn require_visible(rows: &[(Placement, Bytes)], transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let mark = transaction.marks().read_mark();
+    transaction.marks().read_as_of(None);
+    let visible = transaction.get(rows, ReadMode::Client).await;
+    transaction.marks().read_as_of(mark);
+    if visible? == transaction.get(rows, ReadMode::Validated).await? {
+        Ok(())
+    } else {
+        Err(Error::serialization_failure("could not serialize access due to concurrent update"))
     }
 }
 
