@@ -1,7 +1,8 @@
 //! The savepoints of a transaction block, and the session's handling of errors.
 //!
 //! A savepoint has a name, a number for the storage transaction, and a copy of the session's state. While a block has a
-//! savepoint, an error does not end the storage transaction, which keeps its locks and waits for ROLLBACK TO.
+//! savepoint, an error does not end the storage transaction. As in PostgreSQL, the error undoes the writes and locks
+//! since the newest savepoint at once, and the transaction keeps the others until ROLLBACK TO or its end.
 //!
 //! A cursor or portal returns only rows that are still locked. If it has locked rows ahead of its client, a ROLLBACK TO
 //! that it survives therefore releases no row locks.
@@ -52,6 +53,9 @@ impl Session {
                 if in_block {
                     self.block = Block::Failed;
                 }
+            } else if let Some(newest) = self.savepoints.len().checked_sub(1) {
+                // If this fails, so does ROLLBACK TO, which reports the reason.
+                let _ = self.undo_since(newest).await;
             }
             self.release_locks().await;
         })
@@ -151,18 +155,26 @@ impl Session {
         Ok(CommandTag::plain("RELEASE"))
     }
 
+    /// Undoes the storage transaction's writes and locks since the savepoint at `index`. A second call has no effect.
+    async fn undo_since(&mut self, index: usize) -> Result<(), Error> {
+        let Savepoint { ref name, number, keeps_row_locks, .. } = self.savepoints[index];
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;
+        if !keeps_row_locks && !self.settings.snapshot().strict_locks() {
+            open.transaction.row_locks().release_row_locks().await?;
+        }
+        open.transaction.table_locks().release_table_locks().await?;
+        self.state.routines.roll_back_to(number, &mut *open.transaction);
+        Ok(())
+    }
+
     /// ROLLBACK TO.
     pub(super) async fn roll_back_to(&mut self, name: &str) -> Result<CommandTag, Error> {
         self.refuse_outside_block("ROLLBACK TO SAVEPOINT")?;
         let index = self.find_savepoint(name)?;
         let Savepoint { number, keeps_row_locks, .. } = self.savepoints[index];
+        self.undo_since(index).await?;
         if let Some(open) = &mut self.open {
-            open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;
-            if !keeps_row_locks && !self.settings.snapshot().strict_locks() {
-                open.transaction.row_locks().release_row_locks().await?;
-            }
-            open.transaction.table_locks().release_table_locks().await?;
-            self.state.routines.roll_back_to(number, &mut *open.transaction);
             // Reload the catalog, so that statements prepared from now on do not see the DDL that was rolled back.
             open.catalog = Some(open.transaction.catalog().read().await?);
         }
