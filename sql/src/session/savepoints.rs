@@ -7,9 +7,9 @@
 //! A cursor or portal returns only rows that are still locked. If it has locked rows ahead of its client, a ROLLBACK TO
 //! that it survives therefore releases no row locks.
 //!
-//! Some errors do end the storage transaction: a serialization conflict, or a replica set without a leader. ROLLBACK TO
-//! still succeeds then, as clients expect. But any use of the transaction, including the commit, fails with the same
-//! error again.
+//! Some errors do end the storage transaction: most serialization conflicts, or a replica set without a leader.
+//! ROLLBACK TO still succeeds then, as clients expect. But any use of the transaction, including the commit, fails with
+//! the same error again.
 
 use futures::future::BoxFuture;
 
@@ -69,7 +69,7 @@ impl Session {
         self.block = Block::Failed;
         match &mut self.open {
             // The client sees this error, so the transaction can no longer be retried automatically.
-            Some(open) if !error.ends_transaction() => open.statement_count += 1,
+            Some(open) if error.is_recoverable() => open.statement_count += 1,
             _ => {
                 self.open = None;
                 self.transaction_id.store(0, std::sync::atomic::Ordering::Relaxed);

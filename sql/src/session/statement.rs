@@ -389,7 +389,9 @@ impl Session {
                 return Err((interrupt_error(interrupt), None));
             }
             Ok(Err(error)) => {
-                self.keep_or_roll_back(open, !error.ends_transaction()).await;
+                // A retry replaces the transaction.
+                let is_retried = retry.is_some() && error.is_retryable();
+                self.keep_or_roll_back(open, error.is_recoverable() && !is_retried).await;
                 return Err((error, retry));
             }
             Ok(Ok(done)) => done,

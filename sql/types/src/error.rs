@@ -214,6 +214,8 @@ pub struct ErrorFields {
     pub internal_position: Option<(String, u32)>,
     /// A routine raised it, so its code says nothing about the state of the transaction.
     pub is_raised: bool,
+    /// The conflict concerns only the failed statement, so a savepoint can recover from it whatever its code.
+    pub spares_transaction: bool,
 }
 
 /// A failed statement, ready to be sent to a client. Its fields are those of [`ErrorFields`].
@@ -253,6 +255,7 @@ impl Error {
             constraint: None,
             internal_position: None,
             is_raised: false,
+            spares_transaction: false,
         }))
     }
 
@@ -424,6 +427,11 @@ impl Error {
             "08" => self.code != SqlState::PROTOCOL_VIOLATION,
             class => matches!(class, "40" | "58" | "XX"),
         }
+    }
+
+    /// Whether the client's ROLLBACK TO lets the transaction go on after this error.
+    pub fn is_recoverable(&self) -> bool {
+        self.spares_transaction || !self.ends_transaction()
     }
 }
 

@@ -38,9 +38,12 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
             if let Some(with) = with {
                 detail.push_str(&format!(" with transaction {}", with.0));
             }
-            Error::serialization_failure(why)
+            let mut error = Error::serialization_failure(why)
                 .with_detail(detail + ".")
-                .with_hint("The transaction might succeed if retried.")
+                .with_hint("The transaction might succeed if retried.");
+            // The rows of that lock response have reached neither the read set nor the statement.
+            error.spares_transaction = cause == RetryCause::Newer;
+            error
         }
         TxnError::Busy { key, with } => {
             let what = key.map_or_else(|| "a lock".to_owned(), |key| describe(&key, catalog));
