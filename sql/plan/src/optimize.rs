@@ -23,6 +23,7 @@ mod instants;
 mod join_graph;
 mod join_order;
 mod key_path;
+mod locking_subqueries;
 mod lower;
 mod merge_append;
 mod partitions;

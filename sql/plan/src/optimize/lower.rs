@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use super::locking_subqueries::with_outer_conditions;
 use super::rel::{Branch, Id, Key, LogicalGrouping, LogicalSubquery, Rel};
 use super::rewrite::replace;
 use super::selectivity::Distribution;
@@ -117,7 +118,8 @@ impl Optimizer<'_, '_> {
                 return Ok((Rel::Scan { access: Rc::new(access), columns, policies }, row));
             }
             BoundSource::Subquery(inner, wanted) => {
-                let (rel, row) = self.lower_query(inner, scopes)?;
+                let narrowed = with_outer_conditions(inner, wanted, &plan.filter).map(Box::new);
+                let (rel, row) = self.lower_query(narrowed.as_ref().unwrap_or(inner), scopes)?;
                 return Ok((rel, wanted.iter().map(|column| row[*column]).collect()));
             }
             BoundSource::Virtual(table, wanted) => {

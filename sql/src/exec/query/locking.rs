@@ -9,9 +9,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_levels::Feature;
 
-use super::reader::is_self_modified;
+use super::reader::{KEYS_AT_ONCE, is_self_modified};
 use super::select::filter_rows;
-use super::source::{FoundRow, read_rows};
+use super::source::{FoundRow, TableReader, read_rows};
 use super::{Frame, Reader, Run, SelectStream};
 use crate::catalog::Table;
 use crate::error::Error;
@@ -134,6 +134,30 @@ pub(crate) async fn lock_matching_rows(
     filter_rows(locked, filter, frame)
 }
 
+/// [`lock_matching_rows`] for the next keys of a reader that would otherwise lock them all. `None` at the end.
+pub(super) async fn next_matching_rows(
+    reader: &mut TableReader,
+    access: &Access,
+    filter: &Expr,
+    frame: &Frame<'_>,
+    meter: Option<&Meter>,
+    transaction: &mut dyn Transaction,
+) -> Result<Option<Vec<FoundRow>>, Error> {
+    if let TableReader::Index(index) = reader {
+        // Below SERIALIZABLE, an index reader locks only if it names one row, so the order of the keys is no concern.
+        let keys = index.all_keys(&access.table, usize::MAX, &mut Reader::of(transaction, meter)).await?;
+        *reader = TableReader::Keys(keys.unwrap_or_default().into_iter(), index.mode);
+    }
+    let TableReader::Keys(keys, ReadMode::Lock(lock)) = reader else {
+        return Err(Error::internal("rows are locked by key without a list of keys"));
+    };
+    let keys = Vec::from_iter(keys.take(KEYS_AT_ONCE));
+    if keys.is_empty() {
+        return Ok(None);
+    }
+    lock_matching_rows(access, &keys, (*lock, filter), frame, meter, transaction).await.map(Some)
+}
+
 pub(crate) struct RowLocker {
     stream: SelectStream,
     /// Rows that the query has returned and that are not locked yet.
@@ -208,9 +232,5 @@ async fn lock_in_partitions(
 }
 
 fn is_own_change(storage: &mut Reader<'_>, key: &Bytes) -> Result<bool, Error> {
-    match storage {
-        Reader::Direct(transaction) => is_self_modified(*transaction, key),
-        Reader::Metered(inner, _) => is_own_change(inner, key),
-        Reader::Batched(_) => Ok(false),
-    }
+    storage.transaction().map_or(Ok(false), |transaction| is_self_modified(transaction, key))
 }

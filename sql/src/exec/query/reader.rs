@@ -80,6 +80,15 @@ impl<'a> Reader<'a> {
         own.with(meter)
     }
 
+    /// The transaction, unless the reads go to a batcher.
+    pub(super) fn transaction(&mut self) -> Option<&mut dyn Transaction> {
+        match self {
+            Reader::Direct(transaction) => Some(&mut **transaction),
+            Reader::Batched(_) => None,
+            Reader::Metered(inner, _) => inner.transaction(),
+        }
+    }
+
     fn is_batched(&self) -> bool {
         match self {
             Reader::Direct(_) => false,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::aggregate::Groups;
 use super::blocking::{BlockingStage, OutputSink};
+use super::locking::next_matching_rows;
 use super::pushdown::ScanPushdown;
 use super::source::{FoundRow, PushdownPage, SourceState, TableReader, lock};
 use super::{Frame, Reader, Run};
@@ -23,7 +24,7 @@ use crate::physical::measurements::Stage;
 use crate::physical::pushdown::conditions;
 use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::KeyFilter;
-use crate::storage::Transaction;
+use crate::storage::{Isolation, Transaction};
 use crate::value::{Row, row_memory};
 
 /// A sort under a LIMIT buffers this many times the wanted rows before it drops the surplus.
@@ -277,6 +278,18 @@ impl SelectStream {
             let rows = Box::pin(lock_first_rows(&mut self.unlocked, demand, plan, access, frame, storage)).await?;
             self.count(Stage::Source, rows.len());
             return Ok(Some(rows));
+        }
+        if let (SourceState::Table(reader), Source::Table(access), Some(filter)) =
+            (&mut self.source, &plan.source, &plan.filter)
+            && access.lock.is_some()
+            && frame.context.settings.isolation() != Isolation::Serializable
+            && !filter.is_volatile()
+            && let Some(transaction) = storage.transaction()
+        {
+            let found = Box::pin(next_matching_rows(reader, access, filter, frame, self.meter.as_ref(), transaction));
+            let rows = found.await?.map(|found| Vec::from_iter(found.into_iter().map(|it| it.into_row(access))));
+            self.count(Stage::Source, rows.as_ref().map_or(0, Vec::len));
+            return Ok(rows);
         }
         match self.next_source_batch(plan, frame, storage, demand).await? {
             None => Ok(None),
