@@ -9,6 +9,9 @@
 //! query is therefore spooled only before DDL, and otherwise stays suspended. The query itself reads as of a *write
 //! mark*, a point in the transaction's writes, so it does not see the later ones.
 //!
+//! A locking query stays suspended too, because spooling would lock rows that the client may never fetch. It is spooled
+//! once its mark takes much memory, so that a long loop can write any amount.
+//!
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.
 
@@ -209,7 +212,10 @@ impl Session {
 
     async fn isolate_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let is_ddl = matches!(statement, Statement::Ddl(_));
-        self.spool_cursors(|cursor| is_ddl || !cursor.rows.calls_volatile()).await?;
+        let may_mark = self.open.as_mut().is_some_and(|open| !open.transaction.marks().are_costly());
+        let stays_suspended =
+            |cursor: &Cursor| cursor.rows.calls_volatile() || (may_mark && cursor.locks && cursor.rows.is_caught_up());
+        self.spool_cursors(|cursor| is_ddl || !stays_suspended(cursor)).await?;
         if is_ddl {
             for name in self.state.routines.suspended_cursors() {
                 if self.compute_cursor_rows(&name, u64::MAX).await? {

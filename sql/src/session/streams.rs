@@ -283,6 +283,11 @@ impl RowStream {
         self.remaining.is_none()
     }
 
+    /// Whether the query has computed no row that is still to be returned.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.ready.len() == 0 && self.spooled.is_empty()
+    }
+
     /// For a cursor that has returned no row yet: the storage ids that its rows' keys may have.
     pub(super) fn storage_ids(&self) -> Vec<u32> {
         if let Some(query) = &self.remaining {

@@ -447,6 +447,10 @@ impl WriteMarks for TemporaryTransaction {
         self.inner.marks().read_mark()
     }
 
+    fn are_costly(&mut self) -> bool {
+        self.inner.marks().are_costly()
+    }
+
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
         let Some(marked) = self.marked(Some(mark), key) else { return self.inner.marks().written_since(mark, key) };
         // Each write copies its value, and the mark keeps the old copy alive, so addresses identify versions.

@@ -366,3 +366,22 @@ async fn a_block_does_not_reuse_storage_ids_of_its_failed_ddl_that_others_have_t
     }
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locking_cursor_outlasts_more_writes_than_transaction_memory_holds() {
+    let grid =
+        Grid::start_with(Options { config: "transaction_memory = '1MiB'".to_owned(), ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let rows = "CREATE TABLE wide (id int PRIMARY KEY, v text); INSERT INTO wide SELECT generate_series(1, 100)";
+    session.batch(rows).await.unwrap();
+    let declare =
+        "BEGIN ISOLATION LEVEL READ COMMITTED; DECLARE c CURSOR FOR SELECT id FROM wide ORDER BY id FOR UPDATE";
+    session.batch(declare).await.unwrap();
+    for id in 1..=100 {
+        assert_eq!(session.number("FETCH c").await.unwrap(), id);
+        session.batch("UPDATE wide SET v = repeat('x', 30000) WHERE CURRENT OF c").await.unwrap();
+    }
+    session.batch("COMMIT").await.unwrap();
+    assert_eq!(session.number("SELECT count(v) FROM wide").await.unwrap(), 100);
+    grid.finish().await;
+}

@@ -50,7 +50,8 @@ async fn a_rollback_to_a_savepoint_keeps_the_locks_of_rows_that_a_cursor_has_yet
     let grid = start().await;
     let (mut session, mut other) = (grid.session(1), grid.session(2));
     must(&mut session, "BEGIN; DECLARE k CURSOR FOR SELECT * FROM t WHERE id < 4 ORDER BY id FOR UPDATE").await;
-    must(&mut session, "FETCH k; SAVEPOINT outermost; SAVEPOINT s; INSERT INTO log VALUES (1); ROLLBACK TO s").await;
+    // DDL makes the cursor read and lock its remaining rows.
+    must(&mut session, "FETCH k; SAVEPOINT outermost; SAVEPOINT s; COMMENT ON TABLE log IS 'x'; ROLLBACK TO s").await;
     assert_eq!(free_rows(&mut other).await, "{4,5}");
     must(&mut session, "UPDATE t SET n = 1 WHERE id = 4; ROLLBACK TO s").await;
     assert_eq!(free_rows(&mut other).await, "{4,5}", "later locks are released, and those of the cursor are not");
@@ -61,7 +62,7 @@ async fn a_rollback_to_a_savepoint_keeps_the_locks_of_rows_that_a_cursor_has_yet
     assert_eq!(other.value(totals).await.unwrap(), "{7,0}");
 
     must(&mut session, "BEGIN; SAVEPOINT s; DECLARE k CURSOR FOR SELECT * FROM t FOR UPDATE").await;
-    must(&mut session, "INSERT INTO log VALUES (1); ROLLBACK TO s").await;
+    must(&mut session, "COMMENT ON TABLE log IS 'x'; ROLLBACK TO s").await;
     assert_eq!(free_rows(&mut other).await, "{1,2,3,4,5}", "a cursor that is closed keeps no locks");
     must(&mut session, "COMMIT").await;
     grid.finish().await;

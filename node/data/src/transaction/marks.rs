@@ -31,6 +31,10 @@ impl WriteMarks for SessionTransaction {
         self.read_mark
     }
 
+    fn are_costly(&mut self) -> bool {
+        self.txn.are_marks_costly()
+    }
+
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
         self.txn.written_since(mark.0, key).map_err(self.fail())
     }

@@ -39,4 +39,8 @@ pub trait WriteMarks: Send {
     /// # Errors
     /// 54000 as for reads.
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error>;
+    /// Whether the writes since the marks take so much memory that a reader which can do without its mark should.
+    fn are_costly(&mut self) -> bool {
+        false
+    }
 }

@@ -18,6 +18,8 @@ use crate::protocol::SetId;
 
 /// Bytes accounted for an image, besides its key and value.
 const OVERHEAD: usize = 96;
+/// Marks are costly beyond `transaction_memory` divided by this. The rest is left for the next statement.
+const COSTLY_FRACTION: usize = 16;
 
 pub(super) struct Mark {
     number: u64,
@@ -157,6 +159,12 @@ impl Transaction {
                 }
             }
         }
+    }
+
+    /// Whether the images, and the writes that they keep from being staged, fill a good part of `transaction_memory`.
+    pub fn are_marks_costly(&self) -> bool {
+        let images = self.image_bytes();
+        images > 0 && images + self.buffered_bytes() > self.shared.config.transaction_memory / COSTLY_FRACTION
     }
 
     pub(super) fn image_bytes(&self) -> usize {

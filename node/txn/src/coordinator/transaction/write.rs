@@ -83,7 +83,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn buffered_bytes(&self) -> usize {
+    pub(super) fn buffered_bytes(&self) -> usize {
         self.parts.iter().map(|part| part.writes.bytes()).sum()
     }
 
