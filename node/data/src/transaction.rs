@@ -14,6 +14,7 @@ mod ddl;
 mod foreign_keys;
 mod id_set;
 mod isolation;
+mod key_history;
 mod keys;
 mod lock_log;
 mod lockers;
@@ -34,6 +35,7 @@ use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::key::storage_id;
 use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
@@ -311,6 +313,9 @@ impl Transaction for SessionTransaction {
             self.relies_on_map().await?;
         }
         self.bulk_writes.note(&key);
+        if let Some(id) = storage_id(&key).filter(|_| value.is_none()) {
+            self.locks.deleted_from.insert(id);
+        }
         match placement {
             Placement::Duplicate => self.put_everywhere(key, value, insert).await,
             Placement::Slot(slot) => {

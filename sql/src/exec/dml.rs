@@ -10,6 +10,7 @@
 mod change_capture;
 mod children;
 pub(crate) mod copy;
+mod current_of;
 pub(crate) mod deferred;
 pub(crate) mod exclusion;
 pub(crate) mod input_spool;

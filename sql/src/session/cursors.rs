@@ -27,6 +27,7 @@ use crate::exec::context::cursors::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::response::{Column, CommandTag};
+use crate::storage::{SeenAt, SeenIn};
 use crate::value::{Row, Value};
 
 /// The maximum number of cursors in a session.
@@ -44,6 +45,8 @@ pub(super) struct Cursor {
     failed: bool,
     /// The cursor's query has a locking clause, such as FOR UPDATE.
     locks: bool,
+    /// The time of its snapshot, if it does not lock its rows and storage needs it for WHERE CURRENT OF.
+    seen_at: Option<SeenAt>,
     /// Keeps routines from opening a cursor with the same name, and holds the position that WHERE CURRENT OF reads.
     shared: Arc<DeclaredCursor>,
 }
@@ -87,19 +90,14 @@ impl Session {
         if single_statement {
             rows.spool_all(self).await?;
         }
-        let (savepoints, hold) = (self.savepoint_count(), declare.hold);
+        let (savepoints, hold, locks) = (self.savepoint_count(), declare.hold, declare.query.has_locking_clause());
+        let unlocked = self.open.as_mut().filter(|_| !locks);
+        let seen_at =
+            unlocked.and_then(|open| open.transaction.row_locks().seen_at(SeenIn::ReadView(rows.read_view())));
         let shared = self.state.routines.reserve_cursor_name(&declare.name, rows.storage_ids());
         self.cursors.insert(
             declare.name.clone(),
-            Cursor {
-                rows,
-                savepoints,
-                hold,
-                is_persisted: single_statement,
-                failed: false,
-                locks: declare.query.has_locking_clause(),
-                shared,
-            },
+            Cursor { rows, savepoints, hold, is_persisted: single_statement, failed: false, locks, seen_at, shared },
         );
         if ends && !single_statement {
             self.commit().await?;
@@ -160,7 +158,7 @@ impl Session {
                 cursor.shared.move_to(if cursor.is_persisted {
                     Position::Held
                 } else {
-                    Position::Row(last[visible..].to_vec())
+                    Position::Row(last[visible..].to_vec(), cursor.seen_at.clone())
                 });
             }
             rows.iter_mut().for_each(|row| row.truncate(visible));
@@ -239,7 +237,7 @@ impl Session {
     /// Marks the WITH HOLD cursors as outliving their transaction, which has committed.
     pub(super) fn persist_holdable_cursors(&mut self) {
         self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| {
-            cursor.is_persisted = true;
+            (cursor.is_persisted, cursor.seen_at) = (true, None);
             cursor.shared.move_to(Position::Held);
         });
     }
@@ -280,6 +278,14 @@ impl Session {
     pub(super) fn put_back(&mut self, name: &str, rows: Spool) {
         if let Some(cursor) = self.cursors.get_mut(name) {
             cursor.rows.put_back(rows);
+        }
+    }
+
+    /// Must precede a release of row locks, which may include those of the rows that cursors are on.
+    pub(super) fn note_cursors_unlocked(&mut self) {
+        let Some(open) = &mut self.open else { return };
+        for cursor in self.cursors.values() {
+            cursor.shared.note_unlock(|| open.transaction.row_locks().seen_at(SeenIn::Locks));
         }
     }
 

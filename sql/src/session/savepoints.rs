@@ -157,6 +157,7 @@ impl Session {
 
     /// Undoes the storage transaction's writes and locks since the savepoint at `index`. A second call has no effect.
     async fn undo_since(&mut self, index: usize) -> Result<(), Error> {
+        self.note_cursors_unlocked();
         let Savepoint { ref name, number, keeps_row_locks, .. } = self.savepoints[index];
         let Some(open) = &mut self.open else { return Ok(()) };
         open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;

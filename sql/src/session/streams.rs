@@ -297,6 +297,11 @@ impl RowStream {
         keys.filter_map(key::storage_id).collect()
     }
 
+    /// The read view of a query that is in progress, if it has its own.
+    pub(super) fn read_view(&self) -> Option<&DetachedReadView> {
+        self.remaining.as_ref()?.2.read_view.as_ref()
+    }
+
     /// If the query locks rows as they are fetched, the session's savepoint count when it began.
     pub(super) fn locks_since(&self) -> Option<u64> {
         self.locks_since

@@ -16,9 +16,9 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowLocks, Scan,
-    ScanCursor, ScanPage, StatementControl, StatementOptions, StoredRow, TableAccess, TableLocks, Transaction,
-    WriteMark, WriteMarks,
+    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowFate, RowLocks,
+    Scan, ScanCursor, ScanPage, SeenAt, SeenIn, StatementControl, StatementOptions, StoredRow, TableAccess, TableLocks,
+    Transaction, WriteMark, WriteMarks,
 };
 
 const PAGE_ROWS: u64 = 1024;
@@ -368,6 +368,26 @@ impl RowLocks for TemporaryTransaction {
 
     async fn release_row_locks(&mut self) -> Result<bool, Error> {
         self.inner.row_locks().release_row_locks().await
+    }
+
+    fn seen_at(&mut self, seen_in: SeenIn<'_>) -> Option<SeenAt> {
+        self.inner.row_locks().seen_at(seen_in)
+    }
+
+    async fn lock_seen_row(
+        &mut self,
+        row: &(Placement, Bytes),
+        strength: LockStrength,
+        seen_at: &SeenAt,
+    ) -> Result<RowFate, Error> {
+        match is_temporary(&row.1) {
+            true => Ok(RowFate::Kept),
+            false => self.inner.row_locks().lock_seen_row(row, strength, seen_at).await,
+        }
+    }
+
+    fn may_reuse_key(&mut self, placement: Placement, key: &Bytes) -> bool {
+        !is_temporary(key) && self.inner.row_locks().may_reuse_key(placement, key)
     }
 }
 

@@ -188,3 +188,20 @@ async fn repeatable_read_avoids_its_new_index_only_while_that_differs_from_its_s
     }
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn current_of_leaves_a_row_alone_that_a_large_transaction_has_put_in_place_of_its_own() {
+    let config = "transaction_memory = '1MiB'".to_owned();
+    let grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
+    let (mut reader, mut other) = (grid.session(1), grid.session(2));
+    other.batch(SCHEMA).await.unwrap();
+    let declare = "BEGIN ISOLATION LEVEL READ COMMITTED; DECLARE c CURSOR FOR SELECT * FROM t WHERE id = 1; FETCH c";
+    reader.batch(declare).await.unwrap();
+    // The deletion is staged by the time that its key is used again.
+    let replace = "CREATE TABLE filler (v text); DELETE FROM t;
+        INSERT INTO filler SELECT repeat('x', 30000) FROM generate_series(1, 100); INSERT INTO t VALUES (1, 'new', 0)";
+    other.batch(replace).await.unwrap();
+    reader.batch("DELETE FROM t WHERE CURRENT OF c; COMMIT").await.unwrap();
+    assert_eq!(other.value("SELECT name FROM t").await.unwrap(), "new");
+    grid.finish().await;
+}

@@ -156,4 +156,6 @@ features! {
     CascadeTransitionTables = 5,
     /// Indexes that store ranges under interval keys. Older binaries would write other entries.
     IntervalKeys = 5,
+    /// Leaders tell whether a key has lost its row since a snapshot. Older binaries do not know the request.
+    KeyHistory = 5,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_sql::error::Error;
-use quorate_sql::storage::{LockStrength, Placement, RowLocks};
+use quorate_sql::storage::{LockStrength, Placement, RowFate, RowLocks, SeenAt, SeenIn};
 use quorate_txn::coordinator::LockWaitLimit;
 use quorate_txn::protocol::Span;
 
@@ -68,5 +68,22 @@ impl RowLocks for SessionTransaction {
         }
         self.weak.iter_mut().for_each(|weak| weak.locked_ahead = 0);
         self.txn.unlock_since_savepoint().await.map(|()| true).map_err(self.fail())
+    }
+
+    fn seen_at(&mut self, seen_in: SeenIn<'_>) -> Option<SeenAt> {
+        self.retain_history(seen_in)
+    }
+
+    async fn lock_seen_row(
+        &mut self,
+        row: &(Placement, Bytes),
+        strength: LockStrength,
+        seen_at: &SeenAt,
+    ) -> Result<RowFate, Error> {
+        self.lock_and_find_fate(row, strength, seen_at).await
+    }
+
+    fn may_reuse_key(&mut self, placement: Placement, key: &Bytes) -> bool {
+        self.may_replace_deleted_row(placement, key)
     }
 }

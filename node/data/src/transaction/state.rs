@@ -63,6 +63,8 @@ pub(super) struct RowLockState {
     pub(super) strict_locks: bool,
     /// The sets and storage ids of the parent tables that foreign key checks have locked as a whole.
     pub(super) locked_parents: Vec<(SetId, u32)>,
+    /// The storage ids under which the transaction has deleted keys.
+    pub(super) deleted_from: IdSet,
 }
 
 /// The state of the running statement.

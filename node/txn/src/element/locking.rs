@@ -182,6 +182,22 @@ impl ReplicaSet {
         self.lock_and_read(&read, false, &AbsentRows::new()).await
     }
 
+    /// See [`crate::protocol::Operation::FindDeletions`].
+    pub(super) async fn find_deletions(
+        &self,
+        wait_policy: &WaitPolicy,
+        keys: &[Bytes],
+        since: Timestamp,
+    ) -> Result<Reply, Failure> {
+        // The caller may hold a lock that was released early, before its holder's writes were applied (rule 28).
+        let spans = Vec::from_iter(keys.iter().cloned().map(Span::key));
+        self.wait_for_writers(owner(wait_policy)?, &spans, wait_policy).await?;
+        let deletions = keys.iter().map(|key| self.store.is_deleted_since(key, since));
+        let deletions = deletions.collect::<Result<Vec<_>, _>>().map_err(|error| self.fatal(error))?;
+        // Checked last, because compaction may drop versions while they are read.
+        Ok(Reply::Deletions(self.lock_leader_state()?.is_readable(since, false).then_some(deletions)))
+    }
+
     /// See [`crate::protocol::Operation::ReleaseLocks`].
     pub(super) fn release_locks(&self, txn: TxnId, release: &LockRelease) -> Result<Reply, Failure> {
         let mut state = self.lock_leader_state()?;

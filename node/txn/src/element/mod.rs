@@ -476,6 +476,9 @@ impl ReplicaSet {
             Operation::LockKeys(request) => {
                 Box::pin(self.lock_with_options(&request.0, &request.1, required(true))).await
             }
+            Operation::FindDeletions { wait_policy, keys, since } => {
+                Box::pin(self.find_deletions(&wait_policy, &keys, since)).await
+            }
             Operation::ReleaseLocks(txn, release) => self.release_locks(txn, &release),
             Operation::WaitGraph => Ok(Reply::WaitGraph(self.wait_graph(&*self.lock_leader_state()?))),
             Operation::GatewaySilence { instance } => self.gateway_silence(instance).map(Reply::GatewaySilence),

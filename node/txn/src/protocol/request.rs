@@ -317,6 +317,16 @@ pub enum Operation {
         /// As in [`Operation::Freeze`].
         first: bool,
     },
+    /// Checks which keys have been deleted after a snapshot, whether or not they have a row now. Waits for intents.
+    /// From feature level 5 on. Idempotent. Returns [`Reply::Deletions`].
+    FindDeletions {
+        /// The wait policy, which must have a transaction id.
+        wait_policy: WaitPolicy,
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// The snapshot.
+        since: Timestamp,
+    },
 }
 
 impl Operation {

@@ -137,6 +137,8 @@ pub enum Reply {
         /// The participants of the set's unresolved prepares, which must be frozen too.
         participants: Vec<SetId>,
     },
+    /// The result of [`Operation::FindDeletions`] for each key; `None` if the snapshot is below the GC threshold.
+    Deletions(Option<Vec<bool>>),
 }
 
 /// The reason why an operation has no [`Reply`].

@@ -290,6 +290,33 @@ impl Store {
         head.map(|head| head.ok_or_else(|| self.malformed(Family::Rows))).transpose()
     }
 
+    /// Whether any version of the key that has committed after `since` is a deletion.
+    pub(crate) fn is_deleted_since(&self, key: &[u8], since: Timestamp) -> Result<bool, StoreError> {
+        let is_later_deletion = |head: &VersionHead| head.deleted && head.commit > since;
+        match self.newest_head(key)? {
+            Some(newest) if is_later_deletion(&newest) => return Ok(true),
+            Some(newest) if newest.commit > since => {}
+            _ => return Ok(false),
+        }
+        // If the newest version is in the backlog, the previous one is still in `rows`.
+        let mut found = false;
+        self.system_rows.get(&*self.kv, key, &mut |version| {
+            found = VersionHead::decode(version).is_some_and(|head| is_later_deletion(&head));
+        })?;
+        let start = record::history_key(key, Timestamp(u64::MAX));
+        let range = KeyRange { start: Some(&start), end: None, reverse: false };
+        self.kv.scan(Family::History, range, &mut |entry, value| {
+            if found || !entry.starts_with(record::prefix_of_history_key(&start)) {
+                return Ok(ControlFlow::Break(()));
+            }
+            let head = record::history_version(value).and_then(VersionHead::decode);
+            let head = head.ok_or_else(|| self.malformed(Family::History))?;
+            found = is_later_deletion(&head);
+            Ok(if head.commit > since { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        Ok(found)
+    }
+
     /// Whether there is a row under each of the keys.
     pub(crate) fn exist(&self, keys: &[&[u8]]) -> Result<Vec<bool>, StoreError> {
         let uninstalled = self.backlog().map_or(Ok(Vec::new()), |backlog| self.backlog_versions(&backlog, keys))?;

@@ -1,12 +1,38 @@
 //! The special ways to lock rows. An ordinary lock is a read with [`super::ReadMode::Lock`].
 
+use std::any::Any;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{LockStrength, Placement};
+use super::{DetachedReadView, LockStrength, Placement};
 use crate::error::Error;
+
+/// A time at which a cursor saw its rows. Storage retains the later versions of rows while it exists. Only storage
+/// knows the type.
+pub type SeenAt = Arc<dyn Any + Send + Sync>;
+
+/// The time for [`RowLocks::seen_at`].
+#[derive(Clone, Copy)]
+pub enum SeenIn<'a> {
+    /// The snapshot of a detached read view, or else of the current one.
+    ReadView(Option<&'a DetachedReadView>),
+    /// The present, for rows that are still locked.
+    Locks,
+}
+
+/// What other transactions have done to a row since it was seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowFate {
+    /// The row still has its key. It may have been updated.
+    Kept,
+    /// The row was deleted. Another row may have its key.
+    Deleted,
+    /// The row has got another key, or storage cannot tell.
+    Lost,
+}
 
 /// The row locks of one transaction.
 #[async_trait]
@@ -38,4 +64,23 @@ pub trait RowLocks: Send {
     /// Below SERIALIZABLE, releases the row locks that were first taken since the savepoint just rolled back to, if it
     /// can. Returns whether it does so.
     async fn release_row_locks(&mut self) -> Result<bool, Error>;
+    /// At READ COMMITTED, the time for [`Self::lock_seen_row`]. `None` if storage keeps no history of keys, and at the
+    /// other levels, where a row that has changed since it was seen cannot be written.
+    fn seen_at(&mut self, _seen_in: SeenIn<'_>) -> Option<SeenAt> {
+        None
+    }
+    /// Locks the key of a row that was seen earlier, and finds out whether it still belongs to that row.
+    async fn lock_seen_row(
+        &mut self,
+        _row: &(Placement, Bytes),
+        _strength: LockStrength,
+        _seen_at: &SeenAt,
+    ) -> Result<RowFate, Error> {
+        Ok(RowFate::Kept)
+    }
+    /// Whether a new row with this key needs a [reuse tombstone](crate::key::reuse_tombstone), because the transaction
+    /// may have deleted the previous one.
+    fn may_reuse_key(&mut self, _placement: Placement, _key: &Bytes) -> bool {
+        false
+    }
 }

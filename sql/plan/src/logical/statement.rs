@@ -66,6 +66,8 @@ pub struct BoundChange {
     pub rows: ChangedRows,
     /// UPDATE: the whole new row over the old one. `None` for DELETE.
     pub new_row: Option<Vec<Expr>>,
+    /// The name of the cursor of WHERE CURRENT OF.
+    pub cursor: Option<Expr>,
     pub checks: Vec<BoundCheck>,
     pub returning: Option<Returning>,
 }

@@ -104,13 +104,14 @@ impl Optimizer<'_, '_> {
     }
 
     fn change(&mut self, change: BoundChange) -> Result<ChangePlan, Error> {
-        let BoundChange { target, rows, new_row, checks, returning } = change;
+        let BoundChange { target, rows, new_row, cursor, checks, returning } = change;
         let mut plan = ChangePlan {
             checks: self.row_checks(checks, &target.table)?,
             access: Access::whole_rows(target.table.clone()),
             target,
             filter: None,
             new_row,
+            cursor,
             source_query: None,
             candidate_scan: None,
             estimate: Estimate::default(),

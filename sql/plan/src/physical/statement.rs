@@ -223,6 +223,8 @@ pub struct ChangePlan {
     pub filter: Option<Expr>,
     /// UPDATE: the whole new row over the old one. `None` for DELETE.
     pub new_row: Option<Vec<Expr>>,
+    /// The name of the cursor of WHERE CURRENT OF.
+    pub cursor: Option<Expr>,
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the
     /// whole old row, then for UPDATE the whole new one, then the other columns of RETURNING, and last the row's key if
     /// [`Table::needs_row_key`]. The rows are locked when all are found.

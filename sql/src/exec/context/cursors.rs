@@ -17,6 +17,7 @@ use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::response::Column;
+use crate::storage::SeenAt;
 use crate::value::{Row, Value};
 
 /// The limit on the open cursors of one transaction's routines.
@@ -40,8 +41,9 @@ pub(crate) enum Position {
     /// Before the first row or after the last.
     #[default]
     NoRow,
-    /// The keys of the stored rows that the current row was made of.
-    Row(Vec<Value>),
+    /// The keys of the stored rows that the current row was made of. Unless they are still locked, also the time at
+    /// which the cursor saw them, if storage needs it.
+    Row(Vec<Value>, Option<SeenAt>),
     /// The cursor has outlived its transaction.
     Held,
 }
@@ -58,6 +60,13 @@ pub(crate) struct DeclaredCursor {
 impl DeclaredCursor {
     pub(crate) fn move_to(&self, position: Position) {
         *self.position.lock() = position;
+    }
+
+    /// Must precede a release of locks that may include those of the current row. `now` gives the present time.
+    pub(crate) fn note_unlock(&self, now: impl FnOnce() -> Option<SeenAt>) {
+        if let Position::Row(_, seen_at @ None) = &mut *self.position.lock() {
+            *seen_at = now();
+        }
     }
 }
 
@@ -82,6 +91,8 @@ struct Cursor {
     may_scroll: bool,
     /// The session's savepoint count when the cursor was opened.
     savepoints: u64,
+    /// As in [`Position::Row`].
+    seen_at: Option<SeenAt>,
 }
 
 /// The query of a cursor that computes its rows on demand.
@@ -163,9 +174,10 @@ impl Cursors {
         if let Some(declared) = self.declared(name) {
             return Ok((declared.position.lock().clone(), declared.savepoints));
         }
-        let Cursor { columns, rows, position, savepoints, .. } = self.find(name)?;
+        let Cursor { columns, rows, position, savepoints, seen_at, .. } = self.find(name)?;
         let current = position.checked_sub(1).and_then(|index| rows.get(index));
-        Ok((current.map_or(Position::NoRow, |row| Position::Row(row[columns.len()..].to_vec())), *savepoints))
+        let on_row = |row: &Row| Position::Row(row[columns.len()..].to_vec(), seen_at.clone());
+        Ok((current.map_or(Position::NoRow, on_row), *savepoints))
     }
 
     fn refuse_duplicate(&self, name: &str) -> Result<(), Error> {
@@ -183,6 +195,13 @@ impl Cursors {
         let missing = || Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"));
         self.open.get_mut(name).ok_or_else(missing)
     }
+}
+
+/// The error of WHERE CURRENT OF for a row that its key no longer identifies.
+pub(crate) fn lost_row_error(cursor: &str) -> Error {
+    let message = format!("cursor \"{cursor}\" is on a row that its primary key no longer identifies");
+    Error::new(SqlState::new("24000"), message)
+        .with_hint("Declare the cursor with FOR UPDATE, and change the row's key last.")
 }
 
 impl RoutineState {
@@ -203,7 +222,7 @@ impl RoutineState {
         let invalid = |state: &str| Error::new(SqlState::new("24000"), format!("cursor \"{name}\" {state}"));
         let (position, opened) = self.state().cursors.position(name)?;
         let keys = match position {
-            Position::Row(keys) => keys,
+            Position::Row(keys, _) => keys,
             Position::NoRow => return Err(invalid("is not positioned on a row")),
             Position::Held => return Err(invalid("is held from a previous transaction")),
         };
@@ -214,9 +233,7 @@ impl RoutineState {
             _ => None,
         });
         match (keys.next(), keys.next()) {
-            (Some(key), None) if self.state().new_keys.is_assigned_after(opened, &key)? => {
-                Err(invalid("is on a row whose primary key now belongs to another"))
-            }
+            (Some(key), None) if self.state().new_keys.is_assigned_after(opened, &key)? => Err(lost_row_error(name)),
             (Some(key), None) => Ok(key),
             (Some(_), Some(_)) => {
                 Err(invalid(&format!("has multiple FOR UPDATE/SHARE references to table \"{}\"", table.name)))
@@ -226,8 +243,20 @@ impl RoutineState {
         }
     }
 
-    /// Records that the transaction is assigning `key` to a row, which a cursor must not mistake for the row that had
-    /// that key before.
+    /// The time at which a cursor saw its current row, unless it has kept the row locked. Errors: 34000.
+    pub(crate) fn cursor_seen_at(&self, name: &str) -> Result<Option<SeenAt>, Error> {
+        Ok(if let (Position::Row(_, seen_at), _) = self.state().cursors.position(name)? { seen_at } else { None })
+    }
+
+    /// Must precede the end of a transaction that the routines' cursors outlive. `now` gives the present time.
+    pub(crate) fn note_cursors_unlocked(&self, mut now: impl FnMut() -> Option<SeenAt>) {
+        for cursor in self.state().cursors.open.values_mut().filter(|cursor| cursor.seen_at.is_none()) {
+            cursor.seen_at = now();
+        }
+    }
+
+    /// Records that the transaction is giving `key` to a row, or giving the row with `key` another one. Either way the
+    /// key no longer identifies the row that a cursor saw.
     pub(crate) fn note_new_key(&self, key: &[u8]) {
         if let Some(mut state) = self.state_if_used()
             && (!state.cursors.open.is_empty() || state.cursors.has_declared())
@@ -329,7 +358,7 @@ impl RoutineState {
         may_scroll: bool,
         columns: Arc<[Column]>,
         tables: &[Arc<Table>],
-        rows: Vec<Row>,
+        (rows, seen_at): (Vec<Row>, Option<SeenAt>),
         rest: Option<Box<dyn Any + Send>>,
     ) -> Result<String, Error> {
         let lazy = rest.map(|query| Arc::new(Mutex::new(LazyRows { query: Some(query), ..LazyRows::default() })));
@@ -348,7 +377,7 @@ impl RoutineState {
             str::to_owned,
         );
         cursors.refuse_duplicate(&name)?;
-        let cursor = Cursor { columns, rows, lazy, position: 0, may_scroll, savepoints };
+        let cursor = Cursor { columns, rows, lazy, position: 0, may_scroll, savepoints, seen_at };
         cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }
@@ -397,6 +426,7 @@ mod tests {
             position: 0,
             may_scroll,
             savepoints: 0,
+            seen_at: None,
         }
     }
 

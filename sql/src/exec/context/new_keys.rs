@@ -1,4 +1,4 @@
-//! The keys that a transaction has given to rows while it had open cursors.
+//! The keys that a transaction has given to rows, or moved rows away from, while it had open cursors.
 //!
 //! WHERE CURRENT OF finds a row by its key. A key that was assigned after the cursor was opened belongs to another row
 //! than the one that the cursor shows, whether or not the cursor had reached that row by then.

@@ -87,11 +87,24 @@ impl WriteBuffer {
                 }
             }
             for record in records {
+                write_reuse_tombstone(table, record, transaction).await?;
                 transaction.put(record.placement, record.key.clone(), Some(record.value.clone()), false).await?;
             }
         }
         Ok(())
     }
+}
+
+/// Before a record is written: if it is a new row in place of one that the transaction has deleted, records that
+/// deletion for the cursors of other transactions.
+async fn write_reuse_tombstone(table: &Table, record: &Record, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    if record.exclusive
+        && key::storage_id(&record.key) == Some(table.storage_id)
+        && transaction.row_locks().may_reuse_key(record.placement, &record.key)
+    {
+        transaction.put(record.placement, key::reuse_tombstone(&record.key), None, false).await?;
+    }
+    Ok(())
 }
 
 type KeyedRow<'a> = (&'a [u8], &'a [Value]);
@@ -477,6 +490,7 @@ impl RowWriter {
             ChangeKind::Updated if record.exclusive => self.unique_entries.push(record),
             ChangeKind::Moved => self.moved.push(record),
             ChangeKind::Inserted | ChangeKind::Updated => {
+                write_reuse_tombstone(&self.target.table, &record, transaction).await?;
                 transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?
             }
         }
@@ -488,13 +502,14 @@ impl RowWriter {
         self.moved.bytes
     }
 
-    /// Records that a row gets another key, so that a statement which has found it under this one runs again.
+    /// Records that a row gets another key, for the statements and cursors that have found it under this one.
     pub(super) async fn write_move_tombstone(
         &self,
         old: &FoundRow,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
+        context.session_state.routines.note_new_key(&old.key);
         if self.target.table.is_temporary() || context.database.feature_level() < Feature::MoveTombstones.level() {
             return Ok(());
         }

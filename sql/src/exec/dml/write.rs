@@ -18,6 +18,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use self::partitions::Upserters;
+use super::current_of::is_current_row_deleted;
 use super::input_spool::InputSpool;
 use super::integrity::PendingConstraintChecks;
 use super::partition_writer::PartitionWriter;
@@ -486,6 +487,11 @@ pub async fn change(
     changes.checks = &plan.checks;
     if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
+    }
+    if let Some(cursor) = &plan.cursor
+        && Box::pin(is_current_row_deleted(cursor, plan, run, transaction)).await?
+    {
+        return changes.finish(transaction, end).await;
     }
     match &plan.source_query {
         Some(query) if !plan.target.table.has_storage() => {

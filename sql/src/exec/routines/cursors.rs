@@ -17,13 +17,13 @@ impl Invocation<'_> {
         name.into_iter().try_for_each(|name| self.routines().require_unused_cursor_name(name))?;
         statement.use_for_cursor();
         let columns = self.columns_to_open(statement, scope).await?;
-        let (Executed { rows, plan, .. }, rest) = self.start_cursor(statement, scope).await?;
+        let (Executed { rows, plan, seen_at, .. }, rest) = self.start_cursor(statement, scope).await?;
         self.routines().add_cursor(
             name,
             scroll != Some(false),
             columns,
             &plan.tables,
-            rows,
+            (rows, seen_at),
             rest.map(|query| query as _),
         )
     }

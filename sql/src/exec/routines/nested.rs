@@ -25,7 +25,7 @@ use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
 use crate::response::{Column, CommandTag};
-use crate::storage::{DetachedReadView, TableAccess};
+use crate::storage::{DetachedReadView, SeenAt, SeenIn, TableAccess};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -59,6 +59,8 @@ pub(crate) struct Executed {
     /// The command name, as in the command tag.
     pub command: &'static str,
     pub plan: Arc<Plan>,
+    /// For the query of a cursor that does not lock its rows: the time at which it saw them.
+    pub seen_at: Option<SeenAt>,
 }
 
 /// The rows of a statement, read one at a time. Other statements may run between two reads.
@@ -344,7 +346,14 @@ impl Invocation<'_> {
             Ok(()) => self.run_in_read_view(run, wanted, outer_view.is_some()).await,
             Err(error) => Err(error),
         };
-        let result = self.validated(result, outer_view.is_some()).await;
+        let mut result = self.validated(result, outer_view.is_some()).await;
+        if let Ok((executed, rest)) = &mut result
+            && statement.is_of_cursor.load(Ordering::Relaxed)
+            && !plan.effects.locks
+        {
+            let detached = rest.as_ref().and_then(|rest| rest.read_view.as_ref());
+            executed.seen_at = self.transaction.row_locks().seen_at(SeenIn::ReadView(detached));
+        }
         // A procedure may have ended the transaction that the view belongs to.
         if let Some(mut view) = outer_view.filter(|_| transactions_ended() == ended_before) {
             self.transaction.statement().swap_read_view(&mut *view);
@@ -397,7 +406,8 @@ impl Invocation<'_> {
             _ => return Err(Error::internal("a statement inside a routine was left incomplete")),
         };
         let (rows, columns) = (self.converted(rows, &run).await?, plan.columns.clone());
-        let executed = Executed { rows, columns, count: tag.rows.unwrap_or(0), command: tag.command, plan };
+        let executed =
+            Executed { rows, columns, count: tag.rows.unwrap_or(0), command: tag.command, plan, seen_at: None };
         let Some(stream) = stream else {
             if has_own_view {
                 self.transaction.statement().end().await?;

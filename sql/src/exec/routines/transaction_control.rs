@@ -12,7 +12,7 @@ use crate::error::{Error, SqlState};
 use crate::exec::context::TransactionChain;
 use crate::exec::dml::deferred::run_deferred;
 use crate::exec::statement::validate_error;
-use crate::storage::{Isolation, StatementOptions, TransactionOptions};
+use crate::storage::{Isolation, SeenIn, StatementOptions, TransactionOptions};
 use crate::value::timestamp_from_system;
 
 fn invalid_termination(message: &'static str) -> Error {
@@ -50,6 +50,7 @@ impl Invocation<'_> {
         }
         let chain = self.chain_to_end(commits)?;
         let session_state = self.context.session_state.clone();
+        session_state.routines.note_cursors_unlocked(|| self.transaction.row_locks().seen_at(SeenIn::Locks));
         if commits {
             self.transaction.marks().read_as_of(None);
             if session_state.has_deferred_work()

@@ -131,6 +131,12 @@ pub fn move_tombstone(key: &[u8]) -> Bytes {
     [key, &[END]].concat().into()
 }
 
+/// Like [`move_tombstone`], for a row that was deleted by a transaction which has then used its key again. The key's
+/// own versions show that as an update.
+pub fn reuse_tombstone(key: &[u8]) -> Bytes {
+    [key, &[END, END]].concat().into()
+}
+
 /// The slot of a row by the values of its distribution columns: `xxh3_64(their encodings) mod 4096`, without the
 /// storage id, so that rows with equal distribution keys share a slot in all tables.
 ///

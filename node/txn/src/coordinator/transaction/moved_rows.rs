@@ -8,6 +8,9 @@
 //! A list of keys is locked without a view. A row can move within that list, to a key that was found absent a moment
 //! ago. The request for that key has advanced its leader's clock, so such a move commits above the time of the request.
 //!
+//! A cursor must also tell its row from a later one with the same key. It asks the leader for the key's deletions since
+//! the cursor's snapshot.
+//!
 //! At feature level 4 writers leave no tombstones, and a lock response names the moves that its leader remembers.
 
 use std::collections::BTreeMap;
@@ -17,7 +20,8 @@ use bytes::Bytes;
 use super::{LockParams, ReadView, Transaction};
 use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
-use crate::protocol::{LockMode, LockedRow, SetId};
+use crate::coordinator::shared::unexpected;
+use crate::protocol::{LockMode, LockedRow, Operation, Reply, SetId};
 
 /// The locked rows that have changed since they were found.
 #[derive(Debug, Default)]
@@ -55,6 +59,39 @@ impl Transaction {
     /// A timestamp below that of every write which a leader prepares after this transaction's next request to it.
     pub fn now(&self) -> Timestamp {
         self.shared.clock.now()
+    }
+
+    /// A view that only keeps the versions after `at` from being dropped, for [`Transaction::find_deletions`].
+    pub fn retain_history(&mut self, at: Timestamp) -> ReadView {
+        let mut view = self.read_view();
+        view.0.set_snapshot(at);
+        view
+    }
+
+    /// Whether each key has been deleted after `since`; `None` if that is no longer known. Needs feature level 5.
+    ///
+    /// The response needs no validation and no quorum check if the transaction has just locked the row that the keys
+    /// stand for, for the same reason as in [`Transaction::has_moved_row`].
+    pub async fn find_deletions(
+        &mut self,
+        set: SetId,
+        keys: &[Bytes],
+        since: Timestamp,
+    ) -> Result<Option<Vec<bool>>, TxnError> {
+        let part_id = self.part(set);
+        let request = |wait_policy| Operation::FindDeletions { wait_policy, keys: keys.to_vec(), since };
+        match self.wait_for_lock(part_id, request).await? {
+            Reply::Deletions(deletions) => Ok(deletions),
+            other => Err(unexpected("Deletions", &other)),
+        }
+    }
+
+    /// Whether the transaction's last write of a key is a deletion, or may be one because it has been staged.
+    pub fn may_have_deleted(&self, set: SetId, key: &Bytes) -> bool {
+        self.parts.iter().filter(|part| part.link.set == set).any(|part| match part.writes.get(key) {
+            Some(value) => value.is_none(),
+            None => part.staged_keys.as_ref().is_some_and(|staged| staged.contains(key)),
+        })
     }
 
     /// The rows that were newer than [`LockParams::found_at`] when they were locked, since the last call.

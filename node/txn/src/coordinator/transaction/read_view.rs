@@ -15,7 +15,7 @@ use crate::protocol::{LockedRow, LogIndex, Operation, SetId};
 
 /// A consistent state of the database, as of some instant between its first read and the end of [`ReadView::validate`].
 #[derive(Debug)]
-pub struct ReadView(Box<Transaction>);
+pub struct ReadView(pub(super) Box<Transaction>);
 
 impl ReadView {
     /// As [`Transaction::take_global_snapshot`].

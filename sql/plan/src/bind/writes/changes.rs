@@ -455,7 +455,7 @@ impl Binder<'_> {
         let rows = BoundQuery::of_node(Node::Project { input: Box::new(node), output }, columns);
         let whole = (0..table.columns.len()).map(Expr::Column).collect();
         let (rows, new_row) = (ChangedRows::FromQuery(Box::new(rows)), is_update.then_some(whole));
-        Ok(BoundChange { target: self.routed_target(table)?, rows, new_row, checks, returning })
+        Ok(BoundChange { target: self.routed_target(table)?, rows, new_row, cursor: None, checks, returning })
     }
 
     fn change(
@@ -466,12 +466,10 @@ impl Binder<'_> {
         new_row: Option<Vec<Expr>>,
         returning: Option<&[ast::SelectItem]>,
     ) -> Result<BoundChange, Error> {
-        let filter = match selection {
-            Some(selection) => Some(match current_of(selection) {
-                Some(cursor) => self.current_of(cursor, &table)?,
-                None => self.bind_condition(selection, Clause::Where)?,
-            }),
-            None => None,
+        let cursor = selection.and_then(current_of).map(|cursor| self.cursor_name(cursor)).transpose()?;
+        let filter = match &cursor {
+            Some(cursor) => Some(self.current_of(cursor, &table)?),
+            None => selection.map(|selection| self.bind_condition(selection, Clause::Where)).transpose()?,
         };
         let filter = match self.level.relations[0].overlay {
             Some(_) => conjunction(self.with_view_conditions(conjuncts(filter))?),
@@ -503,7 +501,8 @@ impl Binder<'_> {
             if let BoundSource::Table(access) = &mut others.sources[0] {
                 access.policies = policies;
             }
-            return self.change_from_query(table, others, filter, new_row, returning, checks);
+            let change = self.change_from_query(table, others, filter, new_row, returning, checks)?;
+            return Ok(BoundChange { cursor, ..change });
         }
 
         let mut filter = conjuncts(filter);
@@ -512,6 +511,7 @@ impl Binder<'_> {
             target: self.routed_target(table)?,
             rows: ChangedRows::Filtered(filter),
             new_row,
+            cursor,
             checks,
             returning,
         })

@@ -40,7 +40,7 @@ fn current_key(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, 
 
 impl Binder<'_> {
     /// The name of the cursor: the value of a routine's cursor variable, or else the identifier itself.
-    fn cursor_name(&mut self, cursor: &ast::Ident) -> Result<Expr, Error> {
+    pub(super) fn cursor_name(&mut self, cursor: &ast::Ident) -> Result<Expr, Error> {
         let name = fold(cursor);
         let is_cursor = |variables: &&dyn crate::bind::variables::Variables| {
             variables
@@ -56,15 +56,15 @@ impl Binder<'_> {
         Ok(Expr::Coalesce(vec![name, Expr::Constant(Value::text(""))]))
     }
 
-    /// The condition of an UPDATE or DELETE of `table`, which is the first relation of the level.
-    pub(super) fn current_of(&mut self, cursor: &ast::Ident, table: &Arc<Table>) -> Result<Expr, Error> {
+    /// The condition of an UPDATE or DELETE of `table`, which is the first relation of the level. `name` names the
+    /// cursor.
+    pub(super) fn current_of(&mut self, name: &Expr, table: &Arc<Table>) -> Result<Expr, Error> {
         if !table.has_storage() || self.level.relations[0].overlay.is_some() {
             return Err(Error::unsupported("WHERE CURRENT OF on a view", "Name the table below it."));
         }
         if self.mode.records_names {
             return Err(Error::unsupported("WHERE CURRENT OF in a BEGIN ATOMIC body", "Write the body as a string."));
         }
-        let name = self.cursor_name(cursor)?;
         let current = |ordinal: i64, ty: Type| {
             let (table, ordinal) = (Expr::Constant(Value::Oid(table.id)), Expr::Constant(Value::Int64(ordinal)));
             let arguments = vec![(name.clone(), Type::Text), (table, Type::Oid), (ordinal, Type::Int64)];

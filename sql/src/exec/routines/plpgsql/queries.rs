@@ -157,7 +157,7 @@ impl Interpreter<'_, '_> {
         let context = self.invocation.context();
         let extra_check = into.filter(|into| !into.strict).and_then(|_| extra_check(context, "too_many_rows"));
         let limit = into.map_or(0, |into| if into.strict || extra_check.is_some() { 2 } else { 1 });
-        let Executed { rows, columns, count, command, plan } = self.run_embedded(id, Some(limit)).await?;
+        let Executed { rows, columns, count, command, plan, .. } = self.run_embedded(id, Some(limit)).await?;
         if command == "SELECT" && columns.is_some() || changes_rows(command) {
             self.set_found(count > 0);
         }
