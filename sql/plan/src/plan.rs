@@ -60,6 +60,10 @@ pub struct Plan {
     pub ctes: Vec<Cte>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
+    /// The ids of the tables that the statement and its CTEs name as targets.
+    pub written_tables: Vec<u32>,
+    /// The ids of the tables that locking clauses apply to.
+    pub locked_tables: Vec<u32>,
     /// `tables` lacks the partitions that it inserts into. Its transaction is notified of each when a row reaches it.
     pub defers_partitions: bool,
     /// Sequences that it is known to use.

@@ -121,6 +121,8 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand, values: PlanFor<'_>)
     binder.use_partitions(&used_partitions, matches!(body, Body::Utility(_)));
     Ok(Plan {
         effects,
+        written_tables: bodies.iter().filter_map(|body| Some(body.target()?.id)).collect(),
+        locked_tables: std::mem::take(&mut binder.dependencies.locked_tables),
         defers_partitions,
         shared_storage: shares_storage.then(|| binder.shared_storage()),
         columns: call.as_ref().map_or_else(|| body.columns(), |(call, _)| call_columns(call)),
@@ -204,6 +206,8 @@ impl Plan {
             ctes: Vec::new(),
             sequences: Vec::new(),
             effects: Effects::of_explain(),
+            written_tables: Vec::new(),
+            locked_tables: Vec::new(),
             shared_storage: None,
             ..self
         }

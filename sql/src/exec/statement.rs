@@ -101,6 +101,11 @@ pub(crate) async fn confirm_catalog(
     transaction: &mut dyn Transaction,
 ) -> Result<bool, Error> {
     if let Ok(plan) = planned
+        && plan.effects.writes_or_locks()
+    {
+        transaction.table_locks().uses_rows(&plan.written_tables, &plan.locked_tables);
+    }
+    if let Ok(plan) = planned
         && !transaction.table_locks().try_acquire_tables(&plan.tables, table_access(plan))
         && transaction.table_locks().acquire_tables(&plan.tables, table_access(plan)).await?
     {

@@ -399,6 +399,11 @@ impl TableLocks for TemporaryTransaction {
         }
     }
 
+    /// Storage ignores the ids of temporary tables, which are not in its catalog.
+    fn uses_rows(&mut self, written: &[u32], locked: &[u32]) {
+        self.inner.table_locks().uses_rows(written, locked);
+    }
+
     fn uses_unplanned_tables(&mut self) {
         self.inner.table_locks().uses_unplanned_tables();
     }

@@ -158,4 +158,6 @@ features! {
     IntervalKeys = 5,
     /// Leaders tell whether a key has lost its row since a snapshot. Older binaries do not know the request.
     KeyHistory = 5,
+    /// LOCK TABLE in EXCLUSIVE mode keeps out shared row locks. Older binaries do not know that DDL lock.
+    ExclusiveTableLocks = 5,
 }

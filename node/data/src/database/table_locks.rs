@@ -53,6 +53,9 @@ pub(crate) enum Usage {
     Definition,
     /// The transaction also changes rows, or locks them exclusively.
     Write,
+    /// PostgreSQL's ROW SHARE, for a locking clause or a foreign key check. It comes with one of the other usages, and
+    /// only from feature level 5 on.
+    RowShare,
 }
 
 impl Usage {
@@ -61,6 +64,7 @@ impl Usage {
         match other {
             Usage::Read => true,
             Usage::SharedRows => self != Usage::Read,
+            Usage::RowShare => matches!(self, Usage::RowShare | Usage::ExclusiveRows | Usage::Write),
             _ => self == other || self == Usage::Write,
         }
     }
@@ -80,25 +84,30 @@ pub(crate) enum DdlLock {
     AllButSharers,
     /// For the statements that take PostgreSQL's ACCESS EXCLUSIVE lock.
     AllAndReaders,
+    /// For LOCK TABLE in EXCLUSIVE mode: [`DdlLock::Writes`], and shared row locks too. From feature level 5 on.
+    Rows,
 }
 
 impl DdlLock {
     fn excludes(self, usage: Usage) -> bool {
         match self {
             DdlLock::Writes => matches!(usage, Usage::ExclusiveRows | Usage::Write),
+            DdlLock::Rows => matches!(usage, Usage::RowShare | Usage::ExclusiveRows | Usage::Write),
             DdlLock::AllButLockers => matches!(usage, Usage::Definition | Usage::Write),
-            DdlLock::AllButSharers => !matches!(usage, Usage::Read | Usage::SharedRows),
+            DdlLock::AllButSharers => !matches!(usage, Usage::Read | Usage::SharedRows | Usage::RowShare),
             DdlLock::All => usage != Usage::Read,
             DdlLock::AllAndReaders => true,
         }
     }
 
-    /// The DDL lock that excludes exactly the usages that either of the two excludes.
+    /// The weakest DDL lock that excludes the usages that either of the two excludes.
     fn union(self, other: DdlLock) -> DdlLock {
         match (self, other) {
             _ if self == other => self,
             (DdlLock::AllAndReaders, _) | (_, DdlLock::AllAndReaders) => DdlLock::AllAndReaders,
             (DdlLock::All, _) | (_, DdlLock::All) => DdlLock::All,
+            (DdlLock::Rows, DdlLock::Writes) | (DdlLock::Writes, DdlLock::Rows) => DdlLock::Rows,
+            (DdlLock::Rows, _) | (_, DdlLock::Rows) => DdlLock::All,
             _ => DdlLock::AllButSharers,
         }
     }
@@ -119,7 +128,7 @@ fn missing_ddl_locks(granted: &DdlLocks, mut wanted: DdlLocks) -> DdlLocks {
 
 /// Whether the `held` usages make the `wanted` one of a table unnecessary.
 fn covers(held: &BTreeSet<(u32, Usage)>, table: u32, wanted: Usage) -> bool {
-    held.range((table, Usage::Read)..=(table, Usage::Write)).any(|(_, usage)| usage.covers(wanted))
+    held.range((table, Usage::Read)..=(table, Usage::RowShare)).any(|(_, usage)| usage.covers(wanted))
 }
 
 fn exclude(ddl_locks: &DdlLocks, usages: &[(u32, Usage)]) -> bool {

@@ -36,6 +36,7 @@ impl RowLocks for SessionTransaction {
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         self.txn.read_as_of(None);
+        self.will_share(rows).await?;
         self.check_parents(rows, entries).await
     }
 

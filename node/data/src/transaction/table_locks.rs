@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
+use quorate_levels::Feature;
 use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
@@ -144,6 +145,15 @@ impl TableLockState {
             self.want(table, usage);
         }
         true
+    }
+
+    /// Notes the key of a parent row that is about to be checked.
+    fn note_share(&mut self, key: &[u8]) {
+        if let Some(table) = storage_id(key).and_then(|id| self.unwritten.get(&id).copied())
+            && self.wanted.last() != Some(&(table, Usage::RowShare))
+        {
+            self.want(table, Usage::RowShare);
+        }
     }
 
     /// Ends the locks, and waits a moment until other gateways know.
@@ -286,6 +296,23 @@ impl SessionTransaction {
         Ok(())
     }
 
+    /// Whether all gateways know [`Usage::RowShare`] and [`DdlLock::Rows`].
+    fn has_exclusive_mode(&self) -> bool {
+        self.database.feature_level() >= Feature::ExclusiveTableLocks.level()
+    }
+
+    /// Before a foreign key check locks parent rows.
+    pub(super) async fn will_share(&mut self, keys: &[(Placement, Bytes)]) -> Result<(), Error> {
+        if self.tables.is_enabled && self.weak.is_some() && self.has_exclusive_mode() {
+            self.relies_on_map().await?;
+            for (_, key) in keys {
+                self.tables.note_share(key);
+            }
+            self.relies_on_map().await?;
+        }
+        Ok(())
+    }
+
     /// Whether the change of a row from the committed catalog to `own` affects its writers, but not its lockers.
     /// DDL that holds the writers of an unchanged table may go on to any change.
     fn spares_lockers(&self, own: &Catalog, id: u32) -> bool {
@@ -366,6 +393,19 @@ impl SessionTransaction {
 impl TableLocks for SessionTransaction {
     fn uses_parent(&mut self, id: u32) {
         self.want(id);
+    }
+
+    fn uses_rows(&mut self, written: &[u32], locked: &[u32]) {
+        if !self.tables.is_enabled || self.weak.is_none() {
+            return;
+        }
+        let locked = if self.has_exclusive_mode() { locked } else { &[] };
+        let locked = locked.iter().filter(|id| !written.contains(id)).map(|id| (*id, Usage::RowShare));
+        for (id, usage) in written.iter().map(|id| (*id, Usage::Write)).chain(locked) {
+            if self.catalog_snapshot.rows.contains_key(&id) {
+                self.tables.want(id, usage);
+            }
+        }
     }
 
     fn uses_unplanned_tables(&mut self) {
@@ -451,7 +491,11 @@ impl TableLocks for SessionTransaction {
         if mode < TableLock::Share {
             return Ok(());
         }
-        let ddl_lock = if mode == TableLock::AccessExclusive { DdlLock::AllAndReaders } else { DdlLock::Writes };
+        let ddl_lock = match mode {
+            TableLock::AccessExclusive => DdlLock::AllAndReaders,
+            TableLock::Exclusive if self.has_exclusive_mode() => DdlLock::Rows,
+            _ => DdlLock::Writes,
+        };
         let policy = WaitPolicy { timeout, yields: false, waits_out_stalls: ddl_lock == DdlLock::AllAndReaders };
         self.holder().acquire_ddl_locks([(table.id, ddl_lock)].into(), policy).await.map_err(self.fail())
     }

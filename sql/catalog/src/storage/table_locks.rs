@@ -39,6 +39,9 @@ pub enum ExcludedReaders {
 pub trait TableLocks: Send {
     /// Includes the table of this id in the next [`Self::acquire_tables`]. The statement will check foreign keys to it.
     fn uses_parent(&mut self, id: u32);
+    /// Declares, for the next [`Self::acquire_tables`], the ids of the tables whose rows the statement may write, and
+    /// of those in its locking clauses. It then waits for LOCK TABLE before it reads, and sees what the holder wrote.
+    fn uses_rows(&mut self, written: &[u32], locked: &[u32]);
     /// Declares, for the next [`Self::acquire_tables`], that the statement may reach tables beyond its plan when it can
     /// no longer be retried. At READ COMMITTED, automatic moves then wait for the end of the transaction, or for
     /// [`Self::release_unplanned_tables`]. A rollback to a savepoint does not end that.
@@ -76,6 +79,8 @@ pub struct NoTableLocks;
 #[async_trait]
 impl TableLocks for NoTableLocks {
     fn uses_parent(&mut self, _: u32) {}
+
+    fn uses_rows(&mut self, _: &[u32], _: &[u32]) {}
 
     fn uses_unplanned_tables(&mut self) {}
 

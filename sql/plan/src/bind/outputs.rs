@@ -15,6 +15,8 @@ pub(crate) struct Dependencies {
     pub(crate) tables: Vec<Arc<Table>>,
     /// The ids of the tables that are named more than once.
     pub(crate) duplicate_tables: Vec<u32>,
+    /// The ids of the tables that locking clauses apply to.
+    pub(crate) locked_tables: Vec<u32>,
     /// The ids of the tables that are used only through a parent. A stored definition does not depend on them.
     pub(crate) implicit_child_tables: Vec<u32>,
     pub(crate) routines: Vec<Arc<Routine>>,

@@ -132,16 +132,20 @@ fn no_usage_is_held_together_with_a_conflicting_ddl_lock() {
 
 #[test]
 fn covers_and_union_agree_with_the_conflict_matrix() {
-    let ddl_locks = || DDL_LOCKS.into_iter().chain([DdlLock::AllButSharers]);
-    for usage in USAGES {
-        for other in USAGES {
+    let ddl_locks = || DDL_LOCKS.into_iter().chain([DdlLock::AllButSharers, DdlLock::Rows]);
+    let usages = || USAGES.into_iter().chain([Usage::RowShare]);
+    let includes = |own: DdlLock, other: DdlLock| usages().all(|usage| own.excludes(usage) || !other.excludes(usage));
+    for usage in usages() {
+        for other in usages() {
             assert_eq!(
                 usage.covers(other),
                 ddl_locks().all(|ddl_lock| ddl_lock.excludes(usage) || !ddl_lock.excludes(other))
             );
         }
-        for (first, second) in ddl_locks().flat_map(|first| ddl_locks().map(move |second| (first, second))) {
-            assert_eq!(first.union(second).excludes(usage), first.excludes(usage) || second.excludes(usage));
+    }
+    for (first, second) in ddl_locks().flat_map(|first| ddl_locks().map(move |second| (first, second))) {
+        for other in ddl_locks() {
+            assert_eq!(includes(other, first.union(second)), includes(other, first) && includes(other, second));
         }
     }
 }

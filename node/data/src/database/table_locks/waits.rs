@@ -228,7 +228,7 @@ impl DatabaseState {
             for (relation, usage) in BTreeMap::from_iter(usages.iter().copied()) {
                 let mode = match usage {
                     Usage::Read => "AccessShareLock",
-                    Usage::SharedRows | Usage::ExclusiveRows | Usage::Definition => "RowShareLock",
+                    Usage::SharedRows | Usage::ExclusiveRows | Usage::Definition | Usage::RowShare => "RowShareLock",
                     Usage::Write => "RowExclusiveLock",
                 };
                 locks.push(TableLockInfo { transaction: *txn, relation, mode, is_granted });
@@ -240,6 +240,7 @@ impl DatabaseState {
                 locks.extend(ddl_locks.iter().map(|(relation, ddl_lock)| {
                     let mode = match ddl_lock {
                         DdlLock::Writes => "ShareLock",
+                        DdlLock::Rows => "ExclusiveLock",
                         DdlLock::AllButLockers | DdlLock::AllButSharers => "ShareRowExclusiveLock",
                         DdlLock::All | DdlLock::AllAndReaders => "AccessExclusiveLock",
                     };

@@ -66,7 +66,10 @@ impl Binder<'_> {
             };
             for relation in self.relations_of(names, words)? {
                 match &sources[relation] {
-                    BoundSource::Table(access) => self.require_column_privilege(&access.table, Privileges::UPDATE, &[]),
+                    BoundSource::Table(access) => {
+                        self.require_column_privilege(&access.table, Privileges::UPDATE, &[]);
+                        self.dependencies.locked_tables.push(access.table.id);
+                    }
                     BoundSource::Virtual(..) => {
                         return Err(not_supported(format!("{words} cannot be applied to a system table")));
                     }
