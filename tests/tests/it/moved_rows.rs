@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::SinkExt as _;
 use quorate_tests::grid::{Grid, Options};
+use quorate_tests::sql::Session;
 
 use crate::isolation_levels::await_lock_wait;
 
@@ -204,4 +205,67 @@ async fn current_of_leaves_a_row_alone_that_a_large_transaction_has_put_in_place
     reader.batch("DELETE FROM t WHERE CURRENT OF c; COMMIT").await.unwrap();
     assert_eq!(other.value("SELECT name FROM t").await.unwrap(), "new");
     grid.finish().await;
+}
+
+const LEDGER: &str = "CREATE TABLE account (id int PRIMARY KEY, balance int);
+    INSERT INTO account SELECT generate_series(0, 599), 0;
+    CREATE TABLE entry (id int PRIMARY KEY, account int REFERENCES account);
+    CREATE FUNCTION book() RETURNS trigger LANGUAGE plpgsql AS
+        'BEGIN UPDATE account SET balance = balance + 1 WHERE id = NEW.account; RETURN NEW; END';
+    CREATE TRIGGER book AFTER INSERT ON entry FOR EACH ROW EXECUTE FUNCTION book();
+    CREATE PROCEDURE pay(payee int) LANGUAGE plpgsql AS 'BEGIN FOR part IN 1..2 LOOP
+        UPDATE account a SET balance = a.balance + 1 FROM account b WHERE a.id = payee AND b.id = a.id;
+        COMMIT;
+    END LOOP; END'";
+
+/// Adds 5 to the balance of an account, by COPY, a procedure and two cursors. `entry` must be a new id.
+async fn pay_in_all_ways(session: &mut Session, entry: i64, account: i64) {
+    let rows = session.client().await.unwrap().copy_in::<_, Bytes>("COPY entry FROM STDIN").await.unwrap();
+    let mut rows = std::pin::pin!(rows);
+    rows.send(Bytes::from(format!("{entry}\t{account}\n"))).await.unwrap();
+    rows.finish().await.unwrap();
+    session.batch(&format!("CALL pay({account})")).await.unwrap();
+    let change = "UPDATE account SET balance = balance + 1 WHERE";
+    let locking = format!(
+        "BEGIN; DECLARE c CURSOR FOR SELECT * FROM account WHERE id >= {account} ORDER BY id FOR UPDATE; FETCH c;
+        {change} CURRENT OF c; FETCH c; COMMIT"
+    );
+    session.batch(&locking).await.unwrap();
+    let plain =
+        format!("BEGIN; DECLARE c CURSOR FOR TABLE account; FETCH c; {change} id = {account}; FETCH ALL c; COMMIT");
+    session.batch(&plain).await.unwrap();
+}
+
+mod long {
+    use super::*;
+
+    /// Needs a quiet machine: a cursor gets no global snapshot if log writes take longer than a freeze lasts.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn copy_cursors_and_procedures_need_no_retry_while_tables_and_leaders_move() {
+        let grid = Grid::start_with(Options::slow_elections()).await;
+        let mut admin = grid.session(1);
+        admin.batch(SCHEMA).await.unwrap();
+        admin.batch(LEDGER).await.unwrap();
+        let (rounds, has_ended) = (Cell::new(0), Cell::new(false));
+        let client = async |gateway: usize| {
+            let mut session = grid.session(gateway);
+            while !has_ended.get() {
+                let round = rounds.replace(rounds.get() + 1);
+                pay_in_all_ways(&mut session, round, round % 2).await;
+            }
+        };
+        let moves = async {
+            for (leader, distribution) in [(2, "HOME (0)"), (3, "HASH (id)")] {
+                for table in ["account", "entry"] {
+                    admin.batch(&format!("ALTER TABLE {table} DISTRIBUTE BY {distribution}")).await.unwrap();
+                }
+                grid.admin().must(&format!("dbSwitch demo localhost.instance{leader}")).await;
+            }
+            has_ended.set(true);
+        };
+        tokio::join!(client(2), client(3), moves);
+        assert_eq!(admin.number("SELECT sum(balance) FROM account").await.unwrap(), 5 * rounds.get());
+        grid.finish().await;
+    }
 }
