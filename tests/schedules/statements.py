@@ -183,17 +183,18 @@ class Statements:
         table = self.table(allows_view=False)
         query, clause = self._ordered_query(table), self._locking_clause()
         first = f"{query} LIMIT 1 {clause}{self._pick('', ' SKIP LOCKED')}"
-        return Sql(
-            self._pick(
-                f"{query} {clause}",
-                f"{query} {clause}",
-                f"{query} {clause}",
-                first,
-                self._locking_join(table),
-                f"SELECT * FROM (SELECT * FROM {table} {clause}) s WHERE id = {self._key()}",
-                f"WITH s AS ({first}) UPDATE {table} SET n = s.n + {next(self._values)} FROM s WHERE {table}.id = s.id",
-            )
+        whole = f"{query} {clause}"
+        text = self._pick(
+            whole,
+            whole,
+            whole,
+            first,
+            self._locking_join(table),
+            f"SELECT * FROM (SELECT * FROM {table} {clause}) s WHERE id = {self._key()}",
+            f"WITH s AS ({first}) UPDATE {table} SET n = s.n + {next(self._values)} FROM s WHERE {table}.id = s.id",
         )
+        # Without a LIMIT, Quorate locks in the order of `k` only if it scans its index, which depends on statistics.
+        return Sql(text, text == whole and f"ORDER BY {table}.k" in query)
 
     def cursor_query(self, table: str) -> str:
         """PostgreSQL supports CURRENT OF on a sorted query only if it locks, so the others read one row."""
