@@ -114,6 +114,7 @@ test-release: build-release-tests
 	$(NEXTEST) --release $(RELEASE_UNIT_TESTS) --profile full $(if $(ARGS),--no-tests warn $(ARGS))
 	$(NEXTEST) --release $(RELEASE_TESTS) --profile full $(if $(ARGS),--no-tests warn $(ARGS))
 	$(if $(ARGS),,tests/queries/run --quorate "$(BIN)/quorate")
+	$(if $(ARGS),,tests/schedules/run --quorate "$(BIN)/quorate" --seeds 200)
 
 .PHONY: test-long
 test-long: build-release-tests
