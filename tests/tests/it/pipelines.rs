@@ -104,11 +104,11 @@ async fn a_pipeline_holds_no_row_of_a_statement_that_has_not_run() {
     let values = "SELECT string_agg(n::text, ' ' ORDER BY id) FROM t WHERE id <= 6";
     assert_eq!(observer.value(values).await.unwrap(), "2 2 11 2 2 2");
 
-    for (begin, free) in [("BEGIN", "1 2 3 4 5 6"), ("BEGIN; SAVEPOINT s", "2 3 4 5 6")] {
+    for begin in ["BEGIN", "BEGIN; SAVEPOINT s"] {
         session.batch(begin).await.unwrap();
         let counts = pipeline(&mut session, &[(&update, 1), (&insert, 1), (&update, 2)]).await;
         assert_eq!(counts, "1 23505 25P02");
-        assert_eq!(observer.value(FREE_ROWS).await.unwrap(), free, "{begin}");
+        assert_eq!(observer.value(FREE_ROWS).await.unwrap(), "1 2 3 4 5 6", "{begin}");
         session.batch("ROLLBACK").await.unwrap();
     }
     grid.finish().await;
