@@ -9,6 +9,9 @@
 //! query is therefore spooled only before DDL, and otherwise stays suspended. The query itself reads as of a *write
 //! mark*, a point in the transaction's writes, so it does not see the later ones.
 //!
+//! A locking query stays suspended too, because spooling would lock rows that the client may never fetch. It is spooled
+//! once its mark takes much memory, so that a long loop can write any amount.
+//!
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.
 
@@ -24,6 +27,7 @@ use crate::exec::context::cursors::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::response::{Column, CommandTag};
+use crate::storage::{SeenAt, SeenIn};
 use crate::value::{Row, Value};
 
 /// The maximum number of cursors in a session.
@@ -41,6 +45,8 @@ pub(super) struct Cursor {
     failed: bool,
     /// The cursor's query has a locking clause, such as FOR UPDATE.
     locks: bool,
+    /// The time of its snapshot, if it does not lock its rows and storage needs it for WHERE CURRENT OF.
+    seen_at: Option<SeenAt>,
     /// Keeps routines from opening a cursor with the same name, and holds the position that WHERE CURRENT OF reads.
     shared: Arc<DeclaredCursor>,
 }
@@ -84,19 +90,14 @@ impl Session {
         if single_statement {
             rows.spool_all(self).await?;
         }
-        let (savepoints, hold) = (self.savepoint_count(), declare.hold);
+        let (savepoints, hold, locks) = (self.savepoint_count(), declare.hold, declare.query.has_locking_clause());
+        let unlocked = self.open.as_mut().filter(|_| !locks);
+        let seen_at =
+            unlocked.and_then(|open| open.transaction.row_locks().seen_at(SeenIn::ReadView(rows.read_view())));
         let shared = self.state.routines.reserve_cursor_name(&declare.name, rows.storage_ids());
         self.cursors.insert(
             declare.name.clone(),
-            Cursor {
-                rows,
-                savepoints,
-                hold,
-                is_persisted: single_statement,
-                failed: false,
-                locks: declare.query.has_locking_clause(),
-                shared,
-            },
+            Cursor { rows, savepoints, hold, is_persisted: single_statement, failed: false, locks, seen_at, shared },
         );
         if ends && !single_statement {
             self.commit().await?;
@@ -157,7 +158,7 @@ impl Session {
                 cursor.shared.move_to(if cursor.is_persisted {
                     Position::Held
                 } else {
-                    Position::Row(last[visible..].to_vec())
+                    Position::Row(last[visible..].to_vec(), cursor.seen_at.clone())
                 });
             }
             rows.iter_mut().for_each(|row| row.truncate(visible));
@@ -209,7 +210,10 @@ impl Session {
 
     async fn isolate_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let is_ddl = matches!(statement, Statement::Ddl(_));
-        self.spool_cursors(|cursor| is_ddl || !cursor.rows.calls_volatile()).await?;
+        let may_mark = self.open.as_mut().is_some_and(|open| !open.transaction.marks().are_costly());
+        let stays_suspended =
+            |cursor: &Cursor| cursor.rows.calls_volatile() || (may_mark && cursor.locks && cursor.rows.is_caught_up());
+        self.spool_cursors(|cursor| is_ddl || !stays_suspended(cursor)).await?;
         if is_ddl {
             for name in self.state.routines.suspended_cursors() {
                 if self.compute_cursor_rows(&name, u64::MAX).await? {
@@ -233,7 +237,7 @@ impl Session {
     /// Marks the WITH HOLD cursors as outliving their transaction, which has committed.
     pub(super) fn persist_holdable_cursors(&mut self) {
         self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| {
-            cursor.is_persisted = true;
+            (cursor.is_persisted, cursor.seen_at) = (true, None);
             cursor.shared.move_to(Position::Held);
         });
     }
@@ -274,6 +278,14 @@ impl Session {
     pub(super) fn put_back(&mut self, name: &str, rows: Spool) {
         if let Some(cursor) = self.cursors.get_mut(name) {
             cursor.rows.put_back(rows);
+        }
+    }
+
+    /// Must precede a release of row locks, which may include those of the rows that cursors are on.
+    pub(super) fn note_cursors_unlocked(&mut self) {
+        let Some(open) = &mut self.open else { return };
+        for cursor in self.cursors.values() {
+            cursor.shared.note_unlock(|| open.transaction.row_locks().seen_at(SeenIn::Locks));
         }
     }
 

@@ -283,6 +283,11 @@ impl RowStream {
         self.remaining.is_none()
     }
 
+    /// Whether the query has computed no row that is still to be returned.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.ready.len() == 0 && self.spooled.is_empty()
+    }
+
     /// For a cursor that has returned no row yet: the storage ids that its rows' keys may have.
     pub(super) fn storage_ids(&self) -> Vec<u32> {
         if let Some(query) = &self.remaining {
@@ -290,6 +295,11 @@ impl RowStream {
         }
         let keys = self.ready.as_slice().iter().flat_map(|row| row_keys(row, self.columns.len()));
         keys.filter_map(key::storage_id).collect()
+    }
+
+    /// The read view of a query that is in progress, if it has its own.
+    pub(super) fn read_view(&self) -> Option<&DetachedReadView> {
+        self.remaining.as_ref()?.2.read_view.as_ref()
     }
 
     /// If the query locks rows as they are fetched, the session's savepoint count when it began.

@@ -133,7 +133,10 @@ impl Binder<'_> {
             for relation in self.relations_of(names, words)? {
                 let passed_tables = self.level.relations[relation].tables_to_lock.as_ref().map(Vec::len);
                 match &sources[relation] {
-                    BoundSource::Table(access) => self.require_column_privilege(&access.table, Privileges::UPDATE, &[]),
+                    BoundSource::Table(access) => {
+                        self.require_column_privilege(&access.table, Privileges::UPDATE, &[]);
+                        self.dependencies.locked_tables.push(access.table.id);
+                    }
                     BoundSource::Virtual(..) => {
                         return Err(not_supported(format!("{words} cannot be applied to a system table")));
                     }
