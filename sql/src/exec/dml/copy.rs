@@ -61,12 +61,12 @@ impl CopyInState {
         // commit. Below SERIALIZABLE, it must also wait for other writers of a key, which only the lookup does.
         let is_checked =
             run.context.nesting.has_client_savepoint || run.context.settings.isolation() != Isolation::Serializable;
-        let check = if is_checked { KeyCheck::FirstRows } else { KeyCheck::Storage };
+        let check = if is_checked { KeyCheck::Statement } else { KeyCheck::Storage };
         let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run)?;
         let triggers =
             Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context).filter(|_| partitions.is_none());
         // A duplicate key must be reported before AFTER triggers fire.
-        let check = if triggers.is_some() { KeyCheck::FirstRows } else { check };
+        let check = if triggers.is_some() { KeyCheck::Statement } else { check };
         let has_effects = plan.target.has_effects()
             || plan.defaults.iter().any(Expr::has_effects)
             || plan.filter.as_ref().is_some_and(Expr::has_effects)

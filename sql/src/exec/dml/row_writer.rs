@@ -5,9 +5,9 @@
 //! placement follows from its key alone ([`Placement::of_key`]).
 //!
 //! In a transaction block, the keys of an INSERT are looked up before they are written, so that the statement that
-//! causes a duplicate also reports it. Below SERIALIZABLE the lookup also locks them. At SERIALIZABLE and in COPY,
-//! only the first rows are looked up, and a statement that commits by itself first tries without any lookup. The
-//! leaders then refuse an existing key when the write reaches them, at the latest on commit ([`Transaction::put`]).
+//! causes a duplicate also reports it. Below SERIALIZABLE the lookup also locks them. Only the first rows are looked
+//! up, and a statement that commits by itself first tries without any lookup. The leaders then refuse an existing key
+//! when the write reaches them, at the latest on commit ([`Transaction::put`]).
 //!
 //! After an error, some of the statement's rows may have been written. The transaction must be rolled back, at least to
 //! a savepoint.
@@ -40,8 +40,11 @@ use crate::value::{Row, Value};
 
 /// The number of rows that are looked up and written together.
 const CHUNK_ROWS: u64 = 500;
-/// The number of a statement's rows that are looked up before they are written, unless all are.
+/// The number of a statement's rows that are looked up before they are written.
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
+/// Below SERIALIZABLE, the lookups lock the keys, and go on for this many rows. A bulk load is faster without them, and
+/// its reads would be merged into ranges that conflict with other inserts.
+const LOCKED_ROWS: u64 = 10 * CHECKED_ROWS;
 /// Changed entries of unique indexes are buffered until the end of their statement, or until they take this many bytes.
 const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
 
@@ -50,8 +53,6 @@ const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
 pub(crate) enum KeyCheck {
     /// The statement looks up its keys. At SERIALIZABLE it may leave those of later rows to storage.
     Statement,
-    /// The same at every level. For COPY, which would take about twice as long if it locked all keys.
-    FirstRows,
     /// Storage detects all duplicates, which saves a read.
     Storage,
 }
@@ -123,9 +124,10 @@ pub(crate) struct RowWriter {
     target: Arc<Target>,
     /// How many more inserted rows will have their keys looked up before they are written.
     lookups_left: u64,
-    /// Whether `lookups_left` starts over when it runs out.
+    /// How often `lookups_left` may still start over for [`LOCKED_ROWS`].
+    renewals_left: u64,
+    /// Whether `lookups_left` always starts over when it runs out.
     checks_all: bool,
-    check: KeyCheck,
     /// Inserted rows and their index entries, buffered so that their keys are looked up together.
     inserted: WriteBuffer,
     /// Rows whose key changes, with their entries. They are written after all old rows were deleted, so that `SET id =
@@ -157,14 +159,14 @@ impl RowWriter {
     pub(crate) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
         // A generated row id is always unique.
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
-        let lookups_left = if check != KeyCheck::Storage && may_be_taken { CHECKED_ROWS } else { 0 };
+        let lookups_left = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
         let (inserted, moved, unique_entries, pending_checks) = Default::default();
         RowWriter {
             capture: target.table.is_captured.then(|| Box::new(ChangeCapture::new(&target.table))),
             target,
             lookups_left,
+            renewals_left: LOCKED_ROWS / CHECKED_ROWS - 1,
             checks_all: false,
-            check,
             inserted,
             moved,
             unique_entries,
@@ -187,7 +189,7 @@ impl RowWriter {
         self.capture.iter_mut().for_each(|capture| capture.keys.tracks_inserts = true);
     }
 
-    /// Extends the lookups to all rows, so that no AFTER trigger acts on a duplicate.
+    /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
     pub(super) fn check_all_keys(&mut self) {
         self.checks_all = true;
     }
@@ -296,10 +298,9 @@ impl RowWriter {
             // only if the statement reports it, not the commit.
             let may_recover = context.nesting.in_subtransaction || context.nesting.has_client_savepoint;
             // Below SERIALIZABLE, another writer of an unlocked key would fail the commit instead of waiting.
-            let must_lock =
-                || self.check == KeyCheck::Statement && context.settings.isolation() != Isolation::Serializable;
+            let must_lock = || self.renewals_left > 0 && context.settings.isolation() != Isolation::Serializable;
             if self.lookups_left == 0 && (self.checks_all || may_recover || must_lock()) {
-                self.lookups_left = CHECKED_ROWS;
+                (self.lookups_left, self.renewals_left) = (CHECKED_ROWS, self.renewals_left.saturating_sub(1));
             }
         }
         // Pruning the pending constraint checks, to limit their memory, reads the table and cannot see buffered rows.
@@ -540,6 +541,8 @@ impl RowWriter {
 
     /// Writes the buffered rows and entries, so that a routine can see them.
     pub(super) async fn write_buffered(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        // If rows are written one by one, as for a trigger, each lookup is a round trip.
+        self.renewals_left = 0;
         if !self.with_new_keys.is_empty() {
             Box::pin(self.lock_changed_keys(transaction)).await?;
         }
