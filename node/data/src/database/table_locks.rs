@@ -126,6 +126,16 @@ fn missing_ddl_locks(granted: &DdlLocks, mut wanted: DdlLocks) -> DdlLocks {
     wanted
 }
 
+/// The strongest usage of each table, in which [`Usage::RowShare`] counts as [`Usage::SharedRows`].
+pub(crate) fn strongest_usages(usages: impl IntoIterator<Item = (u32, Usage)>) -> BTreeMap<u32, Usage> {
+    let mut strongest = BTreeMap::new();
+    for (table, usage) in usages {
+        let usage = if usage == Usage::RowShare { Usage::SharedRows } else { usage };
+        strongest.entry(table).and_modify(|known| *known = usage.max(*known)).or_insert(usage);
+    }
+    strongest
+}
+
 /// Whether the `held` usages make the `wanted` one of a table unnecessary.
 fn covers(held: &BTreeSet<(u32, Usage)>, table: u32, wanted: Usage) -> bool {
     held.range((table, Usage::Read)..=(table, Usage::RowShare)).any(|(_, usage)| usage.covers(wanted))

@@ -30,6 +30,7 @@ use super::isolation::catalog_changed_error;
 use super::lock_log::LockLog;
 use super::lockers::Lockers;
 use crate::database::state::CATALOG_LEASE;
+use crate::database::table_locks::strongest_usages;
 use crate::database::table_locks::{DdlLock, DdlLocks, TableHolder, Usage, WaitPolicy};
 use crate::store::catalog::{MAP, UNPLANNED_TABLES, locker_marker_key, marker_key, table_key};
 
@@ -130,7 +131,7 @@ impl TableLockState {
     /// Called after usages were released, with the catalog rows that the commit no longer relies on.
     pub(super) fn follow_release(&mut self, forgotten: &IdSet, catalog: &Catalog) {
         self.wanted.retain(|(id, _)| !forgotten.contains(*id));
-        let strongest = BTreeMap::from_iter(self.holder.iter().flat_map(|holder| holder.usages()));
+        let strongest = strongest_usages(self.holder.iter().flat_map(|holder| holder.usages()));
         let unwritten = strongest.into_iter().filter(|(_, usage)| !matches!(usage, Usage::Read | Usage::Write));
         let tables = unwritten.filter_map(|(id, _)| catalog.table_by_id(id));
         self.unwritten = tables.map(|table| (table.storage_id, table.id)).collect();

@@ -224,8 +224,7 @@ impl DatabaseState {
         let (report, mut locks) = (self.collect_reports(true, &mut Lags::default()).await, Vec::new());
         let held = report.usages.iter().map(|(txn, usages)| (txn, usages, true));
         for (txn, usages, is_granted) in held.chain(report.waits.iter().map(|(txn, wait)| (txn, &wait.usages, false))) {
-            // No other usage of a table is taken after `Usage::Write`.
-            for (relation, usage) in BTreeMap::from_iter(usages.iter().copied()) {
+            for (relation, usage) in super::strongest_usages(usages.iter().copied()) {
                 let mode = match usage {
                     Usage::Read => "AccessShareLock",
                     Usage::SharedRows | Usage::ExclusiveRows | Usage::Definition | Usage::RowShare => "RowShareLock",
