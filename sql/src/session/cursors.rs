@@ -9,8 +9,8 @@
 //! query is therefore spooled only before DDL, and otherwise stays suspended. The query itself reads as of a *write
 //! mark*, a point in the transaction's writes, so it does not see the later ones.
 //!
-//! A locking query stays suspended too, because spooling would lock rows that the client may never fetch. It is spooled
-//! once its mark takes much memory, so that a long loop can write any amount.
+//! A locking query stays suspended during small writes, because spooling would lock rows that the client may never
+//! fetch. It is spooled before other writes, and once its mark takes much memory, so that any amount can be written.
 //!
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.
@@ -26,6 +26,7 @@ use crate::error::{Error, SqlState};
 use crate::exec::context::cursors::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
+use crate::physical::statement::Body;
 use crate::response::{Column, CommandTag};
 use crate::storage::{SeenAt, SeenIn};
 use crate::value::{Row, Value};
@@ -202,17 +203,30 @@ impl Session {
     }
 
     /// Keeps open cursors from seeing the changes of a statement that is about to run.
-    pub(super) async fn protect_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
-        let read = if statement.may_write() { self.isolate_cursors(statement).await } else { Ok(()) };
+    pub(super) async fn protect_cursors(&mut self, compiled: &CompiledStatement) -> Result<(), Error> {
+        let read = if compiled.parsed.statement.may_write() { self.isolate_cursors(compiled).await } else { Ok(()) };
         self.state.cursor_rows.begin_statement(self.savepoint_count() + 1);
         read
     }
 
-    async fn isolate_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
-        let is_ddl = matches!(statement, Statement::Ddl(_));
-        let may_mark = self.open.as_mut().is_some_and(|open| !open.transaction.marks().are_costly());
-        let stays_suspended =
-            |cursor: &Cursor| cursor.rows.calls_volatile() || (may_mark && cursor.locks && cursor.rows.is_caught_up());
+    /// Whether a statement changes only the current row of a cursor, given rows, or few that it finds by equalities.
+    fn writes_little(&self, compiled: &CompiledStatement) -> bool {
+        let context = self.internal_context();
+        let catalog = self.open.as_ref().and_then(|open| open.catalog.as_ref()).unwrap_or(&context.catalog);
+        compiled.plan(catalog, &context, &[]).is_ok_and(|plan| {
+            let is_positioned = matches!(&plan.body, Body::Change(change) if change.cursor.is_some());
+            is_positioned || (plan.is_short() && plan.effects.writers <= 1 && !plan.effects.calls_volatile)
+        })
+    }
+
+    async fn isolate_cursors(&mut self, compiled: &CompiledStatement) -> Result<(), Error> {
+        let is_ddl = matches!(*compiled.parsed.statement, Statement::Ddl(_));
+        let may_mark = self.open.as_mut().is_some_and(|open| !open.transaction.marks().are_costly())
+            && self.cursors.values().any(|cursor| cursor.locks)
+            && (!is_ddl && self.writes_little(compiled));
+        let stays_suspended = |cursor: &Cursor| {
+            cursor.rows.calls_volatile() || (may_mark && cursor.locks && cursor.rows.may_lock_later())
+        };
         self.spool_cursors(|cursor| is_ddl || !stays_suspended(cursor)).await?;
         if is_ddl {
             for name in self.state.routines.suspended_cursors() {
@@ -287,6 +301,7 @@ impl Session {
         for cursor in self.cursors.values() {
             cursor.shared.note_unlock(|| open.transaction.row_locks().seen_at(SeenIn::Locks));
         }
+        self.state.routines.note_cursors_unlocked(|| open.transaction.row_locks().seen_at(SeenIn::Locks));
     }
 
     /// Closes the cursors that do not outlive the transaction, which has ended.

@@ -313,7 +313,7 @@ impl Session {
         buffer_bytes: usize,
     ) -> Result<Execution, Error> {
         if !self.cursors.is_empty() || !self.state.routines.suspended_cursors().is_empty() {
-            Box::pin(self.protect_cursors(&compiled.parsed.statement)).await?;
+            Box::pin(self.protect_cursors(compiled)).await?;
         }
         let commits = commit_mode == CommitMode::Commit && self.block == Block::None;
         let single_statement =

@@ -26,6 +26,7 @@ use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::validate_error;
 use crate::exec::{Frame, Reader, Run, SelectStream};
 use crate::key;
+use crate::physical::select::Source;
 use crate::physical::statement::Body;
 use crate::response::{Column, CommandTag};
 use crate::storage::{Declarations, DetachedReadView};
@@ -283,9 +284,12 @@ impl RowStream {
         self.remaining.is_none()
     }
 
-    /// Whether the query has computed no row that is still to be returned.
-    pub(super) fn is_caught_up(&self) -> bool {
-        self.ready.len() == 0 && self.spooled.is_empty()
+    /// Whether the query can lock its remaining rows later: it has computed none of them, and reads each again under
+    /// its lock. A join would instead fail for a row that has changed meanwhile.
+    pub(super) fn may_lock_later(&self) -> bool {
+        let reads_table = |body: &Body| matches!(body, Body::Select(query) if matches!(query.source, Source::Table(_)));
+        (self.ready.len() == 0 && self.spooled.is_empty())
+            && self.remaining.as_ref().is_some_and(|query| reads_table(&query.0.plan.body))
     }
 
     /// For a cursor that has returned no row yet: the storage ids that its rows' keys may have.

@@ -383,5 +383,11 @@ async fn a_locking_cursor_outlasts_more_writes_than_transaction_memory_holds() {
     }
     session.batch("COMMIT").await.unwrap();
     assert_eq!(session.number("SELECT count(v) FROM wide").await.unwrap(), 100);
+
+    session.batch(declare).await.unwrap();
+    assert_eq!(session.number("FETCH c").await.unwrap(), 1);
+    session.batch("UPDATE wide SET v = repeat('y', 30000) WHERE id > 2").await.unwrap();
+    assert_eq!(session.number("FETCH c").await.unwrap(), 2, "after one statement that writes more");
+    session.batch("COMMIT").await.unwrap();
     grid.finish().await;
 }

@@ -17,14 +17,14 @@ use quorate_sql::key::{move_tombstone, reuse_tombstone, storage_id};
 use quorate_sql::storage::{LockStrength, Placement, ReadMode, RowFate, RowLock, SeenAt, SeenIn, Transaction as _};
 use quorate_txn::coordinator::ReadView;
 
-use super::SessionTransaction;
 use super::isolation::StatementView;
+use super::{CatalogSnapshot, SessionTransaction};
 
 /// The content of a [`SeenAt`].
 struct RetainedHistory {
     view: ReadView,
-    /// The map's routing version. Rows that move to another replica set leave their history behind.
-    routing: u64,
+    /// For its map. Rows that move to another replica set leave their history behind.
+    catalog_snapshot: Arc<CatalogSnapshot>,
 }
 
 impl SessionTransaction {
@@ -40,8 +40,8 @@ impl SessionTransaction {
             SeenIn::ReadView(None) => weak.read_view.view.snapshot()?,
             SeenIn::Locks => self.txn.now(),
         };
-        let routing = self.catalog_snapshot.map.routing_version;
-        Some(Arc::new(RetainedHistory { view: self.txn.retain_history(at), routing }))
+        let catalog_snapshot = self.catalog_snapshot.clone();
+        Some(Arc::new(RetainedHistory { view: self.txn.retain_history(at), catalog_snapshot }))
     }
 
     /// See [`quorate_sql::storage::RowLocks::lock_seen_row`].
@@ -51,11 +51,15 @@ impl SessionTransaction {
         strength: LockStrength,
         seen_at: &SeenAt,
     ) -> Result<RowFate, Error> {
-        let seen = seen_at.downcast_ref::<RetainedHistory>().and_then(|it| Some((it.view.snapshot()?, it.routing)));
-        let (since, routing) = seen.ok_or_else(|| Error::internal("a cursor's time comes from other storage"))?;
+        let seen = seen_at.downcast_ref::<RetainedHistory>();
+        let seen = seen.and_then(|it| Some((it.view.snapshot()?, &it.catalog_snapshot.map)));
+        let (since, map) = seen.ok_or_else(|| Error::internal("a cursor's time comes from other storage"))?;
         let lock = RowLock { follows_moves: false, ..RowLock::of_rows(strength) };
         self.get(std::slice::from_ref(row), ReadMode::Lock(lock)).await?;
-        let is_routed_alike = routing == self.catalog_snapshot.map.routing_version;
+        let is_routed_alike = match placement {
+            Placement::Slot(slot) => map.owner(*slot) == self.catalog_snapshot.map.owner(*slot),
+            _ => map.routing_version == self.catalog_snapshot.map.routing_version,
+        };
         let Some(set) = self.sets(*placement).await?.first().copied().filter(|_| is_routed_alike) else {
             return Ok(RowFate::Lost);
         };

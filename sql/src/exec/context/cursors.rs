@@ -248,9 +248,10 @@ impl RoutineState {
         Ok(if let (Position::Row(_, seen_at), _) = self.state().cursors.position(name)? { seen_at } else { None })
     }
 
-    /// Must precede the end of a transaction that the routines' cursors outlive. `now` gives the present time.
+    /// Must precede a release of row locks that the routines' cursors outlive. `now` gives the present time.
     pub(crate) fn note_cursors_unlocked(&self, mut now: impl FnMut() -> Option<SeenAt>) {
-        for cursor in self.state().cursors.open.values_mut().filter(|cursor| cursor.seen_at.is_none()) {
+        let Some(mut state) = self.state_if_used() else { return };
+        for cursor in state.cursors.open.values_mut().filter(|cursor| cursor.seen_at.is_none()) {
             cursor.seen_at = now();
         }
     }

@@ -12,8 +12,8 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use crate::error::{Error, SqlState};
 use crate::key;
 
-/// The most keys that are kept. Each takes about 50 bytes.
-const KEYS_MAX: usize = 1 << 20;
+/// The most keys that are kept: the old and the new one of a million rows. Each takes about 50 bytes.
+const KEYS_MAX: usize = 2 << 20;
 
 #[derive(Default)]
 pub(crate) struct NewKeys {
@@ -54,8 +54,8 @@ impl NewKeys {
     pub(super) fn is_assigned_after(&self, time: u64, key: &[u8]) -> Result<bool, Error> {
         if self.dropped_at > time {
             let message = format!(
-                "WHERE CURRENT OF cannot be used after more than {KEYS_MAX} rows were added to the tables of open \
-                 cursors"
+                "WHERE CURRENT OF cannot be used after more than {KEYS_MAX} keys were added to or removed from the \
+                 tables of open cursors"
             );
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                 .with_hint("Find the row by its primary key instead."));

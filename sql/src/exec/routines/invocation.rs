@@ -15,7 +15,7 @@ use crate::parse::SetScope;
 use crate::parse::ddl::{Language, RoutineKind, RoutineVolatility};
 use crate::response::NoticeMessage;
 use crate::settings::{self, AppliedClauses};
-use crate::storage::{Transaction, WriteMark};
+use crate::storage::{SeenIn, Transaction, WriteMark};
 
 /// The number of routines that may be in progress at once.
 const DEPTH_MAX: u32 = 1024;
@@ -235,6 +235,8 @@ impl<'a> Invocation<'a> {
     /// Releases the locks that were first taken since the savepoint just rolled back to.
     pub(super) async fn release_locks(&mut self) -> Result<(), Error> {
         if !self.context.settings.strict_locks() {
+            let routines = &self.context.session_state.routines;
+            routines.note_cursors_unlocked(|| self.transaction.row_locks().seen_at(SeenIn::Locks));
             self.transaction.row_locks().release_row_locks().await?;
         }
         self.transaction.table_locks().release_table_locks().await
