@@ -91,7 +91,7 @@ impl Binder<'_> {
             return Err(result.mismatch("Final statement returns too few columns."));
         }
         let row = Expr::Function(Box::new(row_constructor(result.ty.clone())), values);
-        // A value that already is of its field's domain needs no check, which would hide the columns from the optimizer.
+        // A value of its field's domain needs no check, which would hide the columns from the optimizer.
         let mut fields = self.catalog.field_domains(&result.ty).zip(columns);
         let is_checked = fields.all(|((ty, domain), column)| {
             (*ty == column.ty && domain == column.domain) && ty.element().unwrap_or(ty).fields().is_none()
