@@ -167,5 +167,4 @@ UPDATE dept SET (name, budget) = (SELECT name, pay FROM emp)
 UPDATE dept SET (name, budget) = (SELECT 'x', 1, 2)
 UPDATE dept SET (name, budget) = ('x', 1, 2)
 UPDATE dept SET (name, budget) = 5
--- differs: each column would get its value from a row of its own
 UPDATE dept SET (name, budget) = (SELECT name, budget FROM dept d WHERE d.id IN (SELECT (random() * 0)::int + 1))
