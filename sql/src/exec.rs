@@ -16,6 +16,7 @@
 
 mod build_progress;
 pub(crate) mod no_tables;
+pub(crate) mod prepared;
 mod profile;
 mod rows;
 mod stack;

@@ -350,6 +350,16 @@ impl Session {
     /// # Errors
     /// 42P05 if the name is taken, 53400 if there are too many statements, 53200 if memory is short.
     pub fn store_statement(&mut self, name: &str, statement: Arc<Prepared>) -> Result<(), Error> {
+        self.store_prepared(name, statement, None)
+    }
+
+    /// `prepare` is the text of PREPARE, if the statement comes from one.
+    fn store_prepared(
+        &mut self,
+        name: &str,
+        statement: Arc<Prepared>,
+        prepare: Option<&Arc<crate::parse::Source>>,
+    ) -> Result<(), Error> {
         if self.statements.len() >= STATEMENTS_MAX && !self.statements.contains_key(name) {
             let message = format!("a session may keep at most {STATEMENTS_MAX} prepared statements");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
@@ -357,6 +367,15 @@ impl Session {
         if !name.is_empty() {
             quorate_budget::admit(0)?;
         }
+        let shown = statement.compiled.as_ref().filter(|_| !name.is_empty()).map(|compiled| {
+            crate::context::PreparedStatement {
+                parsed: compiled.parsed.clone(),
+                source: prepare.unwrap_or(&compiled.parsed.source).clone(),
+                parameters: statement.parameters.clone(),
+                time: self.now(),
+                is_from_sql: prepare.is_some(),
+            }
+        });
         match self.statements.entry(name.to_owned()) {
             Entry::Occupied(_) if !name.is_empty() => Err(Error::new(
                 SqlState::DUPLICATE_PREPARED_STATEMENT,
@@ -368,6 +387,7 @@ impl Session {
             }
             Entry::Vacant(entry) => {
                 entry.insert(statement);
+                self.state.prepared.lock().extend(shown.map(|shown| (name.to_owned(), shown)));
                 Ok(())
             }
         }
@@ -403,6 +423,12 @@ impl Session {
     /// Removes a stored statement, if it exists.
     pub fn close_statement(&mut self, name: &str) {
         self.statements.remove(name);
+        self.state.prepared.lock().remove(name);
+    }
+
+    fn close_statements(&mut self) {
+        self.statements.clear();
+        self.state.prepared.lock().clear();
     }
 
     /// Ends the session, and rolls back its open transaction.

@@ -36,6 +36,7 @@ mod table_parts;
 pub mod temporary;
 pub mod testing;
 mod trigger;
+mod user_collation;
 mod user_type;
 mod versions;
 mod view;
@@ -79,6 +80,7 @@ pub use table_parts::{
     BoundValue, BuiltInTrigger, Check, ForeignKey, Inheritance, Membership, Partition, PartitionKey, PartitionParent,
     Partitioning, Policy, PolicyCondition, Reference, Trigger, Updatability, View,
 };
+pub use user_collation::UserCollation;
 pub use user_type::{CatalogType, TypeDefinition, TypeKind, text_in_new_version, undefined_type, user_type_of};
 pub use view::WritableEvents;
 
@@ -111,6 +113,8 @@ pub struct Catalog {
     routines: RedBlackTreeMapSync<(u32, String, u32), ()>,
     /// The ids of the installed extensions.
     extensions: RedBlackTreeMapSync<String, u32>,
+    /// The ids of the user-defined collations.
+    collations: RedBlackTreeMapSync<String, u32>,
     /// The ids of the publications.
     publications: RedBlackTreeMapSync<String, u32>,
     /// The table of each constraint, by schema, name and id.

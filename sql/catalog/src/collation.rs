@@ -14,6 +14,7 @@ use icu_locale_core::Locale;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::keywords::quote_ident;
+use crate::parse::{shown_collation, underlying_collation};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -21,6 +22,7 @@ use crate::value::Value;
 pub const VERSION: &str = "icu4x-2.4";
 /// Follows the language tag in the name of a collation.
 pub const ICU_SUFFIX: &str = "-x-icu";
+const NAME_HINT: &str = "Use \"C\", or an ICU collation such as \"en-US-x-icu\" or \"und-x-icu\".";
 const CACHED_COLLATORS: usize = 4;
 
 thread_local! {
@@ -35,16 +37,35 @@ pub fn require_icu_collation(name: &str) -> Result<(), Error> {
     with_collator(name, |_| ())
 }
 
-fn new_collator(name: &str) -> Result<CollatorBorrowed<'static>, Error> {
-    let hint = "Use \"C\", or an ICU collation such as \"en-US-x-icu\" or \"und-x-icu\".";
-    let undefined = || {
-        let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-        Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(hint)
+/// 42704.
+pub fn undefined_collation(name: &str) -> Error {
+    let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+    Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(NAME_HINT)
+}
+
+/// A locale as a language tag. ICU also reads an older form, such as `de_AT@collation=phonebook;colNumeric=yes`.
+pub fn language_tag(locale: &str) -> String {
+    let (language, keywords) = locale.split_once('@').unwrap_or((locale, ""));
+    let language = language.split('.').next().filter(|it| !it.is_empty() && *it != "root").unwrap_or("und");
+    let keyword = |text: &str| match text.to_ascii_lowercase().split_once('=') {
+        Some(("collation", "phonebook")) => "-co-phonebk".to_owned(),
+        Some(("collation", "traditional")) => "-co-trad".to_owned(),
+        Some(("collation", kind)) => format!("-co-{kind}"),
+        Some(("colnumeric", value)) => format!("-kn-{}", value == "yes"),
+        Some(("colcasefirst", value)) => format!("-kf-{value}"),
+        _ => format!("-{text}"),
     };
+    let keywords = String::from_iter(keywords.split(';').filter(|it| !it.is_empty()).map(keyword));
+    format!("{}{}{keywords}", language.replace('_', "-"), if keywords.is_empty() { "" } else { "-u" })
+}
+
+fn new_collator(name: &str) -> Result<CollatorBorrowed<'static>, Error> {
+    let name = underlying_collation(name);
+    let undefined = || undefined_collation(name);
     let Some(tag) = name.strip_suffix(ICU_SUFFIX) else {
         let is_system_locale = name.split_once('_').is_some_and(|(language, _)| matches!(language.len(), 2 | 3));
         return Err(if is_system_locale {
-            Error::unsupported(format_args!("collation \"{name}\""), hint)
+            Error::unsupported(format_args!("collation \"{name}\""), NAME_HINT)
         } else {
             undefined()
         });
@@ -126,7 +147,7 @@ impl KeyOrder {
 
     /// The COLLATE clause of the definition, after a space; empty if it has none.
     pub fn clause(&self) -> String {
-        self.written.as_ref().map(|name| format!(" COLLATE {}", quote_ident(name))).unwrap_or_default()
+        self.written.as_ref().map(|name| format!(" COLLATE {}", quote_ident(shown_collation(name)))).unwrap_or_default()
     }
 
     /// Appends the key encoding of a value.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub use catalog::CatalogInfo;
 pub use routine_call::RoutineCall;
-pub use session::{Endpoints, SessionInfo};
+pub use session::{Endpoints, PreparedStatement, SessionInfo};
 pub use side_effects::{GridCall, SequenceCall, SessionCall, SideEffects};
 
 use crate::corrections::Semantics;

@@ -61,14 +61,16 @@ pub use adapter::marker::Marker;
 pub use adapter::nested_clauses::FrameExclusion;
 pub use adapter::returning::split_returning;
 pub use adapter::target_subscripts::target_subscript;
-pub use adapter::{cte_clauses, depth, long_list, parse_expression, sql_json, syntax, unicode_escapes};
+pub use adapter::{cte_clauses, depth, long_list, parse_expression, query_clauses, sql_json, syntax, unicode_escapes};
 pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use collation::{
-    UNICODE_BYTE_ORDER, ascii_collation, collation_name, is_ascii_collation, is_byte_order, shown_collation,
+    UNICODE_BYTE_ORDER, ascii_collation, collation_name, is_ascii_collation, is_built_in_collation, is_byte_order,
+    shown_collation, underlying_collation, with_collations,
 };
 pub use column_name::column_name;
 pub use coordination::{LockTables, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
+pub use create_table::TableOfPrepared;
 pub use data_type::data_type;
 pub use ddl::{Ddl, Maintenance};
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
@@ -81,7 +83,7 @@ pub use positions::Positions;
 pub use roles::{RoleStatement, Verifier};
 pub use set::{SetScope, SetValue};
 pub use source::Source;
-pub use statement::{Declare, Fetch, Statement, TransactionModes, has_modifying_cte, is_modifying};
+pub use statement::{CursorMove, Declare, Fetch, Statement, TransactionModes, has_modifying_cte, is_modifying};
 
 use self::adapter::dialect::QuorateDialect;
 use self::adapter::words::{first_word, is_word};

@@ -22,6 +22,7 @@ mod index_statistics;
 mod indexes;
 mod information_schema;
 mod markers;
+mod operator_classes;
 mod operators;
 mod partitions;
 mod placement_advice;
@@ -36,6 +37,7 @@ mod schemas;
 mod selection;
 mod sequences;
 mod server;
+mod shared_dependencies;
 mod statistics;
 mod text_search;
 mod time_zones;
@@ -50,8 +52,8 @@ pub use context::{Gateways, IndexBuildProgress, Selection, TableContext};
 pub use definition::Definition;
 pub(crate) use definition::{Growth, Key};
 pub use markers::{Marker, awaits_key, split_marker};
+pub use operator_classes::operator_class_name;
 pub use resolve::{Resolved, relation_name, resolve, search};
-pub use server::operator_class_name;
 pub use types::declared_type;
 
 use self::arrays::{array, text_array, vector};
@@ -92,9 +94,11 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         constraints::TABLES,
         sequences::TABLES,
         dependencies::TABLES,
+        shared_dependencies::TABLES,
         types::TABLES,
         casts::TABLES,
         operators::TABLES,
+        operator_classes::TABLES,
         text_search::TABLES,
         index_statistics::TABLES,
         collations::TABLES,
@@ -115,6 +119,10 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         time_zones::TABLES,
         roles::TABLES,
         information_schema::TABLES,
+        information_schema::data_types::TABLES,
+        information_schema::implementation::TABLES,
+        information_schema::privileges::TABLES,
+        information_schema::usage::TABLES,
     ];
     filled.into_iter().flatten().copied().chain(empty::TABLES)
 }
@@ -209,6 +217,7 @@ mod tests {
             | (Value::Int64(_), Type::Int64)
             | (Value::Float4(_), Type::Float4)
             | (Value::Float8(_), Type::Float8)
+            | (Value::Numeric(_), Type::Numeric(_))
             | (Value::Oid(_), Type::Oid)
             | (Value::Interval(_), Type::Interval(_))
             | (Value::TimestampTz(_), Type::TimestampTz(_))

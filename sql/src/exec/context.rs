@@ -97,6 +97,8 @@ pub(crate) struct SessionState {
     pub cursor_rows: CursorRows,
     pub routines: RoutineState,
     pub runner: &'static dyn RoutineRunner,
+    /// The session's named statements, as routines and `pg_prepared_statements` see them.
+    pub prepared: Mutex<std::collections::BTreeMap<String, crate::context::PreparedStatement>>,
     /// The result of `pg_export_snapshot()`.
     pub exported_snapshot: Mutex<Option<String>>,
     /// The settings as of the last COMMIT in the running procedure. They stay even if the statement fails.
@@ -133,6 +135,7 @@ impl SessionState {
             cursor_rows,
             routines: RoutineState::default(),
             runner,
+            prepared: Mutex::default(),
             exported_snapshot: Mutex::default(),
             committed_settings: Mutex::default(),
             scratch,
@@ -364,6 +367,10 @@ impl SessionInfo for StatementContext {
             }
         }
         Ok(SearchPath { setting, rights: self.rights()? })
+    }
+
+    fn prepared_statements(&self) -> Vec<(String, crate::context::PreparedStatement)> {
+        self.session_state.prepared.lock().clone().into_iter().collect()
     }
 
     fn written_xmin(&self) -> Option<Xid> {

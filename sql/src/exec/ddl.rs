@@ -36,6 +36,7 @@ mod sequences;
 mod tables;
 mod triggers;
 mod types;
+mod user_collations;
 mod user_types;
 mod views;
 
@@ -141,6 +142,7 @@ pub(crate) async fn run(
         Change::Trigger { table, name, action } => Box::pin(editor.trigger_statement(table, name, action)).await?,
         Change::Policy { table, name, action } => Box::pin(editor.policy_statement(table, name, action)).await?,
         Change::Publication(statement) => Box::pin(editor.publication_statement(statement)).await?,
+        Change::Collation(statement) => Box::pin(editor.collation_statement(statement)).await?,
         Change::CreateView(create) => Box::pin(editor.create_view(create)).await?,
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }

@@ -1,6 +1,6 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
-//! A cursor is a named, forward-only query in progress. It shows the data as of its declaration, so its remaining rows
+//! A cursor is a named query in progress. It shows the data as of its declaration, so its remaining rows
 //! are spooled before its own transaction changes anything. The rows of a WITH HOLD cursor are spooled before the
 //! commit. If the disk is full (53100), the cursor stays as it was. After an error in its query, a cursor can only be
 //! closed.
@@ -15,8 +15,11 @@
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.
 
+mod scroll;
+
 use std::sync::Arc;
 
+use self::scroll::Scroll;
 use super::Session;
 use super::prepared::CompiledStatement;
 use super::statement::CommitMode;
@@ -25,7 +28,7 @@ use super::transaction::Block;
 use crate::error::{Error, SqlState};
 use crate::exec::context::cursors::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
-use crate::parse::{Declare, Fetch, Statement};
+use crate::parse::{CursorMove, Declare, Fetch, Statement};
 use crate::physical::statement::Body;
 use crate::response::{Column, CommandTag};
 use crate::storage::{SeenAt, SeenIn};
@@ -36,6 +39,7 @@ const CURSORS_MAX: usize = 1000;
 
 pub(super) struct Cursor {
     rows: RowStream,
+    scroll: Scroll,
     /// The session's savepoint count when the cursor was declared.
     savepoints: u64,
     /// WITH HOLD.
@@ -96,10 +100,10 @@ impl Session {
         let seen_at =
             unlocked.and_then(|open| open.transaction.row_locks().seen_at(SeenIn::ReadView(rows.read_view())));
         let shared = self.state.routines.reserve_cursor_name(&declare.name, rows.storage_ids());
-        self.cursors.insert(
-            declare.name.clone(),
-            Cursor { rows, savepoints, hold, is_persisted: single_statement, failed: false, locks, seen_at, shared },
-        );
+        let scroll = Scroll::new(declare.scroll.or(locks.then_some(false)), self.state.cursor_spool());
+        let is_persisted = single_statement;
+        let cursor = Cursor { rows, scroll, savepoints, hold, is_persisted, failed: false, locks, seen_at, shared };
+        self.cursors.insert(declare.name.clone(), cursor);
         if ends && !single_statement {
             self.commit().await?;
         }
@@ -108,13 +112,9 @@ impl Session {
 
     /// FETCH and MOVE.
     pub(super) async fn fetch(&mut self, fetch: &Fetch) -> Result<Execution, Error> {
-        let Some(count) = fetch.count else {
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
-                .with_hint("Use FETCH with NEXT, FORWARD, a positive count or ALL."));
-        };
         if let Some(columns) = self.state.routines.cursor_columns(&fetch.cursor) {
-            Box::pin(self.compute_cursor_rows(&fetch.cursor, count)).await?;
-            let rows = self.state.routines.fetch(&fetch.cursor, count)?;
+            Box::pin(self.compute_cursor_rows(&fetch.cursor, fetch.movement)).await?;
+            let rows = self.state.routines.fetch(&fetch.cursor, fetch.movement)?;
             return Ok(if fetch.moves {
                 Execution::Done(CommandTag::counted("MOVE", rows.len() as u64))
             } else {
@@ -132,7 +132,14 @@ impl Session {
                 .with_hint("The cursor's query failed earlier. Close the cursor and declare it again."));
         }
         cursor.rows.set_deadline(deadline);
-        let mut rows = RowStream::of_cursor(cursor.rows.columns().into(), fetch.cursor.clone(), count);
+        let columns = cursor.rows.columns().into();
+        if fetch.moves
+            && matches!(fetch.movement, CursorMove::Forward(0) | CursorMove::Backward(0) | CursorMove::Relative(0))
+        {
+            return Ok(Execution::Done(CommandTag::counted("MOVE", u64::from(cursor.scroll.is_on_row()))));
+        }
+        let count = self.start_movement(&fetch.cursor, fetch.movement).await?;
+        let mut rows = RowStream::of_cursor(columns, fetch.cursor.clone(), count);
         if !fetch.moves {
             return Ok(Execution::Rows(rows));
         }
@@ -143,30 +150,88 @@ impl Session {
         Ok(Execution::Done(CommandTag::counted("MOVE", passed)))
     }
 
-    pub(super) async fn cursor_rows(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
+    fn cursor(&mut self, name: &str) -> Result<&mut Cursor, Error> {
+        self.cursors.get_mut(name).ok_or_else(|| undefined_cursor(name))
+    }
+
+    /// Positions a cursor before the rows that a movement returns, and gives their number.
+    async fn start_movement(&mut self, name: &str, movement: CursorMove) -> Result<u64, Error> {
+        let scroll = &mut self.cursor(name)?.scroll;
+        let position = i128::from(scroll.position());
+        let target = match movement {
+            CursorMove::Forward(count @ 1..) => return scroll.set_backward(false).map(|()| count),
+            CursorMove::Backward(count @ 1..) => return scroll.set_backward(true).map(|()| count),
+            CursorMove::Forward(0) | CursorMove::Backward(0) | CursorMove::Relative(0) if !scroll.is_on_row() => {
+                return Ok(0);
+            }
+            CursorMove::Forward(0) | CursorMove::Backward(0) => position,
+            CursorMove::Relative(offset) => position + i128::from(offset),
+            CursorMove::Absolute(row @ 0..) => i128::from(row),
+            CursorMove::Absolute(from_end) => {
+                scroll.require_history()?;
+                self.seek(name, u64::MAX).await?;
+                i128::from(self.cursor(name)?.scroll.position()) + i128::from(from_end)
+            }
+        };
+        self.seek(name, u64::try_from(target - 1).unwrap_or(0)).await?;
+        if target <= 0 {
+            self.cursor(name)?.shared.move_to(Position::NoRow);
+        }
+        Ok(u64::from(target > 0))
+    }
+
+    /// Moves a cursor to a position, or else after its last row. It then faces forward.
+    async fn seek(&mut self, name: &str, position: u64) -> Result<(), Error> {
         loop {
-            let rows = self.rows_with_keys(name, max_rows).await?;
+            let missing = self.cursor(name)?.scroll.seek(position)?;
+            if missing == 0 || self.cursor_rows(name, usize::try_from(missing).unwrap_or(usize::MAX)).await?.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Moves a cursor over the next rows in its direction, and returns them.
+    pub(super) async fn cursor_rows(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
+        let rows = match self.cursor(name)?.scroll.revisit(max_rows) {
+            Ok(Some(rows)) => Ok(rows),
+            Ok(None) => {
+                let rows = self.new_rows(name, max_rows).await?;
+                self.cursor(name)?.scroll.advance(&rows).map(|()| rows)
+            }
+            Err(error) => Err(error),
+        };
+        let mut rows = match rows {
+            Ok(rows) => rows,
+            Err(error) => {
+                self.cursor(name)?.failed = true;
+                Box::pin(self.fail(&error)).await;
+                return Err(error);
+            }
+        };
+        let cursor = self.cursor(name)?;
+        let visible = cursor.rows.columns().len();
+        cursor.shared.move_to(match rows.last() {
+            None => Position::NoRow,
+            Some(_) if cursor.is_persisted => Position::Held,
+            Some(last) => Position::Row(last[visible..].to_vec(), cursor.seen_at.clone()),
+        });
+        rows.iter_mut().for_each(|row| row.truncate(visible));
+        Ok((!rows.is_empty()).then_some(rows))
+    }
+
+    /// The next rows of a cursor's query that are not skipped. There are none only at its end.
+    async fn new_rows(&mut self, name: &str, max_rows: usize) -> Result<Vec<Row>, Error> {
+        while let Some(mut rows) = self.rows_with_keys(name, max_rows).await? {
             let cursor = self.cursors.get(name).ok_or_else(|| undefined_cursor(name))?;
-            let Some(mut rows) = rows else {
-                cursor.shared.move_to(Position::NoRow);
-                return Ok(None);
-            };
             let (visible, changes) = (cursor.rows.columns().len(), &self.state.cursor_rows);
             rows.retain(|row| {
                 !cursor.locks || !row_keys(row, visible).any(|key| changes.is_changed_after(cursor.savepoints, key))
             });
-            if let Some(last) = rows.last() {
-                cursor.shared.move_to(if cursor.is_persisted {
-                    Position::Held
-                } else {
-                    Position::Row(last[visible..].to_vec(), cursor.seen_at.clone())
-                });
-            }
-            rows.iter_mut().for_each(|row| row.truncate(visible));
             if !rows.is_empty() {
-                return Ok(Some(rows));
+                return Ok(rows);
             }
         }
+        Ok(Vec::new())
     }
 
     async fn rows_with_keys(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
@@ -230,7 +295,7 @@ impl Session {
         self.spool_cursors(|cursor| is_ddl || !stays_suspended(cursor)).await?;
         if is_ddl {
             for name in self.state.routines.suspended_cursors() {
-                if self.compute_cursor_rows(&name, u64::MAX).await? {
+                if self.compute_cursor_rows(&name, CursorMove::Forward(u64::MAX)).await? {
                     self.note_locks_ahead(0);
                 }
             }
@@ -288,8 +353,15 @@ impl Session {
         Ok(())
     }
 
-    /// Returns rows to a cursor, so that they are fetched again.
-    pub(super) fn put_back(&mut self, name: &str, rows: Spool) {
+    /// Moves a cursor back over the rows of a FETCH that has failed.
+    pub(super) fn undo_fetch(&mut self, name: &str, rows: Spool) {
+        if self.cursor(name).is_ok_and(|cursor| !cursor.scroll.undo(rows.len())) {
+            self.put_back(name, rows);
+        }
+    }
+
+    /// Returns rows to a cursor's query, so that it gives them again.
+    fn put_back(&mut self, name: &str, rows: Spool) {
         if let Some(cursor) = self.cursors.get_mut(name) {
             cursor.rows.put_back(rows);
         }

@@ -221,9 +221,13 @@ impl Session {
         if let Statement::CreateEpoch = &*statement {
             return Box::pin(self.call_epoch_create(commit_mode)).await;
         }
-        if let Statement::Execute { .. } = &*statement {
+        if let Statement::Execute { into, .. } = &*statement {
             let (prepared, values) = Box::pin(self.execute_arguments(&statement, &compiled.parsed.positions)).await?;
             let Some(inner) = prepared.compiled.clone() else { return Ok(Execution::Empty) };
+            if let Some(table) = into {
+                let create = inner.for_inner(Arc::new(table.with_query(&inner.parsed.statement)?));
+                return Box::pin(self.run_inner(&Arc::new(create), values, commit_mode)).await;
+            }
             return Box::pin(self.run_planned(&inner, values, commit_mode)).await;
         }
         if let Some(explain) = as_explain_execute(&statement) {
@@ -235,7 +239,7 @@ impl Session {
         if let Statement::Fetch(fetch) = &*statement {
             return Box::pin(self.fetch(fetch)).await;
         }
-        if let Some(result) = self.run_utility(&statement, &compiled.parsed.positions).await {
+        if let Some(result) = self.run_utility(&compiled.parsed).await {
             let execution = result?;
             if commit_mode == CommitMode::Commit && self.block == Block::None {
                 self.commit().await?;

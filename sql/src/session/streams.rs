@@ -220,7 +220,7 @@ impl RowStream {
             let mut spool = session.state.cursor_spool();
             while let Some(batch) = self.next(session, usize::MAX).await? {
                 if let Err(error) = spool.extend(batch) {
-                    session.put_back(&name, spool);
+                    session.undo_fetch(&name, spool);
                     session.fail(&error).await;
                     return Err(error);
                 }
@@ -530,8 +530,8 @@ impl Script {
 impl Session {
     /// Computes the next `count` rows of a cursor that a routine has opened, if it does not have them yet.
     /// Returns whether that may have locked rows.
-    pub(super) async fn compute_cursor_rows(&mut self, name: &str, count: u64) -> Result<bool, Error> {
-        let (movement, mut has_locked) = (CursorMove::Forward(count), false);
+    pub(super) async fn compute_cursor_rows(&mut self, name: &str, movement: CursorMove) -> Result<bool, Error> {
+        let mut has_locked = false;
         while let Some((mut query, missing)) = self.state.routines.take_cursor_query::<Suspended>(name, movement)? {
             let Suspended { run, stream, read_view: view } = &mut *query;
             has_locked |= run.plan.effects.locks;

@@ -6,10 +6,9 @@ use super::Session;
 use super::prepared::{CompiledStatement, Prepared};
 use super::statement::interrupt_error;
 use super::streams::{Execution, RowStream};
-use crate::bind::binder::Binder;
 use crate::cancel::interruptible;
 use crate::error::{Error, SqlState};
-use crate::exec::query::evaluate;
+use crate::exec::prepared::argument_values;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
 use crate::response::{Column, CommandTag};
 use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};
@@ -18,11 +17,8 @@ use crate::value::{Row, Value};
 
 impl Session {
     /// Runs a statement that concerns the session alone; `None` for all others.
-    pub(super) async fn run_utility(
-        &mut self,
-        statement: &Statement,
-        positions: &Arc<Positions>,
-    ) -> Option<Result<Execution, Error>> {
+    pub(super) async fn run_utility(&mut self, written: &Parsed) -> Option<Result<Execution, Error>> {
+        let (statement, positions) = (&*written.statement, &written.positions);
         let done = |result: Result<(), Error>, tag: &'static str| {
             Some(result.map(|()| Execution::Done(CommandTag::plain(tag))))
         };
@@ -43,7 +39,7 @@ impl Session {
                 let parsed = Parsed::inner(statement.clone(), positions.clone());
                 let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
                 let result = match Box::pin(self.prepare_parsed(parsed, &types)).await {
-                    Ok(prepared) => self.store_statement(name, Arc::new(prepared)),
+                    Ok(prepared) => self.store_prepared(name, Arc::new(prepared), Some(&written.source)),
                     Err(error) => Err(error),
                 };
                 done(result, "PREPARE")
@@ -53,7 +49,7 @@ impl Session {
                 done(result, "DEALLOCATE")
             }
             Statement::Deallocate(None) => {
-                self.statements.clear();
+                self.close_statements();
                 done(Ok(()), "DEALLOCATE ALL")
             }
             Statement::Listen(channel) => {
@@ -78,6 +74,8 @@ impl Session {
             }
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
+            // Every commit is durable already.
+            Statement::Checkpoint => done(Ok(()), "CHECKPOINT"),
             Statement::Vacuum(targets) => Some(Box::pin(self.vacuum(targets)).await.map(Execution::Done)),
             _ => None,
         }
@@ -123,7 +121,7 @@ impl Session {
                 [None, Some("session_authorization"), Some("role")]
                     .into_iter()
                     .try_for_each(|name| self.settings.reset(name))?;
-                self.statements.clear();
+                self.close_statements();
                 self.cursors.clear();
                 self.cache.clear();
                 self.state.routines.discard_plans();
@@ -161,22 +159,13 @@ impl Session {
         execute: &Statement,
         positions: &Positions,
     ) -> Result<(Arc<Prepared>, Vec<Value>), Error> {
-        let Statement::Execute { name, arguments } = execute else {
+        let Statement::Execute { name, .. } = execute else {
             return Err(Error::internal("the statement is not EXECUTE"));
         };
         let prepared = self.statement(name)?;
-        if arguments.len() != prepared.parameters.len() {
-            let detail = format!("Expected {} parameters but got {}.", prepared.parameters.len(), arguments.len());
-            let message = format!("wrong number of parameters for prepared statement \"{name}\"");
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
-        }
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.session_context().for_statement(&catalog, self.now());
-        let mut values = Vec::with_capacity(arguments.len());
-        for (argument, ty) in arguments.iter().zip(&prepared.parameters) {
-            let expr = Binder::new(&catalog, &context, positions, &[]).execute_argument(argument, ty)?;
-            values.push(evaluate::without_transaction(&expr, &context).await?);
-        }
+        let values = argument_values(execute, &prepared.parameters, positions, &context).await?;
         Ok((prepared, values))
     }
 
@@ -185,8 +174,8 @@ impl Session {
     /// # Errors
     /// The planner's errors, confirmed against the current catalog.
     pub(super) async fn prepare_parsed(&mut self, parsed: Parsed, types: &[Option<Type>]) -> Result<Prepared, Error> {
-        if let Statement::Execute { name, .. } = &*parsed.statement {
-            let columns = self.statement(name)?.columns.clone();
+        if let Statement::Execute { name, into, .. } = &*parsed.statement {
+            let columns = self.statement(name)?.columns.clone().filter(|_| into.is_none());
             return Ok(Prepared {
                 compiled: Some(Arc::new(CompiledStatement::new(parsed, types))),
                 parameters: Vec::new(),

@@ -117,6 +117,12 @@ pub enum Category {
     BitString,
     /// Ranges
     Range,
+    /// Multiranges, which PostgreSQL lists among the ranges
+    Multirange,
+    /// `money`, which PostgreSQL lists among the numbers
+    Money,
+    /// `point`
+    Geometric,
     /// Enums
     Enum,
     /// Composite types
@@ -485,7 +491,7 @@ impl Type {
     /// Whether a table column may have it.
     pub fn is_storable(&self) -> bool {
         match self {
-            Type::Unknown | Type::Void | Type::Record(_) => false,
+            Type::Unknown | Type::Void | Type::Record(_) | Type::Extended(Extended::Cstring, _) => false,
             Type::Extended(..) => !self.is_named_oid(),
             Type::Array(element) => element.is_storable() && !matches!(**element, Type::Array(_)),
             _ => true,

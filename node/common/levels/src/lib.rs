@@ -162,4 +162,8 @@ features! {
     KeyHistory = 5,
     /// LOCK TABLE in EXCLUSIVE mode keeps out shared row locks. Older binaries do not know that DDL lock.
     ExclusiveTableLocks = 5,
+    /// CREATE COLLATION. Older binaries cannot decode its descriptor.
+    UserCollations = 5,
+    /// `money`, `point`, `xml` and the multirange types. Older binaries cannot decode a descriptor that has one.
+    MoreTypes = 5,
 }

@@ -231,6 +231,9 @@ impl DatabaseState {
         if let Some(feature) = description.feature_of_level_3().filter(|_| level < Feature::Descriptors.level()) {
             return Err(level_too_low(feature, Feature::Descriptors.level(), level));
         }
+        if let Some(ty) = description.type_of_level_5().filter(|_| level < Feature::MoreTypes.level()) {
+            return Err(level_too_low(&format!("type {ty}"), Feature::MoreTypes.level(), level));
+        }
         Ok(description.encode(level).into())
     }
 

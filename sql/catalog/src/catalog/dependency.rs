@@ -59,7 +59,7 @@ impl Catalog {
             add(Part::Whole, Address::whole(schema.id), Normal);
         }
         match object {
-            Object::Schema(_) | Object::Extension(_) | Object::Publication(_) => {}
+            Object::Schema(_) | Object::Extension(_) | Object::Publication(_) | Object::Collation(_) => {}
             Object::Routine(routine) => {
                 let types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
                 let types = types.filter_map(|ty| Some(Address::whole(ty.definition(self)?.object.id())));
@@ -119,6 +119,15 @@ impl Catalog {
             let part = if is_domain { Part::Whole } else { Part::Column(column.id) };
             provider.into_iter().for_each(|id| add(part, Address::whole(id), Normal));
         }
+        for column in &shape.columns {
+            let part = if is_domain { Part::Whole } else { Part::Column(column.id) };
+            self.collation_address(column.collation.as_deref()).into_iter().for_each(|it| add(part, it, Normal));
+        }
+        for key in shape.partitioning.iter().flat_map(|partitioning| &partitioning.keys) {
+            self.collation_address(key.order.written.as_deref())
+                .into_iter()
+                .for_each(|it| add(Part::Whole, it, Normal));
+        }
         let defaults =
             shape.columns.iter().filter_map(|column| Some((Part::Default(column.id), column.default.as_ref()?)));
         let checks = shape.checks.iter().map(|check| (Part::Constraint(check.id), &check.expression));
@@ -130,6 +139,8 @@ impl Catalog {
             let extensions =
                 index.keys.iter().filter_map(|part| self.extension(index.operator_class(part)?.extension?));
             extensions.for_each(|extension| add(Part::Index(index.id), Address::whole(extension.id), Normal));
+            let collations = index.keys.iter().filter_map(|key| self.collation_address(key.order.written.as_deref()));
+            collations.for_each(|collation| add(Part::Index(index.id), collation, Normal));
             for text in index.keys.iter().filter_map(IndexKey::expression).chain(index.predicate.as_deref()) {
                 let providers = self.providers_in(text).into_iter();
                 providers.for_each(|id| add(Part::Index(index.id), Address::whole(id), Normal));

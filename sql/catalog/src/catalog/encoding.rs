@@ -9,8 +9,10 @@ mod positional;
 use quorate_levels::Feature;
 
 use super::{DatabaseAcl, Extension, ObjectDescriptor, Role, Schema, SchemaName, Table, oids};
+use crate::catalog::SignatureType;
 use crate::corrections::Semantics;
 use crate::error::Error;
+use crate::types::Type;
 use positional::{take, write};
 
 const TABLE: u8 = 1;
@@ -84,6 +86,7 @@ impl ObjectDescriptor {
             ObjectDescriptor::Extension(extension) => extension.id,
             ObjectDescriptor::Routine(routine) => routine.id,
             ObjectDescriptor::Publication(publication) => publication.id,
+            ObjectDescriptor::Collation(collation) => collation.id,
         }
     }
 
@@ -109,6 +112,7 @@ impl ObjectDescriptor {
             ObjectDescriptor::Type(_)
             | ObjectDescriptor::Extension(_)
             | ObjectDescriptor::Routine(_)
+            | ObjectDescriptor::Collation(_)
             | ObjectDescriptor::Publication(_) => None,
         }
     }
@@ -122,6 +126,7 @@ impl ObjectDescriptor {
             ObjectDescriptor::Acl(acl) => return acl.names_routines().then_some("a default privilege on functions"),
             ObjectDescriptor::Routine(_) => return Some("a function or procedure"),
             ObjectDescriptor::Publication(_) => return Some("a publication"),
+            ObjectDescriptor::Collation(_) => return Some("a collation"),
             ObjectDescriptor::Type(_) => return Some("a user-defined type"),
             ObjectDescriptor::Extension(_) => return Some("an extension"),
             ObjectDescriptor::Schema(_) | ObjectDescriptor::InitialSchemaDropped | ObjectDescriptor::Names(_) => {
@@ -132,6 +137,27 @@ impl ObjectDescriptor {
             if let ObjectDescriptor::Table(table) = self { table.column_feature_of_level_3() } else { None };
         let of_schema = (*schema != SchemaName::default()).then_some("a schema");
         of_schema.or((!comments.is_empty()).then_some("a comment")).or(of_columns)
+    }
+
+    /// A type in it that binaries below [`Feature::MoreTypes`] lack.
+    pub fn type_of_level_5(&self) -> Option<&Type> {
+        let shape = match self {
+            ObjectDescriptor::Table(table) => table,
+            ObjectDescriptor::Type(definition) => &definition.shape,
+            ObjectDescriptor::Routine(routine) => {
+                let declared = routine.parameters.iter().map(|it| &it.ty).chain([&routine.result]);
+                return declared.chain(routine.aggregate().map(|it| &it.state)).find_map(|ty| match ty {
+                    SignatureType::BuiltIn(ty) if ty.feature_level() >= Feature::MoreTypes.level() => Some(ty),
+                    _ => None,
+                });
+            }
+            _ => return None,
+        };
+        let keys = shape.indexes.iter().flat_map(|index| &index.keys).map(|key| &key.ty);
+        let partition_keys = shape.partitioning.iter().flat_map(|it| &it.keys).map(|key| &key.ty);
+        let mut all =
+            shape.layout.iter().chain(keys).chain(partition_keys).chain(shape.shadow_table.iter().map(|it| &it.ty));
+        all.find(|ty| ty.feature_level() >= Feature::MoreTypes.level())
     }
 
     /// The lowest feature level at which every binary can decode a stored row.
@@ -151,6 +177,7 @@ impl ObjectDescriptor {
     pub fn feature_level_to_use(row: &[u8]) -> u32 {
         let to_decode = ObjectDescriptor::feature_level_of(row);
         let table = match ObjectDescriptor::decode(row) {
+            Ok(any) if any.type_of_level_5().is_some() => return Feature::MoreTypes.level(),
             Ok(ObjectDescriptor::Table(table)) => table,
             Ok(ObjectDescriptor::Extension(extension)) => {
                 return Extension::available(&extension.name).map_or(to_decode, |it| it.feature_level);
@@ -160,6 +187,7 @@ impl ObjectDescriptor {
             }
             Ok(ObjectDescriptor::Type(ty)) if ty.shape.has_case_rules() => return Feature::CaseRules.level(),
             Ok(ObjectDescriptor::Publication(_)) => return Feature::LogicalReplication.level(),
+            Ok(ObjectDescriptor::Collation(_)) => return Feature::UserCollations.level(),
             _ => return to_decode,
         };
         let has_identity = table.replica_identity != Default::default();
@@ -196,6 +224,7 @@ impl ObjectDescriptor {
             ObjectDescriptor::Extension(extension) => descriptor::encode_extension(extension),
             ObjectDescriptor::Routine(routine) => descriptor::encode_routine(routine),
             ObjectDescriptor::Publication(publication) => descriptor::encode_publication(publication),
+            ObjectDescriptor::Collation(collation) => descriptor::encode_collation(collation),
             ObjectDescriptor::Acl(acl) => match acl.extension() {
                 Some(extension) => write(EXTENDED_ACL, &(acl, extension, &acl.comment, acl.captures_changes)),
                 None => write(ACL, acl),

@@ -21,7 +21,7 @@ pub struct AvailableExtension {
 pub const PLPGSQL: &str = "plpgsql";
 
 /// All extensions that can be installed.
-pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 13] = [
+pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 14] = [
     AvailableExtension {
         name: "btree_gin",
         version: "1.3",
@@ -58,6 +58,13 @@ pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 13] = [
         functions: &["hstore"],
     },
     AvailableExtension {
+        name: "intarray",
+        version: "1.5",
+        comment: "functions, operators, and index support for 1-D arrays of integers",
+        feature_level: 5,
+        functions: &["icount(", "idx(", "intset(", "sort(", "sort_asc(", "sort_desc(", "subarray(", "uniq("],
+    },
+    AvailableExtension {
         name: "ltree",
         version: "1.2",
         comment: "data type for hierarchical tree-like structures",
@@ -83,7 +90,20 @@ pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 13] = [
         version: "1.3",
         comment: "cryptographic functions",
         feature_level: 3,
-        functions: &["crypt", "digest", "gen_random_bytes", "gen_salt", "hmac"],
+        functions: &[
+            "armor(",
+            "crypt",
+            "dearmor(",
+            "decrypt(",
+            "decrypt_iv(",
+            "digest",
+            "encrypt(",
+            "encrypt_iv(",
+            "gen_random_bytes",
+            "gen_salt",
+            "hmac",
+            "pgp_sym_",
+        ],
     },
     AvailableExtension {
         name: PLPGSQL,

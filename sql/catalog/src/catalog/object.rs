@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Acl, Address, Comments, DatabaseAcl, Extension, Part, Publication, Routine, Schema, SchemaName, Sequence,
-    Statistics, Table, TypeDefinition,
+    Statistics, Table, TypeDefinition, UserCollation,
 };
 use crate::parse::privileges::ObjectKind;
 
@@ -23,6 +23,7 @@ pub enum Object {
     Extension(Arc<Extension>),
     Routine(Arc<Routine>),
     Publication(Arc<Publication>),
+    Collation(Arc<UserCollation>),
 }
 
 /// The content of one catalog row.
@@ -50,6 +51,8 @@ pub enum ObjectDescriptor {
     Routine(Box<Routine>),
     /// A publication, without its tables.
     Publication(Publication),
+    /// A user-defined collation.
+    Collation(UserCollation),
 }
 
 /// The schemas, tables and sequences whose names hash to one id ([`super::oids::name_row`]).
@@ -79,6 +82,7 @@ impl Object {
             Object::Extension(extension) => extension.id,
             Object::Routine(routine) => routine.id,
             Object::Publication(publication) => publication.id,
+            Object::Collation(collation) => collation.id,
         }
     }
 
@@ -91,6 +95,7 @@ impl Object {
             Object::Extension(_) => ObjectKind::Extension,
             Object::Routine(routine) => routine.object_kind(),
             Object::Publication(_) => ObjectKind::Publication,
+            Object::Collation(_) => ObjectKind::Collation,
         }
     }
 
@@ -103,6 +108,7 @@ impl Object {
             Object::Extension(extension) => &extension.name,
             Object::Routine(routine) => &routine.name,
             Object::Publication(publication) => &publication.name,
+            Object::Collation(collation) => &collation.name,
         }
     }
 
@@ -115,6 +121,7 @@ impl Object {
             Object::Type(definition) => Some(&definition.shape.schema),
             Object::Extension(extension) => extension.schema.as_ref(),
             Object::Routine(routine) => Some(&routine.schema),
+            Object::Collation(collation) => Some(&collation.schema),
         }
     }
 
@@ -128,6 +135,7 @@ impl Object {
             Object::Extension(extension) => &extension.acl,
             Object::Routine(routine) => &routine.acl,
             Object::Publication(publication) => &publication.acl,
+            Object::Collation(collation) => &collation.acl,
         }
     }
 
@@ -140,6 +148,7 @@ impl Object {
             Object::Extension(extension) => &extension.comments,
             Object::Routine(routine) => &routine.comments,
             Object::Publication(publication) => &publication.comments,
+            Object::Collation(collation) => &collation.comments,
         }
     }
 
@@ -152,6 +161,7 @@ impl Object {
             | Object::Sequence(_)
             | Object::Extension(_)
             | Object::Routine(_)
+            | Object::Collation(_)
             | Object::Publication(_) => None,
         }
     }
@@ -166,6 +176,7 @@ impl Object {
             Object::Extension(extension) => ObjectDescriptor::Extension((**extension).clone()),
             Object::Routine(routine) => ObjectDescriptor::Routine(Box::new((**routine).clone())),
             Object::Publication(publication) => ObjectDescriptor::Publication((**publication).clone()),
+            Object::Collation(collation) => ObjectDescriptor::Collation((**collation).clone()),
         }
     }
 }

@@ -27,8 +27,8 @@ fn name_rows_of(object: &Object) -> Vec<u32> {
         // Its name is unique in the database, and is also the name of its type.
         return ["", extension.schema_name()].map(|schema| oids::name_row(schema, Some(&extension.name))).into();
     }
-    if let Object::Publication(publication) = object {
-        return vec![oids::name_row("", Some(&publication.name))];
+    if let Object::Publication(_) | Object::Collation(_) = object {
+        return vec![oids::name_row("", Some(object.name()))];
     }
     let Some(schema) = object.schema() else { return vec![oids::name_row(object.name(), None)] };
     let mut rows = vec![oids::name_row(&schema.name, Some(object.name()))];
@@ -59,6 +59,7 @@ impl Catalog {
             routines: Default::default(),
             extensions: Default::default(),
             publications: Default::default(),
+            collations: Default::default(),
             constraints: Default::default(),
             parts: Default::default(),
             name_rows: Default::default(),
@@ -179,6 +180,7 @@ impl Catalog {
             ObjectDescriptor::Type(definition) => self.insert_object(Object::Type(Arc::new(definition))),
             ObjectDescriptor::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
             ObjectDescriptor::Routine(routine) => self.insert_object(Object::Routine(routine.into())),
+            ObjectDescriptor::Collation(collation) => self.insert_object(Object::Collation(Arc::new(collation))),
             ObjectDescriptor::Publication(publication) => {
                 self.insert_object(Object::Publication(Arc::new(publication)))
             }
@@ -232,6 +234,7 @@ impl Catalog {
             Object::Type(it) => self.types.insert_mut((it.shape.schema.id, it.shape.name.clone(), id), ()),
             Object::Routine(it) => self.routines.insert_mut((it.schema.id, it.name.clone(), id), ()),
             Object::Extension(extension) => self.extensions.insert_mut(extension.name.clone(), id),
+            Object::Collation(collation) => self.collations.insert_mut(collation.name.clone(), id),
             Object::Publication(publication) => self.publications.insert_mut(publication.name.clone(), id),
         }
         if let Some(shape) = object.shape() {
@@ -257,6 +260,7 @@ impl Catalog {
             Object::Type(_) => self.types.remove_mut(&key),
             Object::Routine(_) => self.routines.remove_mut(&key),
             Object::Extension(_) => self.extensions.remove_mut(object.name()),
+            Object::Collation(_) => self.collations.remove_mut(object.name()),
             Object::Publication(_) => self.publications.remove_mut(object.name()),
         };
         if let Some(table) = object.shape() {

@@ -23,6 +23,21 @@ pub struct Endpoints {
     pub server_started: i64,
 }
 
+/// A named prepared statement.
+#[derive(Clone)]
+pub struct PreparedStatement {
+    /// The statement that it runs.
+    pub parsed: crate::parse::Parsed,
+    /// The text that the client sent.
+    pub source: Arc<crate::parse::Source>,
+    /// The types of its parameters.
+    pub parameters: Vec<crate::types::Type>,
+    /// When it was prepared, as a `timestamptz`.
+    pub time: i64,
+    /// It comes from PREPARE, and not from a protocol message.
+    pub is_from_sql: bool,
+}
+
 /// The identity and the state of the session.
 pub trait SessionInfo {
     /// The database connected to.
@@ -89,6 +104,10 @@ pub trait SessionInfo {
     fn cursor_key(&self, cursor: &str, table: &Table) -> Result<Arc<[u8]>, Error> {
         let _ = (cursor, table);
         Err(Error::unsupported("WHERE CURRENT OF in this place", ""))
+    }
+    /// The prepared statements of the session, by name.
+    fn prepared_statements(&self) -> Vec<(String, PreparedStatement)> {
+        Vec::new()
     }
     /// The transaction's values of `ctid`; `None` outside a session.
     fn row_identifiers(&self) -> Option<&Mutex<RowIdentifiers>> {

@@ -64,3 +64,29 @@ pub(super) fn print_milliseconds(value: u64) -> String {
     }
     if value == 0 { "0".to_owned() } else { format!("{value}ms") }
 }
+
+/// The size of a unit of memory in bytes, or of a unit of time in microseconds.
+fn unit_size(unit: &str) -> Option<f64> {
+    const SIZES: [(&str, u64); 12] = [
+        ("B", 1),
+        ("kB", 1 << 10),
+        ("8kB", 1 << 13),
+        ("MB", 1 << 20),
+        ("GB", 1 << 30),
+        ("TB", 1 << 40),
+        ("us", 1),
+        ("ms", 1_000),
+        ("s", 1_000_000),
+        ("min", 60_000_000),
+        ("h", 3_600_000_000),
+        ("d", 86_400_000_000),
+    ];
+    SIZES.into_iter().find(|(name, _)| *name == unit).map(|(_, size)| size as f64)
+}
+
+/// A value that is written with a unit, as a whole number of another one: `1s` is `1000` in `ms`.
+pub(super) fn in_unit(text: &str, unit: &str) -> Option<String> {
+    let (number, written) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
+    let amount = number.trim().parse::<f64>().ok()? * unit_size(written.trim())? / unit_size(unit)?;
+    Some((amount.round_ties_even() as i64).to_string())
+}

@@ -45,7 +45,7 @@ pub fn resolve_call(
     // The name of a type with one argument is a cast, unless a function fits exactly.
     if let ([argument], []) = (call.types, call.names)
         && registry::find_exact(name, &[argument]).is_none()
-        && let Some(function) = cast_as_function(name, argument)
+        && let Some(function) = cast_as_function(name, argument).or_else(|| io_call(name, argument))
     {
         return Ok(ResolvedCall { function, sources: vec![Argument::Given(0)], procedure: None });
     }
@@ -105,9 +105,6 @@ pub(super) fn no_match(reason: NoMatch, name: &str, call: Call<'_>) -> Error {
     let arguments: Vec<String> = labels.zip(call.types).map(|(label, ty)| label + &ty.plain_name()).collect();
     let signature = format!("{name}({})", arguments.join(", "));
     match reason {
-        NoMatch::Undefined if name == "range_agg" || name.ends_with("multirange") => {
-            Error::unsupported(format_args!("the multirange function {name}"), "Use an array of ranges.")
-        }
         NoMatch::Undefined => Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {signature} does not exist"))
             .with_hint(
                 "No function matches the given name and argument types. You might need to add explicit type casts.",
@@ -138,5 +135,24 @@ fn cast_as_function(name: &str, argument: &Type) -> Option<FunctionSig> {
         volatility,
         feature_level,
         ..FunctionSig::new(name, vec![argument.clone()], ty, Body::Cast(Arc::new(cast)))
+    })
+}
+
+/// The input or output function of a built-in type, such as `uuid_in` or `int4out`: a cast from or to `cstring`.
+fn io_call(name: &str, argument: &Type) -> Option<FunctionSig> {
+    let (suffix, stem) = ["in", "out"].into_iter().find_map(|suffix| Some((suffix, name.strip_suffix(suffix)?)))?;
+    let ty = Type::from_name(stem.trim_end_matches('_'), &[]).ok()?.base();
+    let needs_extension = ty.extended().is_some_and(|kind| kind.extension().is_some());
+    if needs_extension || super::io_function(&ty, suffix) != name {
+        return None;
+    }
+    let cstring = crate::types::Extended::Cstring.ty();
+    let (from, to) = if suffix == "in" { (cstring, ty) } else { (ty, cstring) };
+    resolve_cast(argument, &from, CastContext::Implicit).ok()?;
+    let cast = resolve_cast(&from, &to, CastContext::Explicit).ok()?;
+    Some(FunctionSig {
+        volatility: if cast.is_immutable() { Volatility::Immutable } else { Volatility::Stable },
+        feature_level: crate::types::Extended::Cstring.feature_level(),
+        ..FunctionSig::new(name, vec![from], to, Body::Cast(Arc::new(cast)))
     })
 }

@@ -71,14 +71,16 @@ impl Cast {
             return declaration.volatility() == Volatility::Immutable;
         }
         // The labels of an enum can be renamed, and the fields of a record or range may have any of these types.
-        let depends = |ty: &Type| match ty.extended().and_then(Extended::range_subtype) {
+        let depends = |ty: &Type| match ty.extended().and_then(|it| it.member_range().unwrap_or(it).range_subtype()) {
             Some(bound) => bound.category() == Category::DateTime,
             None => {
                 matches!(ty, Type::TimestampTz(_) | Type::Regclass | Type::User(_) | Type::Record(_))
                     || ty.is_named_oid()
             }
         };
-        let text = |ty: &Type| ty.category() == Category::String || matches!(ty, Type::Unknown);
+        let text = |ty: &Type| {
+            ty.category() == Category::String || matches!(ty, Type::Unknown | Type::Extended(Extended::Cstring, _))
+        };
         let dates = |ty: &Type| matches!(ty.category(), Category::DateTime | Category::Timespan);
         // The text of these types depends on settings.
         let styled = |ty: &Type| matches!(ty, Type::Interval(_) | Type::Bytea | Type::Float4 | Type::Float8);
@@ -169,6 +171,7 @@ fn allowed(from: &Type, to: &Type) -> Option<CastContext> {
         }
 
         (_, to) if to.category() == Category::String => Some(Assignment),
+        (Type::Extended(Extended::Cstring, _), _) | (_, Type::Extended(Extended::Cstring, _)) => Some(Explicit),
         (from, _) if from.category() == Category::String => Some(Explicit),
         _ => None,
     }

@@ -100,7 +100,10 @@ pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Valu
     let show = |text: &str| context.deparse(table, text, None, pretty);
     let column = a.get(1).and_then(Value::as_i64).unwrap_or(0);
     Ok(match usize::try_from(column) {
-        Ok(0) => definition::index_definition(table, &index, pretty && is_visible(context, table.id), &show).into(),
+        Ok(0) => {
+            let text = definition::index_definition(table, &index, pretty && is_visible(context, table.id), &show);
+            catalog.with_visible_collations(text, &context.search_path()?).into()
+        }
         // As in PostgreSQL, a column that is not there has an empty definition.
         Ok(number) => {
             definition::index_columns(table, &index, &show).into_iter().nth(number - 1).unwrap_or_default().into()

@@ -94,7 +94,7 @@ pub fn value_of_collation_key(ty: &Type) -> FunctionSig {
 }
 
 fn has_dotless_i(collation: &str) -> bool {
-    matches!(collation.split('-').next(), Some("tr" | "az"))
+    matches!(crate::parse::underlying_collation(collation).split('-').next(), Some("tr" | "az"))
 }
 
 /// `upper` or `lower` with Unicode's full case mapping. The second argument is the name of an ICU collation.

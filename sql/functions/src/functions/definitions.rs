@@ -82,7 +82,18 @@ const LEVEL_4: &[&[Definition]] = &[
 ];
 
 /// The open level.
-const LEVEL_5: &[&[Definition]] = &[];
+const LEVEL_5: &[&[Definition]] = &[
+    super::extensions::intarray::DEFINITIONS,
+    super::extensions::pgcrypto::encryption::DEFINITIONS,
+    super::money::DEFINITIONS,
+    super::points::DEFINITIONS,
+    super::ranges::multiranges::DEFINITIONS,
+    super::replication::LEVEL_5,
+    super::routines::LEVEL_5,
+    super::row_versions::LEVEL_5,
+    super::sample::DEFINITIONS,
+    super::xml::DEFINITIONS,
+];
 
 #[cfg(test)]
 mod tests {

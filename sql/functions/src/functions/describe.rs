@@ -93,6 +93,7 @@ fn description(
         "pg_authid" => context.rights().ok().and_then(|rights| Some(format!("role {}", rights.name_of(oid)?))),
         "pg_namespace" => catalog.schema_name(oid).map(|name| format!("schema {name}")),
         "pg_extension" => catalog.extensions().find(|it| it.id == oid).map(|it| format!("extension {}", it.name)),
+        "pg_collation" => catalog.collations().find(|it| it.id == oid).map(|it| format!("collation {}", it.name)),
         "pg_language" => [crate::parse::ddl::Language::Sql, crate::parse::ddl::Language::Plpgsql]
             .into_iter()
             .find(|language| language.oid() == oid)
@@ -115,7 +116,7 @@ fn description(
 }
 
 /// The catalogs whose objects can be described, with their OIDs.
-const CLASSES: [(u32, &str); 15] = [
+const CLASSES: [(u32, &str); 16] = [
     (1247, "pg_type"),
     (1255, "pg_proc"),
     (1259, "pg_class"),
@@ -129,6 +130,7 @@ const CLASSES: [(u32, &str); 15] = [
     (2620, "pg_trigger"),
     (3079, "pg_extension"),
     (3256, "pg_policy"),
+    (3456, "pg_collation"),
     (6104, "pg_publication"),
     (6106, "pg_publication_rel"),
 ];

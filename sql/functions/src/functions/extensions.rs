@@ -1,7 +1,8 @@
-//! The functions of the built-in extensions `uuid-ossp`, `pgcrypto` and `citext`.
+//! The functions of the built-in extensions `uuid-ossp`, `pgcrypto`, `citext` and `intarray`.
 
 mod citext;
-mod pgcrypto;
+pub(super) mod intarray;
+pub(super) mod pgcrypto;
 mod uuid_ossp;
 
 use uuid::Uuid;

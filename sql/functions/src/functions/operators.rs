@@ -57,6 +57,11 @@ pub fn operator_oid(op: BinaryOp, left: &Type, right: &Type) -> Option<u32> {
     super::listed_operators().iter().find(|it| (it.name, it.left, it.right) == wanted).map(super::ListedOperator::oid)
 }
 
+/// The extension that provides the binary operator for operands of these types.
+pub fn operator_extension(op: BinaryOp, left: &Type, right: &Type) -> Option<&'static str> {
+    find_operator(op.symbol(), left, right).ok()?.0.extension()
+}
+
 /// The declaration, and the types of its left operand, right operand and result.
 fn find_operator(symbol: &str, left: &Type, right: &Type) -> Result<(&'static Procedure, [Type; 3]), NoMatch> {
     // An untyped literal is first assumed to have the type of the other operand.

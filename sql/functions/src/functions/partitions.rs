@@ -71,10 +71,14 @@ pub(super) fn key_definition(context: &dyn EvalContext, a: &[Value]) -> Result<V
     let table = context.catalog().and_then(|catalog| catalog.table_by_id(oid(&a[0])));
     // The semantics with which partition keys are bound.
     let semantics = Semantics::before(Correction::SubstrPositions);
+    let key = |table: &std::sync::Arc<crate::catalog::Table>| {
+        table.partition_key_text(&|text| semantics.apply(|| context.deparse(table, text, None, false)))
+    };
+    let path = context.search_path()?;
     Ok(table
-        .and_then(|table| {
-            table.partition_key_text(&|text| semantics.apply(|| context.deparse(table, text, None, false)))
-        })
+        .and_then(key)
+        .zip(context.catalog())
+        .map(|(key, catalog)| catalog.with_visible_collations(key, &path))
         .into())
 }
 

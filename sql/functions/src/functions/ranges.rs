@@ -3,6 +3,7 @@
 //! Where two bounds are equal but print differently, as 1.0 and 1.00 do, results keep the one that PostgreSQL keeps.
 
 pub(super) mod fold;
+pub(super) mod multiranges;
 
 use super::FunctionSig;
 use super::registry::definition::{Definition, aggregate, function, operator, typed};
@@ -106,9 +107,7 @@ fn overlap(a: Bounds<'_>, b: Bounds<'_>) -> bool {
 }
 
 fn adjacent(a: Bounds<'_>, b: Bounds<'_>) -> bool {
-    let meet =
-        |upper: &Bound, lower: &Bound| upper.value() == lower.value() && upper.is_inclusive() != lower.is_inclusive();
-    meet(a.1, b.0) || meet(b.1, a.0)
+    a.1.meets(b.0) || b.1.meets(a.0)
 }
 
 /// The smallest range that contains both.

@@ -61,6 +61,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
 /// Support functions that the catalog refers to, besides those that [`io_function`] names.
 const HANDLERS: &[&str] = &[
     "array_subscript_handler",
+    "array_typanalyze",
     "jsonb_subscript_handler",
     "heap_tableam_handler",
     "bthandler",
@@ -80,6 +81,8 @@ pub fn io_function(ty: &Type, suffix: &str) -> String {
         _ if ty.is_record() => "record".to_owned(),
         Type::User(_) => "enum".to_owned(),
         Type::Extended(kind, _) if kind.range_subtype().is_some() => "range".to_owned(),
+        Type::Extended(kind, _) if kind.member_range().is_some() => "multirange".to_owned(),
+        Type::Extended(Extended::Money, _) => "cash".to_owned(),
         _ => ty.internal_name(),
     };
     // The oldest types have no underscore in these names.
@@ -127,7 +130,12 @@ pub fn support_functions() -> &'static [SupportFunction] {
             add(name("recv"), INTERNAL, ty);
             add(name("send"), ty, Type::Bytea.oid());
         };
-        for (prefix, ty) in [("array", Pseudo::Array), ("enum", Pseudo::Enum), ("range", Pseudo::Range)] {
+        for (prefix, ty) in [
+            ("array", Pseudo::Array),
+            ("enum", Pseudo::Enum),
+            ("range", Pseudo::Range),
+            ("multirange", Pseudo::Multirange),
+        ] {
             add_io(&|suffix| format!("{prefix}_{suffix}"), pseudo(ty));
         }
         Type::built_in().for_each(|ty| add_io(&|suffix| io_function(&ty, suffix), ty.oid()));

@@ -59,6 +59,33 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     changes!("pg_logical_slot_peek_binary_changes", "bytea", read::<false, true>, ", variadic options text[]"),
 ];
 
+pub(super) const LEVEL_5: &[Definition] = &[
+    typed(
+        "pg_get_publication_tables(variadic pubname text[]) \
+         -> setof (pubid oid, relid oid, attrs int2vector, qual text)",
+        tables_of_all,
+    )
+    .reads_catalog(),
+    // Slots are replicated, so every slot survives a failover.
+    typed(
+        "pg_create_logical_replication_slot(slot_name name, plugin name, temporary bool = false, \
+         twophase bool = false, failover bool = false) -> (slot_name name, lsn pg_lsn)",
+        create_slot,
+    )
+    .volatile(),
+    // Messages are durable when the call or its transaction ends, with or without `flush`.
+    function("pg_logical_emit_message(bool, text, text, flush bool) -> pg_lsn", emit).volatile(),
+    function("pg_logical_emit_message(bool, text, bytea, flush bool) -> pg_lsn", emit).volatile(),
+    function("pg_lsn(numeric) -> pg_lsn", |_, a| moved(&Value::of(Lsn(0)), &a[0], 1)),
+    function("pg_walfile_name(pg_lsn) -> text", segment_name),
+];
+
+/// The name that PostgreSQL gives the 16 MB segment of timeline 1 that holds a position.
+fn segment_name(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
+    let segment = a[0].datum::<Lsn>()?.0 >> 24;
+    Ok(Value::text(format!("00000001{:08X}{:08X}", segment >> 8, segment & 0xFF)))
+}
+
 /// Whether a built-in function changes a slot or logs a message.
 pub fn changes_replication(name: &str) -> bool {
     name.ends_with("_replication_slot")
@@ -101,7 +128,18 @@ fn identity_index(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error
 }
 
 fn tables(context: &dyn EvalContext, function: &FunctionSig, a: &[Value]) -> Result<Value, Error> {
-    let Some(catalog) = context.catalog() else { return Ok(function.rows([])) };
+    Ok(function.rows(published_tables(context, text(&a[0])?)?.into_iter().map(|row| row[1..].to_vec())))
+}
+
+fn tables_of_all(context: &dyn EvalContext, function: &FunctionSig, a: &[Value]) -> Result<Value, Error> {
+    let lists = a.iter().map(|name| published_tables(context, text(name)?)).collect::<Result<Vec<_>, _>>()?;
+    Ok(function.rows(lists.into_iter().flatten()))
+}
+
+/// For each table of a publication: the publication, the table, its column list and its row filter.
+fn published_tables(context: &dyn EvalContext, name: &str) -> Result<Vec<Row>, Error> {
+    let Some(catalog) = context.catalog() else { return Ok(Vec::new()) };
+    let publication = catalog.find_publication(name)?;
     let row = |published: crate::catalog::PublishedAs<'_>| {
         let columns = published.membership.map(|it| &it.columns).filter(|columns| !columns.is_empty());
         let numbers = columns.map(|ids| ids.iter().map(|id| Value::Int16(published.table.column_by_id(*id).number())));
@@ -109,9 +147,9 @@ fn tables(context: &dyn EvalContext, function: &FunctionSig, a: &[Value]) -> Res
             numbers.map(|numbers| Value::of(crate::extended::reg::Vector::new(Extended::Int2Vector, numbers)));
         let filter = published.membership.and_then(|it| it.filter.as_deref());
         let filter = filter.map(|filter| context.deparse(published.table, filter, None, false));
-        vec![Value::Oid(published.table.id), numbers.into(), filter.into()]
+        vec![Value::Oid(publication.id), Value::Oid(published.table.id), numbers.into(), filter.into()]
     };
-    Ok(function.rows(catalog.published_tables(catalog.find_publication(text(&a[0])?)?).map(row)))
+    Ok(catalog.published_tables(publication).map(row).collect())
 }
 
 fn create_slot(context: &dyn EvalContext, function: &FunctionSig, a: &[Value]) -> Result<Value, Error> {

@@ -29,6 +29,9 @@ pub(super) const LEVEL_2: &[Definition] = &[
 
 pub(super) const LEVEL_3: &[Definition] = &[function("pg_get_function_sqlbody(oid) -> text", sql_body).reads_catalog()];
 
+pub(super) const LEVEL_5: &[Definition] =
+    &[function("pg_get_function_arg_default(oid, int4) -> text", argument_default).reads_catalog()];
+
 fn routine<'a>(context: Context<'a>, value: &Value) -> Option<&'a Arc<Routine>> {
     context.catalog()?.routine(oid(value))
 }
@@ -136,6 +139,13 @@ pub fn standard_body(body: &RoutineBody) -> Option<String> {
 fn sql_body(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
     Ok(standard_body(&context.routine_body(routine)?).into())
+}
+
+/// `pg_get_function_arg_default(oid, number)`. All parameters count, from 1.
+fn argument_default(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let index = a[1].as_i64().and_then(|number| usize::try_from(number - 1).ok());
+    let parameter = routine(context, &a[0]).zip(index).and_then(|(routine, index)| routine.parameters.get(index));
+    Ok(parameter.and_then(|parameter| parameter_default(context, parameter)).into())
 }
 
 /// `pg_get_function_result(oid)`

@@ -3,7 +3,7 @@
 //! In a statement that reads `xmin`, a scan gives the address of each row in place of its key: the key, followed by the
 //! row's version in four bytes.
 
-use super::registry::definition::{Definition, operator};
+use super::registry::definition::{Definition, function, operator};
 use super::{Body, FunctionSig, Volatility};
 use crate::error::Error;
 use crate::extended::xid::Xid;
@@ -15,6 +15,12 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     operator("<>(xid, xid) -> bool", |_, a, b| Ok(Value::Bool(a != b))),
     operator("=(xid, int8) -> bool", |_, a, b| is_number(a, b).map(Value::Bool)),
     operator("<>(xid, int8) -> bool", |_, a, b| is_number(a, b).map(|is_equal| Value::Bool(!is_equal))),
+];
+
+/// Row versions are never frozen and cannot wrap around, so nothing has an age that monitoring should warn about.
+pub(super) const LEVEL_5: &[Definition] = &[
+    function("age(oid) -> int4", |_, _| Ok(Value::Int32(0))).stable(),
+    function("mxid_age(oid) -> int4", |_, _| Ok(Value::Int32(0))).stable(),
 ];
 
 /// A client with signed 32-bit integers sends the upper half of the versions as negative numbers.

@@ -7,6 +7,7 @@ use super::FunctionSig;
 use super::catalog::{is_tablespace, oid};
 use crate::catalog::Table;
 use crate::context::EvalContext;
+use crate::databases::DatabaseInfo;
 use crate::error::{Error, SqlState};
 use crate::row::{write_item, write_value};
 use crate::table_statistics::PAGE_BYTES;
@@ -71,10 +72,14 @@ pub(super) fn total(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(of_relation(context, &a[0])?.map(Size::total).into())
 }
 
-/// `pg_database_size(name or OID)`: NULL for any database but the session's own.
+/// `pg_database_size(name or OID)`: 0 for another database, which a session cannot sample.
 pub(super) fn database(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let is_own = a[0].as_str().map_or_else(|| oid(&a[0]) == context.database_oid(), |name| name == context.database());
-    if is_own { of_database(context) } else { Ok(Value::Null) }
+    if is_own {
+        return of_database(context);
+    }
+    let is_named = |it: &DatabaseInfo| a[0].as_str().map_or_else(|| oid(&a[0]) == it.oid, |name| name == it.name);
+    Ok(context.databases()?.iter().any(|(info, _)| is_named(info)).then_some(0i64).into())
 }
 
 /// `pg_tablespace_size(name or OID)`: the share of the session's database, since a session can sample no other.

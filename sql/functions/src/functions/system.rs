@@ -13,7 +13,7 @@ pub(super) const CSTRING: u32 = 2275;
 pub(super) const INTERNAL: u32 = 2281;
 
 /// The names and OIDs of the pseudo-types that only built-in functions have in their signatures.
-pub const SUPPORT_TYPES: [(&str, u32); 3] = [("cstring", CSTRING), ("any", 2276), ("internal", INTERNAL)];
+pub const SUPPORT_TYPES: [(&str, u32); 3] = [("any", 2276), ("internal", INTERNAL), ("anymultirange", 4537)];
 
 /// `format_type(oid, typmod)`: the SQL name of a type; `-` for 0, `???` for one that is not known.
 pub fn format_type(oid: u32, modifier: Option<i32>) -> String {

@@ -13,6 +13,7 @@
 pub mod cte_clauses;
 pub mod depth;
 pub mod long_list;
+pub mod query_clauses;
 pub mod sql_json;
 pub mod syntax;
 pub mod unicode_escapes;
@@ -61,7 +62,7 @@ enum Pass {
 }
 
 /// All passes over tokens in their order, each with the stages that run it.
-const PASSES: [(Pass, &[Stage]); 13] = [
+const PASSES: [(Pass, &[Stage]); 14] = [
     (Rewrite(|tokens| dialect::unreserve_names(tokens)), &[Tokenized, StoredExpression]),
     (Rewrite(dialect::repair_operators), &[Tokenized, StoredExpression]),
     (Rewrite(cte_clauses::rewrite), &[Statement]),
@@ -70,6 +71,7 @@ const PASSES: [(Pass, &[Stage]); 13] = [
     (Rewrite(sql_json::rewrite), &[Statement, StoredExpression]),
     (Rewrite(compat::fetch_as_limit), &[Statement]),
     (Rewrite(nested_clauses::rewrite), &[Statement]),
+    (Rewrite(query_clauses::rewrite), &[Statement, StoredExpression]),
     (Rewrite(returning::rewrite), &[Statement]),
     (Rewrite(target_subscripts::rewrite), &[Statement]),
     (Check(token_checks::refuse_long_chains), &[Statement]),

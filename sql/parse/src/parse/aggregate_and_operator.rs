@@ -57,7 +57,7 @@ impl Reader<'_> {
     }
 
     /// Reads `(name [= value], ...)`. `option` is called after each name and its `=`.
-    fn definition(
+    pub(super) fn definition(
         &mut self,
         mut option: impl FnMut(&mut Self, String) -> Result<(), ParseError>,
     ) -> Result<(), ParseError> {

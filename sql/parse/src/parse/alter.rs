@@ -36,6 +36,18 @@ impl Reader<'_> {
             let options = SequenceOptions { is_unlogged: Some(is_unlogged), ..Default::default() };
             return Ok(Change::AlterSequence { name, if_exists, options });
         }
+        if kind == RelationKind::Index && self.word("ALTER") {
+            self.word("COLUMN");
+            if !(1..=i64::from(i16::MAX)).contains(&self.bigint()?) {
+                let message = format!("column number must be in range from 1 to {}", i16::MAX);
+                return Err(Error::new(crate::error::SqlState::INVALID_PARAMETER_VALUE, message).into());
+            }
+            if !self.column_storage_action()? {
+                return self.unexpected();
+            }
+            let operations = vec![AlterOperation::Ignored { column: None }];
+            return Ok(Change::AlterTable { name, if_exists, operations });
+        }
         if matches!(kind, RelationKind::Index | RelationKind::Sequence) && self.storage_action()? {
             return Ok(Change::AlterTable {
                 name,

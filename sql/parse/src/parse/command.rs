@@ -71,6 +71,7 @@ impl Reader<'_> {
             "DROP" if self.word("DATABASE") => self.drop_database(),
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
             "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.peek_word(word)) => self.set_default(),
+            "CREATE" if self.is_table_of_prepared() => self.table_of_prepared(),
             "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" | "COMMENT" | "REFRESH" => {
                 Ok(Statement::Ddl(Box::new(self.ddl(&first)?)))
             }
@@ -82,6 +83,7 @@ impl Reader<'_> {
                 self.word("PREPARE");
                 Ok(Statement::Deallocate(if self.word("ALL") { None } else { Some(self.identifier()?) }))
             }
+            "CHECKPOINT" => Ok(Statement::Checkpoint),
             "CALL" => self.call(),
             "DO" => self.do_block(),
             "DISCARD" => self.discard(),
@@ -379,7 +381,7 @@ impl Reader<'_> {
     }
 
     /// EXECUTE, its first word already read.
-    fn execute(&mut self) -> Result<Statement, ParseError> {
+    pub(super) fn execute(&mut self) -> Result<Statement, ParseError> {
         let name = self.identifier()?;
         let mut arguments = Vec::new();
         if self.parser.consume_token(&Token::LParen) {
@@ -391,7 +393,7 @@ impl Reader<'_> {
             }
             self.parser.expect_token(&Token::RParen)?;
         }
-        Ok(Statement::Execute { name, arguments })
+        Ok(Statement::Execute { name, arguments, into: None })
     }
 
     fn discard(&mut self) -> Result<Statement, ParseError> {

@@ -75,6 +75,28 @@ fn take_into(mut body: &mut SetExpr) -> Option<ast::SelectInto> {
     }
 }
 
+/// The table of CREATE TABLE AS EXECUTE, whose query is not known until the statement runs.
+#[derive(Clone, Debug)]
+pub struct TableOfPrepared(CreateTable);
+
+impl TableOfPrepared {
+    /// CREATE TABLE AS with the query of a prepared statement.
+    ///
+    /// # Errors
+    /// 42809 if that is not a query.
+    pub fn with_query(&self, prepared: &Statement) -> Result<Statement, Error> {
+        let Statement::Query(query) = prepared else {
+            return Err(Error::new(crate::error::SqlState::WRONG_OBJECT_TYPE, "prepared statement is not a SELECT"));
+        };
+        let mut create = self.0.clone();
+        if let Some(own) = &mut create.query {
+            own.query = super::syntax::DeepCopy::deep_copy(&**query).into();
+        }
+        let change = Change::CreateTable(create);
+        Ok(Statement::Ddl(Box::new(Ddl { tag: "CREATE TABLE AS", concurrently: false, change })))
+    }
+}
+
 impl Reader<'_> {
     /// `[TEMPORARY | UNLOGGED]`
     pub(super) fn persistence(&mut self) -> Persistence {
@@ -136,7 +158,7 @@ impl Reader<'_> {
         }
         self.expect_word("AS")?;
         if self.peek_word("EXECUTE") {
-            return Err(Error::unsupported("CREATE TABLE AS EXECUTE", "Write the query itself after AS.").into());
+            return self.unexpected();
         }
         // The library would read WITH as a part of the query's last table or column.
         let read = self.parser.index();
@@ -150,6 +172,42 @@ impl Reader<'_> {
         self.replace_tokens(tokens);
         create.query = Some(TableQuery { query: self.parser.parse_query()?.into(), column_names, with_data });
         Ok(())
+    }
+
+    /// The index of EXECUTE, if the tokens after CREATE are those of CREATE TABLE AS EXECUTE.
+    fn execute_after_table(&self) -> Option<usize> {
+        let (start, mut depth) = (self.parser.index(), 0);
+        let is_at = |at: usize, word: &str| is_word(self.parser.token_at(at), word);
+        let mut words = (start..)
+            .skip_while(|at| ["GLOBAL", "LOCAL", "TEMP", "TEMPORARY", "UNLOGGED"].iter().any(|word| is_at(*at, word)));
+        words.next().filter(|at| is_at(*at, "TABLE"))?;
+        let keyword = words.take_while(|at| self.parser.token_at(*at).token != Token::EOF).find(|at| {
+            let token = &self.parser.token_at(*at).token;
+            depth += i32::from(*token == Token::LParen) - i32::from(*token == Token::RParen);
+            depth == 0 && is_at(*at, "AS")
+        })?;
+        is_at(keyword + 1, "EXECUTE").then_some(keyword + 1)
+    }
+
+    pub(super) fn is_table_of_prepared(&self) -> bool {
+        self.execute_after_table().is_some()
+    }
+
+    /// CREATE TABLE AS EXECUTE, its first word already read. The table is parsed with an empty query.
+    pub(super) fn table_of_prepared(&mut self) -> Result<Statement, ParseError> {
+        let (read, Some(execute)) = (self.parser.index(), self.execute_after_table()) else { return self.unexpected() };
+        let mut table = self.replace_tokens(Vec::new());
+        let mut rest = table.split_off(execute);
+        let span = rest.remove(0).span;
+        let query = [Token::make_keyword("SELECT"), Token::make_keyword("NULL")];
+        table.extend(query.map(|token| sqlparser::tokenizer::TokenWithSpan::new(token, span)));
+        self.replace_tokens(table.split_off(read));
+        let Change::CreateTable(mut create) = self.ddl("CREATE")?.change else { return self.unexpected() };
+        self.replace_tokens(rest);
+        let Statement::Execute { name, arguments, .. } = self.execute()? else { return self.unexpected() };
+        let with_data = self.words(&["WITH", "DATA"]) || !self.words(&["WITH", "NO", "DATA"]);
+        create.query.iter_mut().for_each(|query| query.with_data = with_data);
+        Ok(Statement::Execute { name, arguments, into: Some(Box::new(TableOfPrepared(create))) })
     }
 
     /// A statement that begins like a query.

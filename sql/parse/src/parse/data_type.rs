@@ -6,22 +6,15 @@ use crate::error::Error;
 use crate::types::Type;
 
 /// PostgreSQL's types that do not exist here: refused by name instead of "does not exist".
-const MISSING: &[(&str, &str)] = &[
-    ("xml", "Store it as text."),
-    ("money", "Use numeric(14, 2)."),
-    ("point", "Use two double precision columns."),
-    ("line", ""),
-    ("lseg", ""),
-    ("box", ""),
-    ("path", ""),
-    ("polygon", ""),
-    ("circle", ""),
-    ("int4multirange", ""),
-    ("int8multirange", ""),
-    ("nummultirange", ""),
-    ("tsmultirange", ""),
-    ("tstzmultirange", ""),
-    ("datemultirange", ""),
+const MISSING: [&str; 6] = ["line", "lseg", "box", "path", "polygon", "circle"];
+
+/// The domains of `information_schema`, which are other names for their base types here.
+const STANDARD_DOMAINS: [(&str, Type); 5] = [
+    ("cardinal_number", Type::Int32),
+    ("character_data", Type::Varchar(None)),
+    ("sql_identifier", Type::Name),
+    ("time_stamp", Type::TimestampTz(Some(2))),
+    ("yes_or_no", Type::Varchar(Some(3))),
 ];
 
 /// The type that `written` names.
@@ -57,10 +50,13 @@ fn by_text(written: &str) -> Result<Type, Error> {
         _ => (text, Vec::new()),
     };
     let bare = name.strip_prefix("pg_catalog.").unwrap_or(&name);
-    if let Some((missing, hint)) =
-        MISSING.iter().find(|(missing, _)| bare.strip_suffix("[]").unwrap_or(bare) == *missing)
-    {
-        return Err(Error::unsupported(format_args!("type {missing}"), *hint));
+    let element = bare.trim_end_matches("[]");
+    if MISSING.contains(&element) {
+        return Err(Error::unsupported(format_args!("type {element}"), "Store its text form as text."));
+    }
+    let domain = element.strip_prefix("information_schema.").filter(|_| modifiers.is_empty());
+    if let Some((_, ty)) = STANDARD_DOMAINS.into_iter().find(|(name, _)| domain == Some(name)) {
+        return Ok(if element == bare { ty } else { ty.array() });
     }
     // Only the keyword BIT implies a length of 1. The catalog name, quoted or qualified, has no length.
     let is_unsized_bit = bare.trim_end_matches("[]") == "bit" && modifiers.is_empty() && written.contains(['"', '.']);
@@ -99,7 +95,7 @@ mod tests {
 
     #[test]
     fn missing_types_are_refused_by_name() {
-        assert_eq!(by_text("MONEY").map_err(|error| error.code.as_str().to_owned()), Err("0A000".to_owned()));
+        assert_eq!(by_text("CIRCLE").map_err(|error| error.code.as_str().to_owned()), Err("0A000".to_owned()));
         assert_eq!(by_text(r#""Int8""#).map_err(|error| error.code.as_str().to_owned()), Err("42704".to_owned()));
         assert_eq!(by_text("nonsense").map_err(|error| error.code.as_str().to_owned()), Err("42704".to_owned()));
     }

@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps
 //! ([`super::stored`]).
 
+mod collation;
 mod comment;
 mod hints;
 mod index_method;
@@ -15,6 +16,7 @@ mod view;
 
 use std::sync::Arc;
 
+pub use collation::{CollationAction, CollationSource, CollationStatement};
 pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
@@ -147,6 +149,7 @@ pub enum Change {
         action: PolicyAction,
     },
     Publication(PublicationStatement),
+    Collation(CollationStatement),
     CreateView(Box<CreateView>),
     /// REFRESH MATERIALIZED VIEW. Unlike an index build, it may run CONCURRENTLY in a transaction block.
     Refresh {
@@ -170,6 +173,7 @@ pub enum CommentTarget {
     Trigger(TableName, String),
     Policy(TableName, String),
     Publication(String),
+    Collation(TableName),
 }
 
 /// The kinds of objects that share a schema's namespace.

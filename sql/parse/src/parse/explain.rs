@@ -52,7 +52,7 @@ impl Reader<'_> {
         if may_hold_query && !statement.is_query_or_dml() {
             return Err(Error::unsupported("EXPLAIN of this statement", "Explain the query that it contains.").into());
         }
-        if !statement.is_query_or_dml() && !matches!(statement, Statement::Execute { .. }) {
+        if !statement.is_query_or_dml() && !matches!(statement, Statement::Execute { into: None, .. }) {
             return Err(Error::syntax("EXPLAIN takes a query, INSERT, UPDATE, DELETE or EXECUTE").into());
         }
         Ok(Statement::Explain(Explain { options, statement: Arc::new(statement) }))

@@ -99,6 +99,7 @@ pub enum ObjectKind {
     Function,
     Procedure,
     Publication,
+    Collation,
 }
 
 impl ObjectKind {
@@ -112,6 +113,7 @@ impl ObjectKind {
             ObjectKind::Type => "type",
             ObjectKind::Extension => "extension",
             ObjectKind::Publication => "publication",
+            ObjectKind::Collation => "collation",
             ObjectKind::Function => "function",
             ObjectKind::Procedure => "procedure",
         }
@@ -127,7 +129,7 @@ impl ObjectKind {
             ObjectKind::Schema => P::USAGE | P::CREATE,
             ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
             ObjectKind::Type => P::USAGE,
-            ObjectKind::Extension | ObjectKind::Publication => P::default(),
+            ObjectKind::Extension | ObjectKind::Publication | ObjectKind::Collation => P::default(),
             ObjectKind::Function | ObjectKind::Procedure => P::EXECUTE,
         }
     }

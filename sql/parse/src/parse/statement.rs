@@ -98,7 +98,11 @@ pub enum Statement {
         name: String,
         /// Its parameters.
         arguments: Vec<ast::Expr>,
+        /// For CREATE TABLE AS EXECUTE.
+        into: Option<Box<super::create_table::TableOfPrepared>>,
     },
+    /// CHECKPOINT.
+    Checkpoint,
     /// DEALLOCATE; `None` for ALL.
     Deallocate(Option<String>),
     /// DECLARE.
@@ -224,15 +228,30 @@ impl DeepCopy for Statement {
     }
 }
 
-/// DECLARE: a forward-only cursor.
+/// DECLARE.
 #[derive(Clone, Debug)]
 pub struct Declare {
     /// The cursor's name.
     pub name: String,
     /// WITH HOLD: it outlives its transaction.
     pub hold: bool,
+    /// `Some(true)` for SCROLL, and `Some(false)` for NO SCROLL.
+    pub scroll: Option<bool>,
     /// The cursor's query.
     pub query: Arc<Statement>,
+}
+
+/// The direction of FETCH or MOVE. ALL is a count of `u64::MAX`.
+#[derive(Clone, Copy, Debug)]
+pub enum CursorMove {
+    /// Over this many later rows.
+    Forward(u64),
+    /// Over this many earlier rows.
+    Backward(u64),
+    /// To the row with this number. Negative numbers count from the end.
+    Absolute(i64),
+    /// To the row at this distance.
+    Relative(i64),
 }
 
 /// FETCH, or MOVE.
@@ -240,8 +259,8 @@ pub struct Declare {
 pub struct Fetch {
     /// The cursor.
     pub cursor: String,
-    /// How many rows forward; `None` for another direction.
-    pub count: Option<u64>,
+    /// Where the cursor goes.
+    pub movement: CursorMove,
     /// MOVE: the rows are passed over.
     pub moves: bool,
 }

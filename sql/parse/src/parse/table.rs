@@ -48,6 +48,7 @@ impl Reader<'_> {
             _ if or_replace => return Err(Error::unsupported("CREATE OR REPLACE for this kind of object", "").into()),
             "CREATE" | "ALTER" | "DROP" if self.word("POLICY") => self.policy_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.word("PUBLICATION") => self.publication_statement(first)?,
+            "CREATE" | "ALTER" | "DROP" if self.word("COLLATION") => self.collation_statement(first)?,
             "REFRESH" => ("REFRESH MATERIALIZED VIEW", self.refresh()?),
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.peek_word("TYPE") || self.peek_word("DOMAIN") => {

@@ -401,7 +401,7 @@ impl<'a> Binder<'a> {
                     if let (true, Some(at)) = (self.mode.records_literals, at)
                         && matches!(
                             target.element().unwrap_or(target).category(),
-                            Category::DateTime | Category::Timespan | Category::Range
+                            Category::DateTime | Category::Timespan | Category::Range | Category::Multirange
                         )
                         && !(is_unambiguous(&cast, &Expr::Constant(value.clone()))
                             && value

@@ -174,7 +174,15 @@ impl<'a> Binder<'a> {
 
     /// A stored expression with its relations named as the session would write them.
     pub fn with_visible_names(&self, text: &str) -> String {
-        stored::with_relations(text, |literal| self.context.relation_name(self.catalog.stored_relation(literal)?))
+        let relation = |literal: &str| self.context.relation_name(self.catalog.stored_relation(literal)?);
+        self.with_visible_collations(stored::with_relations(text, relation))
+    }
+
+    pub(crate) fn with_visible_collations(&self, text: String) -> String {
+        match self.context.search_path() {
+            Ok(path) => self.catalog.with_visible_collations(text, &path),
+            Err(_) => text,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ pub mod as_of;
 pub(crate) mod joins;
 pub(crate) mod locking;
 pub(crate) mod output;
+pub(crate) mod sample;
 pub(crate) mod search_cycle;
 pub(crate) mod select;
 pub(crate) mod table_functions;

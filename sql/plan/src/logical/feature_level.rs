@@ -30,6 +30,8 @@ pub(crate) const PARENT_ROW_CASTS: u32 = 5;
 pub(crate) const REPEATED_CALLS: u32 = 5;
 /// A row is compared with `SELECT *` or a volatile subquery, or by any operator with ANY or ALL.
 pub(crate) const ROW_SUBQUERIES: u32 = 5;
+/// ROWS FROM, TABLESAMPLE, GROUP BY DISTINCT and BETWEEN SYMMETRIC.
+pub(crate) const MORE_CLAUSES: u32 = 5;
 /// GROUPING refers to the keys of an outer query.
 pub(crate) const OUTER_GROUPING: u32 = 5;
 /// A locking clause applies to the tables of a subquery.

@@ -83,7 +83,7 @@ impl Binder<'_> {
         let mut printer = Printer { binder: self, pretty, layout: Some(layout), is_of_domain: false, depth: 0 };
         let names = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
         let text = printer.query(&query, ResultColumns { names: &names, types: &[], are_names_visible: true })?;
-        Some(with_line_breaks(&text) + ";")
+        Some(printer.binder.with_visible_collations(with_line_breaks(&text) + ";"))
     }
 
     /// See [`crate::context::CatalogInfo::policy_definition`].
@@ -386,7 +386,9 @@ impl Printer<'_> {
         if let ast::GroupByExpr::Expressions(keys, _) = &select.group_by
             && !keys.is_empty()
         {
-            *text += &(self.clause(" GROUP BY ", 1) + &self.keys(keys, &items, true)?);
+            let (is_distinct, keys) = crate::parse::query_clauses::split_distinct(keys);
+            let clause = if is_distinct { " GROUP BY DISTINCT " } else { " GROUP BY " };
+            *text += &(self.clause(clause, 1) + &self.keys(keys, &items, true)?);
         }
         if let Some(condition) = &select.having {
             *text += &(self.clause(" HAVING ", 0) + &self.condition(condition, Precedence::Lowest)?);

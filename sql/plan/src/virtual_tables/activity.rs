@@ -1,7 +1,7 @@
 //! The activity of the database's sessions at all its gateways: their statements, their locks, and totals by statement
 //! and by table.
 //!
-//! Columns after PostgreSQL's own are Quorate's. Values that are not available are NULL. Only superusers and the
+//! Columns after PostgreSQL's own are Quorate's. Counters that Quorate does not have are 0. Only superusers and the
 //! members of its role see a statement.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::{Definition, TableContext, system_table};
 use crate::error::Error;
 use crate::session_registry::{Lock, LockTarget};
 use crate::statistics::{SessionActivity, State, TableCounters};
-use crate::value::Value;
+use crate::value::{Numeric, Value};
 
 pub(super) const TABLES: &[&Definition] = &[&ACTIVITY, &LOCKS, &STATEMENTS, &USER_TABLES, &ALL_TABLES];
 
@@ -64,7 +64,8 @@ system_table! {
         "xact_start" "timestamptz" = session.transaction_began.map(Value::TimestampTz);
         "query_start" "timestamptz" = session.statement_began.map(Value::TimestampTz);
         "state_change" "timestamptz" = Value::TimestampTz(session.state.1);
-        "wait_event_type" "text" = if session.state.0 == State::Active { awaited.map(|_| "Lock") } else { Some("Client") };
+        "wait_event_type" "text" =
+            if session.state.0 == State::Active { awaited.map(|_| "Lock") } else { Some("Client") };
         "wait_event" "text" = if session.state.0 == State::Active { awaited } else { Some("ClientRead") };
         "state" "text" = session.state.0.as_str();
         "backend_xid" "int8" = Value::Null;
@@ -100,7 +101,8 @@ system_table! {
         "page" "int4" = Value::Null;
         "tuple" "int2" = Value::Null;
         "virtualxid" "text" = Value::Null;
-        "transactionid" "int8" = if let LockTarget::Transaction(id) = lock.target { Some(id.cast_signed()) } else { None };
+        "transactionid" "int8" =
+            if let LockTarget::Transaction(id) = lock.target { Some(id.cast_signed()) } else { None };
         "classid" "oid" = advisory(&lock).map(|(high, ..)| Value::Oid(high));
         "objid" "oid" = advisory(&lock).map(|(_, low, _)| Value::Oid(low));
         "objsubid" "int2" = advisory(&lock).map(|(.., halves)| halves);
@@ -123,7 +125,8 @@ system_table! {
         "userid" "oid" = sources.user_oid(&sums.user);
         "dbid" "oid" = Value::Oid(sources.context.database_oid());
         "toplevel" "bool" = true;
-        "queryid" "int8" = sources.may_see(&sums.user).then(|| xxhash_rust::xxh3::xxh3_64(sums.text.as_bytes()).cast_signed());
+        "queryid" "int8" =
+            sources.may_see(&sums.user).then(|| xxhash_rust::xxh3::xxh3_64(sums.text.as_bytes()).cast_signed());
         "query" "text" = if sources.may_see(&sums.user) { sums.text.as_str() } else { HIDDEN };
         "calls" "int8" = count(sums.calls);
         "total_exec_time" "float8" = milliseconds(sums.time);
@@ -133,28 +136,28 @@ system_table! {
         "temp_blks_written" "int8" = count(sums.spilled.div_ceil(BLOCK_BYTES));
         "failures" "int8" = count(sums.failures);
         "total_cpu_time" "float8" = milliseconds(sums.cpu_time);
-        "min_exec_time" "float8" = Value::Null;
-        "stddev_exec_time" "float8" = Value::Null;
-        "plans" "int8" = Value::Null;
-        "total_plan_time" "float8" = Value::Null;
-        "min_plan_time" "float8" = Value::Null;
-        "max_plan_time" "float8" = Value::Null;
-        "mean_plan_time" "float8" = Value::Null;
-        "stddev_plan_time" "float8" = Value::Null;
-        "shared_blks_hit" "int8" = Value::Null;
-        "shared_blks_read" "int8" = Value::Null;
-        "shared_blks_dirtied" "int8" = Value::Null;
-        "shared_blks_written" "int8" = Value::Null;
-        "local_blks_hit" "int8" = Value::Null;
-        "local_blks_read" "int8" = Value::Null;
-        "local_blks_dirtied" "int8" = Value::Null;
-        "local_blks_written" "int8" = Value::Null;
-        "temp_blks_read" "int8" = Value::Null;
-        "blk_read_time" "float8" = Value::Null;
-        "blk_write_time" "float8" = Value::Null;
-        "wal_records" "int8" = Value::Null;
-        "wal_fpi" "int8" = Value::Null;
-        "wal_bytes" "numeric" = Value::Null;
+        "min_exec_time" "float8" = 0.0;
+        "stddev_exec_time" "float8" = 0.0;
+        "plans" "int8" = 0i64;
+        "total_plan_time" "float8" = 0.0;
+        "min_plan_time" "float8" = 0.0;
+        "max_plan_time" "float8" = 0.0;
+        "mean_plan_time" "float8" = 0.0;
+        "stddev_plan_time" "float8" = 0.0;
+        "shared_blks_hit" "int8" = 0i64;
+        "shared_blks_read" "int8" = 0i64;
+        "shared_blks_dirtied" "int8" = 0i64;
+        "shared_blks_written" "int8" = 0i64;
+        "local_blks_hit" "int8" = 0i64;
+        "local_blks_read" "int8" = 0i64;
+        "local_blks_dirtied" "int8" = 0i64;
+        "local_blks_written" "int8" = 0i64;
+        "temp_blks_read" "int8" = 0i64;
+        "blk_read_time" "float8" = 0.0;
+        "blk_write_time" "float8" = 0.0;
+        "wal_records" "int8" = 0i64;
+        "wal_fpi" "int8" = 0i64;
+        "wal_bytes" "numeric" = Value::Numeric(Numeric::ZERO);
         "requests" "int8" = sums.requests.map(|it| count(it.requests));
         "two_phase_commits" "int8" = sums.requests.map(|it| count(it.two_phase_commits));
     }
@@ -180,17 +183,17 @@ system_table! {
         "schemaname" "name" by SchemaName = sources.catalog.relation_schema(oid).map(|schema| &*schema.name);
         "relname" "name" by Name = name;
         "seq_scan" "int8" = count(used.scans);
-        "seq_tup_read" "int8" = Value::Null;
+        "seq_tup_read" "int8" = 0i64;
         "idx_scan" "int8" = count(used.lookups);
-        "idx_tup_fetch" "int8" = Value::Null;
+        "idx_tup_fetch" "int8" = 0i64;
         "n_tup_ins" "int8" = count(used.inserted);
         "n_tup_upd" "int8" = count(used.updated);
         "n_tup_del" "int8" = count(used.deleted);
         "n_tup_hot_upd" "int8" = 0i64;
-        "n_live_tup" "int8" = stats.as_ref().map(|stats| stats.rows as i64);
-        "n_dead_tup" "int8" = Value::Null;
-        "n_mod_since_analyze" "int8" = Value::Null;
-        "n_ins_since_vacuum" "int8" = Value::Null;
+        "n_live_tup" "int8" = stats.as_ref().map_or(0, |stats| stats.rows as i64);
+        "n_dead_tup" "int8" = 0i64;
+        "n_mod_since_analyze" "int8" = 0i64;
+        "n_ins_since_vacuum" "int8" = 0i64;
         "last_vacuum" "timestamptz" = Value::Null;
         "last_autovacuum" "timestamptz" = Value::Null;
         "last_analyze" "timestamptz" = stats.as_ref().and_then(|stats| stats.manual.last).map(Value::TimestampTz);
@@ -202,7 +205,7 @@ system_table! {
         "autoanalyze_count" "int8" = count(stats.as_ref().map_or(0, |stats| stats.automatic.count));
         "last_seq_scan" "timestamptz" = Value::Null;
         "last_idx_scan" "timestamptz" = Value::Null;
-        "n_tup_newpage_upd" "int8" = Value::Null;
+        "n_tup_newpage_upd" "int8" = 0i64;
     }
 }
 

@@ -1,5 +1,7 @@
 //! Constraints: `pg_constraint`, and their views in `information_schema`.
 
+use std::collections::BTreeSet;
+
 use super::information_schema::yes;
 use super::partitions::constraint_origin;
 use super::partitions::parent_constraint;
@@ -77,6 +79,7 @@ fn is_not_inherited(table: &Table, constraint: &Constraint<'_>) -> bool {
     match constraint {
         Constraint::Check(check) => table.inheritance.private_checks.contains(&check.id),
         Constraint::NotNull { .. } => false,
+        Constraint::Key(index) => table.inherited_from(index.id).is_none(),
         _ => true,
     }
 }
@@ -87,6 +90,48 @@ fn is_domain(sources: &TableContext<'_>, owner: &Table) -> bool {
 
 fn keys<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     all(sources).filter(|(.., constraint)| check_of(constraint).is_none())
+}
+
+/// Before version 18 a NOT NULL constraint has no name, so `information_schema` makes one of OIDs.
+pub(super) fn numbered_not_null(table: &Table, column: usize) -> String {
+    format!("{}_{}_{}_not_null", table.schema.oid(), table.id, column + 1)
+}
+
+/// The constraints of a table as the standard sees them, which counts NOT NULL as a check.
+fn standard_constraints<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> {
+    let not_null = sources.tables().flat_map(|table| table.not_null_constraints().map(move |it| (&**table, it)));
+    constraints(sources).chain(not_null.map(|(table, constraint)| match constraint {
+        Constraint::NotNull { id, column, .. } if !sources.settings.reports_18() => {
+            (table, Constraint::NotNull { id, column, name: numbered_not_null(table, column) })
+        }
+        named => (table, named),
+    }))
+}
+
+/// The schema, name and clause of each check. Those that partitions and children repeat are listed once.
+fn check_clauses<'a>(sources: &'a TableContext<'_>) -> BTreeSet<(&'a str, String, String)> {
+    let shapes = sources.type_definitions().map(|definition| &definition.shape);
+    let all = standard_constraints(sources).chain(shapes.flat_map(|it| it.constraints().map(move |check| (it, check))));
+    let clause = |table: &Table, constraint: &Constraint<'_>| match constraint {
+        Constraint::Check(check) if sources.settings.reports_18() => Some(sources.show(table, &check.expression)),
+        Constraint::Check(check) => {
+            Some(format!("({}){}", sources.show(table, &check.expression), if check.valid { "" } else { " NOT VALID" }))
+        }
+        Constraint::NotNull { column, .. } => Some(format!("{} IS NOT NULL", table.column_by_id(*column).name)),
+        _ => None,
+    };
+    let owned = all.filter(|(table, _)| sources.rights.owns(&table.acl));
+    owned.filter_map(|(table, it)| Some((&*table.schema.name, it.name().to_owned(), clause(table, &it)?))).collect()
+}
+
+/// The `=` operators of a foreign key, each between the two types that `operands` picks from the parent's and the
+/// child's.
+fn equality_operators(link: Link<'_>, operands: fn([&Type; 2]) -> [&Type; 2]) -> Value {
+    let operator = |(parent, child): (&usize, &usize)| {
+        let [left, right] = operands([&link.parent.layout[*parent], &link.child.layout[*child]]);
+        Value::Oid(operator_oid(BinaryOp::Equal, left, right).unwrap_or(0))
+    };
+    array(Type::Oid, link.key.referenced.iter().zip(&link.key.columns).map(operator))
 }
 
 /// NULL for none.
@@ -133,9 +178,9 @@ system_table! {
             is_not_inherited(table, &constraint);
         "conkey" "int2[]" = (!is_domain(sources, table)).then(|| column_numbers(&constraint.columns(table)));
         "confkey" "int2[]" = link.map(|link| column_numbers(&link.key.referenced));
-        "conpfeqop" "oid[]" = Value::Null;
-        "conppeqop" "oid[]" = Value::Null;
-        "conffeqop" "oid[]" = Value::Null;
+        "conpfeqop" "oid[]" = link.map(|link| equality_operators(link, |both| both));
+        "conppeqop" "oid[]" = link.map(|link| equality_operators(link, |[parent, _]| [parent, parent]));
+        "conffeqop" "oid[]" = link.map(|link| equality_operators(link, |[_, child]| [child, child]));
         "confdelsetcols" "int2[]" = link.map(|link| column_numbers(&link.key.set_on_delete));
         "conexclop" "oid[]" = exclusion_of(&constraint).map(exclusion_operators);
         "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
@@ -146,7 +191,7 @@ system_table! {
 
 system_table! {
     TABLE_CONSTRAINTS = "information_schema"."table_constraints"(13104, PerObject(2)),
-    |sources| constraints(sources),
+    |sources| standard_constraints(sources).filter(|(table, _)| sources.shows_constraints(table)),
     |(table, constraint)| {
         "constraint_catalog" "name" = sources.database;
         "constraint_schema" "name" by SchemaName = &*table.schema.name;
@@ -154,7 +199,8 @@ system_table! {
         "table_catalog" "name" = sources.database;
         "table_schema" "name" by SchemaName = &*table.schema.name;
         "table_name" "name" by OwnerName = table.name.as_str();
-        "constraint_type" "varchar" = constraint.kind();
+        "constraint_type" "varchar" =
+            if let Constraint::NotNull { .. } = constraint { "CHECK" } else { constraint.kind() };
         "is_deferrable" "varchar" = yes(constraint.timing() != Timing::NotDeferrable);
         "initially_deferred" "varchar" = yes(constraint.timing() == Timing::InitiallyDeferred);
         "enforced" "varchar" = yes(constraint.is_enforced());
@@ -169,7 +215,7 @@ system_table! {
     KEY_COLUMNS = "information_schema"."key_column_usage"(13105, PerObject(2)),
     |sources| keys(sources).flat_map(|(link, table, key)| {
         key.columns(table).into_iter().enumerate().map(move |column| (link, table, key.name().to_owned(), column))
-    }),
+    }).filter(|(_, table, _, (_, id))| sources.shows_column(table, *id)),
     |(link, table, name, (at, id))| {
         "constraint_catalog" "name" = sources.database;
         "constraint_schema" "name" by SchemaName = &*table.schema.name;
@@ -179,7 +225,8 @@ system_table! {
         "table_name" "name" by OwnerName = table.name.as_str();
         "column_name" "name" = table.column_by_id(id).name.as_str();
         "ordinal_position" "int4" = at as i32 + 1;
-        "position_in_unique_constraint" "int4" = link.and_then(|link| Some(link.index.key_position(link.key.referenced[at])? as i32 + 1));
+        "position_in_unique_constraint" "int4" =
+            link.and_then(|link| Some(link.index.key_position(link.key.referenced[at])? as i32 + 1));
     }
 }
 
@@ -189,7 +236,7 @@ system_table! {
         let schema = &*table.schema.name;
         let (table, ids) = link.map_or((table, constraint.columns(table)), |link| (link.parent, link.key.referenced.clone()));
         ids.into_iter().map(move |id| (table, id, schema, constraint.name().to_owned()))
-    }),
+    }).filter(|(table, ..)| sources.rights.owns(&table.acl)),
     |(table, id, schema, name)| {
         "table_catalog" "name" = sources.database;
         "table_schema" "name" = &*table.schema.name;
@@ -203,7 +250,7 @@ system_table! {
 
 system_table! {
     CONSTRAINT_TABLES = "information_schema"."constraint_table_usage"(13011, PerObject(2)),
-    |sources| keys(sources),
+    |sources| keys(sources).filter(|(link, table, _)| sources.rights.owns(&link.map_or(*table, |it| it.parent).acl)),
     |(link, table, key)| {
         "table_catalog" "name" = sources.database;
         "table_schema" "name" = &*link.map_or(table, |link| link.parent).schema.name;
@@ -216,7 +263,9 @@ system_table! {
 
 system_table! {
     REFERENTIAL = "information_schema"."referential_constraints"(13014, PerObject(1)),
-    |sources| all(sources).filter_map(|(link, ..)| link).map(|link| (link, link.index.role != Role::Plain)),
+    |sources| all(sources)
+        .filter_map(|(link, ..)| link.filter(|link| sources.shows_constraints(link.child)))
+        .map(|link| (link, link.index.role != Role::Plain)),
     |(link, to_constraint)| {
         "constraint_catalog" "name" = sources.database;
         "constraint_schema" "name" by SchemaName = &*link.child.schema.name;
@@ -232,11 +281,11 @@ system_table! {
 
 system_table! {
     CHECKS = "information_schema"."check_constraints"(13010, PerObject(1)),
-    |sources| with_domains(sources).filter_map(|(_, table, constraint)| Some((table, check_of(&constraint)?))),
-    |(table, check)| {
+    |sources| check_clauses(sources),
+    |(schema, name, clause)| {
         "constraint_catalog" "name" = sources.database;
-        "constraint_schema" "name" by SchemaName = &*table.schema.name;
-        "constraint_name" "name" by ConstraintName = check.name.as_str();
-        "check_clause" "varchar" = format!("({})", sources.show(table, &check.expression));
+        "constraint_schema" "name" by SchemaName = schema;
+        "constraint_name" "name" by ConstraintName = name;
+        "check_clause" "varchar" = clause;
     }
 }

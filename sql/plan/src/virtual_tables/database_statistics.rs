@@ -1,25 +1,26 @@
 //! `pg_stat_database`, and the statistics of PostgreSQL's background processes that monitoring tools read.
 //!
 //! Counters are sums over all gateways since each of them started. They are known only for the session's database.
-//! A counter that Quorate does not have is NULL.
+//! Any other counter is 0, because programs read these columns into integers.
 
 use super::activity::{count, milliseconds};
 use super::{Definition, TableContext, system_table};
 use crate::databases::DatabaseInfo;
 use crate::error::Error;
 use crate::statistics::{DatabaseCounters, TableCounters};
-use crate::value::Value;
+use crate::value::{Numeric, Value};
 
 pub(super) const TABLES: &[&Definition] =
     &[&DATABASE, &CONFLICTS, &ARCHIVER, &BACKGROUND_WRITER, &WAL, &GSSAPI, &USER_SEQUENCE_IO, &ALL_SEQUENCE_IO];
 
+#[derive(Default)]
 struct Counters {
     connected: usize,
     database: DatabaseCounters,
     rows: TableCounters,
 }
 
-fn databases(sources: &TableContext<'_>) -> Result<Vec<(Option<Counters>, DatabaseInfo)>, Error> {
+fn databases(sources: &TableContext<'_>) -> Result<Vec<(Counters, DatabaseInfo)>, Error> {
     let mut rows = TableCounters::default();
     sources.gateways.tables()?.into_values().for_each(|used| rows += used);
     let mut own = Some(Counters {
@@ -28,7 +29,12 @@ fn databases(sources: &TableContext<'_>) -> Result<Vec<(Option<Counters>, Databa
         rows,
     });
     let all = sources.context.databases()?.into_iter();
-    Ok(all.map(|(info, _)| (own.take_if(|_| info.name == sources.database), info)).collect())
+    Ok(all.map(|(info, _)| (own.take_if(|_| info.name == sources.database).unwrap_or_default(), info)).collect())
+}
+
+fn counted_since(sources: &TableContext<'_>) -> Value {
+    let context = sources.context;
+    Value::TimestampTz(context.endpoints().map_or_else(|| context.transaction_timestamp(), |it| it.server_started))
 }
 
 system_table! {
@@ -37,31 +43,31 @@ system_table! {
     |(own, info)| {
         "datid" "oid" = Value::Oid(info.oid);
         "datname" "name" = info.name.as_str();
-        "numbackends" "int4" = own.as_ref().map(|it| it.connected as i32);
-        "xact_commit" "int8" = own.as_ref().map(|it| count(it.database.commits));
-        "xact_rollback" "int8" = own.as_ref().map(|it| count(it.database.rollbacks));
-        "blks_read" "int8" = Value::Null;
-        "blks_hit" "int8" = Value::Null;
-        "tup_returned" "int8" = Value::Null;
-        "tup_fetched" "int8" = Value::Null;
-        "tup_inserted" "int8" = own.as_ref().map(|it| count(it.rows.inserted));
-        "tup_updated" "int8" = own.as_ref().map(|it| count(it.rows.updated));
-        "tup_deleted" "int8" = own.as_ref().map(|it| count(it.rows.deleted));
-        "conflicts" "int8" = Value::Null;
-        "temp_files" "int8" = Value::Null;
-        "temp_bytes" "int8" = own.as_ref().map(|it| count(it.database.spilled));
-        "deadlocks" "int8" = Value::Null;
+        "numbackends" "int4" = own.connected as i32;
+        "xact_commit" "int8" = count(own.database.commits);
+        "xact_rollback" "int8" = count(own.database.rollbacks);
+        "blks_read" "int8" = 0i64;
+        "blks_hit" "int8" = 0i64;
+        "tup_returned" "int8" = 0i64;
+        "tup_fetched" "int8" = 0i64;
+        "tup_inserted" "int8" = count(own.rows.inserted);
+        "tup_updated" "int8" = count(own.rows.updated);
+        "tup_deleted" "int8" = count(own.rows.deleted);
+        "conflicts" "int8" = 0i64;
+        "temp_files" "int8" = 0i64;
+        "temp_bytes" "int8" = count(own.database.spilled);
+        "deadlocks" "int8" = 0i64;
         "checksum_failures" "int8" = Value::Null;
         "checksum_last_failure" "timestamptz" = Value::Null;
-        "blk_read_time" "float8" = Value::Null;
-        "blk_write_time" "float8" = Value::Null;
-        "session_time" "float8" = Value::Null;
-        "active_time" "float8" = own.as_ref().map(|it| milliseconds(it.database.active));
-        "idle_in_transaction_time" "float8" = Value::Null;
-        "sessions" "int8" = own.as_ref().map(|it| count(it.database.sessions));
-        "sessions_abandoned" "int8" = Value::Null;
-        "sessions_fatal" "int8" = Value::Null;
-        "sessions_killed" "int8" = Value::Null;
+        "blk_read_time" "float8" = 0.0;
+        "blk_write_time" "float8" = 0.0;
+        "session_time" "float8" = 0.0;
+        "active_time" "float8" = milliseconds(own.database.active);
+        "idle_in_transaction_time" "float8" = 0.0;
+        "sessions" "int8" = count(own.database.sessions);
+        "sessions_abandoned" "int8" = 0i64;
+        "sessions_fatal" "int8" = 0i64;
+        "sessions_killed" "int8" = 0i64;
         "stats_reset" "timestamptz" = Value::Null;
     }
 }
@@ -72,59 +78,59 @@ system_table! {
     |(info, _)| {
         "datid" "oid" = Value::Oid(info.oid);
         "datname" "name" = info.name.as_str();
-        "confl_tablespace" "int8" = Value::Null;
-        "confl_lock" "int8" = Value::Null;
-        "confl_snapshot" "int8" = Value::Null;
-        "confl_bufferpin" "int8" = Value::Null;
-        "confl_deadlock" "int8" = Value::Null;
+        "confl_tablespace" "int8" = 0i64;
+        "confl_lock" "int8" = 0i64;
+        "confl_snapshot" "int8" = 0i64;
+        "confl_bufferpin" "int8" = 0i64;
+        "confl_deadlock" "int8" = 0i64;
     }
 }
 
 system_table! {
     ARCHIVER = "pg_catalog"."pg_stat_archiver"(12285),
-    |_sources| [()],
+    |sources| [()],
     |()| {
-        "archived_count" "int8" = Value::Null;
+        "archived_count" "int8" = 0i64;
         "last_archived_wal" "text" = Value::Null;
         "last_archived_time" "timestamptz" = Value::Null;
-        "failed_count" "int8" = Value::Null;
+        "failed_count" "int8" = 0i64;
         "last_failed_wal" "text" = Value::Null;
         "last_failed_time" "timestamptz" = Value::Null;
-        "stats_reset" "timestamptz" = Value::Null;
+        "stats_reset" "timestamptz" = counted_since(sources);
     }
 }
 
 system_table! {
     BACKGROUND_WRITER = "pg_catalog"."pg_stat_bgwriter"(12289),
-    |_sources| [()],
+    |sources| [()],
     |()| {
-        "checkpoints_timed" "int8" = Value::Null;
-        "checkpoints_req" "int8" = Value::Null;
-        "checkpoint_write_time" "float8" = Value::Null;
-        "checkpoint_sync_time" "float8" = Value::Null;
-        "buffers_checkpoint" "int8" = Value::Null;
-        "buffers_clean" "int8" = Value::Null;
-        "maxwritten_clean" "int8" = Value::Null;
-        "buffers_backend" "int8" = Value::Null;
-        "buffers_backend_fsync" "int8" = Value::Null;
-        "buffers_alloc" "int8" = Value::Null;
-        "stats_reset" "timestamptz" = Value::Null;
+        "checkpoints_timed" "int8" = 0i64;
+        "checkpoints_req" "int8" = 0i64;
+        "checkpoint_write_time" "float8" = 0.0;
+        "checkpoint_sync_time" "float8" = 0.0;
+        "buffers_checkpoint" "int8" = 0i64;
+        "buffers_clean" "int8" = 0i64;
+        "maxwritten_clean" "int8" = 0i64;
+        "buffers_backend" "int8" = 0i64;
+        "buffers_backend_fsync" "int8" = 0i64;
+        "buffers_alloc" "int8" = 0i64;
+        "stats_reset" "timestamptz" = counted_since(sources);
     }
 }
 
 system_table! {
     WAL = "pg_catalog"."pg_stat_wal"(12293),
-    |_sources| [()],
+    |sources| [()],
     |()| {
-        "wal_records" "int8" = Value::Null;
-        "wal_fpi" "int8" = Value::Null;
-        "wal_bytes" "numeric" = Value::Null;
-        "wal_buffers_full" "int8" = Value::Null;
-        "wal_write" "int8" = Value::Null;
-        "wal_sync" "int8" = Value::Null;
-        "wal_write_time" "float8" = Value::Null;
-        "wal_sync_time" "float8" = Value::Null;
-        "stats_reset" "timestamptz" = Value::Null;
+        "wal_records" "int8" = 0i64;
+        "wal_fpi" "int8" = 0i64;
+        "wal_bytes" "numeric" = Value::Numeric(Numeric::ZERO);
+        "wal_buffers_full" "int8" = 0i64;
+        "wal_write" "int8" = 0i64;
+        "wal_sync" "int8" = 0i64;
+        "wal_write_time" "float8" = 0.0;
+        "wal_sync_time" "float8" = 0.0;
+        "stats_reset" "timestamptz" = counted_since(sources);
     }
 }
 
@@ -147,8 +153,8 @@ system_table! {
         "relid" "oid" = Value::Oid(sequence.id);
         "schemaname" "name" = &*sequence.schema.name;
         "relname" "name" = sequence.name.as_str();
-        "blks_read" "int8" = Value::Null;
-        "blks_hit" "int8" = Value::Null;
+        "blks_read" "int8" = 0i64;
+        "blks_hit" "int8" = 0i64;
     }
 }
 

@@ -6,6 +6,10 @@ const fn catalog(name: &'static str, oid: u32, columns: &'static str) -> Definit
     Definition { schema: "pg_catalog", name, oid, columns, rows: None }
 }
 
+const fn standard(name: &'static str, oid: u32, columns: &'static str) -> Definition {
+    Definition { schema: "information_schema", name, oid, columns, rows: None }
+}
+
 pub(super) static TABLES: &[Definition] = &[
     catalog(
         "pg_event_trigger",
@@ -210,5 +214,95 @@ pub(super) static TABLES: &[Definition] = &[
          expr text, inherited bool, null_frac float4, avg_width int4, n_distinct float4, most_common_vals text[], \
          most_common_freqs float4[], histogram_bounds text[], correlation float4, most_common_elems text[], \
          most_common_elem_freqs float4[], elem_count_histogram float4[]",
+    ),
+    standard(
+        "_pg_foreign_data_wrappers",
+        13507,
+        "oid oid, fdwowner oid, fdwoptions text[], foreign_data_wrapper_catalog name, \
+         foreign_data_wrapper_name name, authorization_identifier name, foreign_data_wrapper_language varchar",
+    ),
+    standard(
+        "_pg_foreign_servers",
+        13519,
+        "oid oid, srvoptions text[], foreign_server_catalog name, foreign_server_name name, \
+         foreign_data_wrapper_catalog name, foreign_data_wrapper_name name, foreign_server_type varchar, \
+         foreign_server_version varchar, authorization_identifier name",
+    ),
+    standard("_pg_foreign_table_columns", 13498, "nspname name, relname name, attname name, attfdwoptions text[]"),
+    standard(
+        "_pg_foreign_tables",
+        13532,
+        "foreign_table_catalog name, foreign_table_schema name, foreign_table_name name, ftoptions text[], \
+         foreign_server_catalog name, foreign_server_name name, authorization_identifier name",
+    ),
+    standard(
+        "_pg_user_mappings",
+        13545,
+        "oid oid, umoptions text[], umuser oid, authorization_identifier name, foreign_server_catalog name, \
+         foreign_server_name name, srvowner name",
+    ),
+    standard(
+        "column_options",
+        13503,
+        "table_catalog name, table_schema name, table_name name, column_name name, option_name name, \
+         option_value varchar",
+    ),
+    standard(
+        "foreign_data_wrapper_options",
+        13511,
+        "foreign_data_wrapper_catalog name, foreign_data_wrapper_name name, option_name name, option_value varchar",
+    ),
+    standard(
+        "foreign_data_wrappers",
+        13515,
+        "foreign_data_wrapper_catalog name, foreign_data_wrapper_name name, authorization_identifier name, \
+         library_name varchar, foreign_data_wrapper_language varchar",
+    ),
+    standard(
+        "foreign_server_options",
+        13524,
+        "foreign_server_catalog name, foreign_server_name name, option_name name, option_value varchar",
+    ),
+    standard(
+        "foreign_servers",
+        13528,
+        "foreign_server_catalog name, foreign_server_name name, foreign_data_wrapper_catalog name, \
+         foreign_data_wrapper_name name, foreign_server_type varchar, foreign_server_version varchar, \
+         authorization_identifier name",
+    ),
+    standard(
+        "foreign_table_options",
+        13537,
+        "foreign_table_catalog name, foreign_table_schema name, foreign_table_name name, option_name name, \
+         option_value varchar",
+    ),
+    standard(
+        "foreign_tables",
+        13541,
+        "foreign_table_catalog name, foreign_table_schema name, foreign_table_name name, \
+         foreign_server_catalog name, foreign_server_name name",
+    ),
+    standard(
+        "sql_features",
+        13391,
+        "feature_id varchar, feature_name varchar, sub_feature_id varchar, sub_feature_name varchar, \
+         is_supported varchar, is_verified_by varchar, comments varchar",
+    ),
+    standard(
+        "transforms",
+        13430,
+        "udt_catalog name, udt_schema name, udt_name name, specific_catalog name, specific_schema name, \
+         specific_name name, group_name name, transform_type varchar",
+    ),
+    standard(
+        "user_mapping_options",
+        13550,
+        "authorization_identifier name, foreign_server_catalog name, foreign_server_name name, option_name name, \
+         option_value varchar",
+    ),
+    standard(
+        "user_mappings",
+        13555,
+        "authorization_identifier name, foreign_server_catalog name, foreign_server_name name",
     ),
 ];

@@ -2,11 +2,12 @@
 
 use std::sync::LazyLock;
 
-use super::operators::OPERATOR;
+use super::operator_classes::CLASSES;
+use super::operators::{FAMILY, OPERATOR};
 use super::procedures::PROCEDURE;
 use super::types::TYPE;
 use super::{Definition, TableContext};
-use crate::catalog::{Extension, SchemaName, oids};
+use crate::catalog::{Catalog, Extension, OperatorClass, SchemaName, oids};
 use crate::functions::{listed, listed_operators};
 use crate::types::Type;
 
@@ -22,7 +23,9 @@ static MEMBERS: LazyLock<Vec<Member>> = LazyLock::new(|| {
     let types = Type::built_in().map(|ty| (Extension::of_type(&ty), &TYPE, ty.oid()));
     let functions = listed().map(|function| (function.extension(), &PROCEDURE, function.oid()));
     let operators = listed_operators().iter().map(|operator| (operator.extension, &OPERATOR, operator.oid()));
-    let all = types.chain(functions).chain(operators);
+    let classes =
+        OperatorClass::all().flat_map(|it| [(it.extension, &CLASSES, it.oid), (it.extension, &FAMILY, it.family)]);
+    let all = types.chain(functions).chain(operators).chain(classes);
     all.filter_map(|(extension, class, oid)| Some(Member { extension: extension?, class, oid })).collect()
 });
 
@@ -33,6 +36,12 @@ pub(super) fn members<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item =
         let own = MEMBERS.iter().filter(move |member| member.extension == extension.name);
         own.filter(move |member| is_selected || sources.selects_built_in(member.oid)).map(|it| (it, extension.id))
     })
+}
+
+/// The id of the installed extension that has a member or an array type with this OID.
+pub(super) fn extension_of(catalog: &Catalog, oid: u32) -> Option<u32> {
+    let member = MEMBERS.iter().find(|member| member.oid == oid).map(|member| member.extension);
+    Some(catalog.extension(member.or_else(|| Extension::of_type(&Type::from_oid(oid)?))?)?.id)
 }
 
 /// The OID of the schema of a built-in object, which may belong to an extension.

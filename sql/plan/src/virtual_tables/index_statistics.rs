@@ -1,6 +1,6 @@
 //! `pg_stat_user_indexes` and the `pg_statio` views. Tools read them to list relations.
 //!
-//! Only scans are counted, by queries on all gateways. The other counters are NULL.
+//! Only scans are counted, by queries on all gateways. The other counters are 0.
 
 use std::borrow::Cow;
 
@@ -39,8 +39,8 @@ system_table! {
         "relname" "name" by OwnerName = table.name.as_str();
         "indexrelname" "name" by Name = index.name.as_str();
         "idx_scan" "int8" = count(scans);
-        "idx_tup_read" "int8" = Value::Null;
-        "idx_tup_fetch" "int8" = Value::Null;
+        "idx_tup_read" "int8" = 0i64;
+        "idx_tup_fetch" "int8" = 0i64;
         "last_idx_scan" "timestamptz" = Value::Null;
     }
 }
@@ -53,8 +53,8 @@ system_table! {
         "schemaname" "name" by SchemaName = &*table.schema.name;
         "relname" "name" by OwnerName = table.name.as_str();
         "indexrelname" "name" by Name = index.name.as_str();
-        "idx_blks_read" "int8" = Value::Null;
-        "idx_blks_hit" "int8" = Value::Null;
+        "idx_blks_read" "int8" = 0i64;
+        "idx_blks_hit" "int8" = 0i64;
     }
 }
 
@@ -64,10 +64,10 @@ system_table! {
         "relid" "oid" by Oid = Value::Oid(table.id);
         "schemaname" "name" by SchemaName = &*table.schema.name;
         "relname" "name" by Name = table.name.as_str();
-        "heap_blks_read" "int8" = Value::Null;
-        "heap_blks_hit" "int8" = Value::Null;
-        "idx_blks_read" "int8" = Value::Null;
-        "idx_blks_hit" "int8" = Value::Null;
+        "heap_blks_read" "int8" = 0i64;
+        "heap_blks_hit" "int8" = 0i64;
+        "idx_blks_read" "int8" = 0i64;
+        "idx_blks_hit" "int8" = 0i64;
         "toast_blks_read" "int8" = Value::Null;
         "toast_blks_hit" "int8" = Value::Null;
         "tidx_blks_read" "int8" = Value::Null;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::relations::number;
-use super::{Definition, TableContext, server, system_table, vector};
+use super::{Definition, TableContext, operator_classes, system_table, vector};
 use crate::catalog::definition::index_definition;
 use crate::catalog::{Index, IndexKey, Role, Table};
 use crate::parse::ddl::Timing;
@@ -53,8 +53,10 @@ system_table! {
         "indisreplident" "bool" = table.replica_identity == crate::parse::ddl::ReplicaIdentity::Index(index.id);
         "indkey" "int2vector" = column_numbers(&index);
         "indcollation" "oidvector" =
-            vector(Extended::OidVector, index.keys.iter().map(|part| super::collations::of_key(table, part)));
-        "indclass" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(index.operator_class(part).map_or_else(|| server::operator_class(part), |class| class.oid))));
+            vector(Extended::OidVector, index.keys.iter()
+                .map(|part| super::collations::of_key(sources.catalog, table, part)));
+        "indclass" "oidvector" =
+            vector(Extended::OidVector, index.keys.iter().map(|part| operator_classes::oid(index.method.kind, part)));
         "indoption" "int2vector" = vector(Extended::Int2Vector, index.keys.iter().map(options));
         "indexprs" "text" = expressions(sources, table, &index);
         "indpred" "text" = index.predicate.as_ref().map(|text| sources.show(table, text));

@@ -1,16 +1,36 @@
-//! The views of the standard's `information_schema` that describe tables and columns.
+//! The views of the standard's `information_schema` that describe tables and columns, and what its other views share.
+
+pub(super) mod data_types;
+pub(super) mod implementation;
+pub(super) mod privileges;
+pub(super) mod usage;
+mod visibility;
 
 use super::relations::kind_of;
 use super::{Definition, TableContext, system_table};
-use crate::catalog::{Sequence, Table, system_schema};
+use crate::catalog::{Column, Routine, Sequence, Table, system_schema};
 use crate::parse::ddl::Generated;
-use crate::types::Type;
+use crate::parse::privileges::ObjectKind;
+use crate::types::{Extended, Type};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&TABLES_VIEW, &COLUMNS, &CATALOG_NAME];
 
 pub(super) fn yes(value: bool) -> &'static str {
     if value { "YES" } else { "NO" }
+}
+
+/// The name that tells a routine from its overloads.
+pub(super) fn specific_name(routine: &Routine) -> String {
+    format!("{}_{}", routine.name, routine.id)
+}
+
+/// The schema and the name of a column's collation, unless it is the default.
+pub(super) fn column_collation<'a>(sources: &TableContext<'a>, column: &'a Column) -> Option<(&'a str, &'a str)> {
+    match column.collation.as_deref() {
+        Some(name) => Some(super::collations::describe(sources.catalog, name)).map(|it| (it.schema.1, it.name)),
+        None => (*column.ty.element().unwrap_or(&column.ty) == Type::Name).then_some(("pg_catalog", "C")),
+    }
 }
 
 system_table! {
@@ -27,6 +47,7 @@ fn standard_tables<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = &'a s
 /// Schema, name, and whether rows can be put in.
 fn tables<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, bool)> {
     let stored = standard_tables(sources)
+        .filter(|table| sources.shows(&table.acl, ObjectKind::Table))
         .map(|table| (sources.database, &*table.schema.name, table.name.as_str(), table.view.is_none()));
     stored.chain(sources.system_tables().map(|table| (sources.database, table.schema, table.name, false)))
 }
@@ -75,7 +96,7 @@ struct ColumnRow<'a> {
     name: &'a str,
     ty: Type,
     domain: Option<&'a Table>,
-    collation: Option<&'a str>,
+    collation: Option<(&'a str, &'a str)>,
     not_null: bool,
     default: Option<String>,
     generated: Option<Generated>,
@@ -85,7 +106,7 @@ struct ColumnRow<'a> {
 fn columns<'a>(sources: &'a TableContext<'_>) -> Vec<ColumnRow<'a>> {
     let mut found: Vec<ColumnRow<'a>> = Vec::new();
     for table in standard_tables(sources) {
-        found.extend(table.columns.iter().map(|column| ColumnRow {
+        found.extend(table.columns.iter().filter(|it| sources.shows_column(table, it.id)).map(|column| ColumnRow {
             database: sources.database,
             schema: &table.schema.name,
             table: &table.name,
@@ -93,7 +114,7 @@ fn columns<'a>(sources: &'a TableContext<'_>) -> Vec<ColumnRow<'a>> {
             name: &column.name,
             ty: column.ty.clone(),
             domain: column.domain.and_then(|id| sources.catalog.object(id)?.shape()),
-            collation: column.collation.as_deref().map(crate::parse::shown_collation),
+            collation: column_collation(sources, column),
             not_null: column.not_null,
             default: sources.default_of(table, column),
             generated: column.generated,
@@ -159,6 +180,7 @@ pub(super) fn lengths(ty: &Type) -> (Option<i32>, Option<i32>) {
             let length = i32::try_from(*length).ok();
             (length, length.and_then(|length| length.checked_mul(4)))
         }
+        Type::Extended(Extended::Bit | Extended::VarBit, bits) => (bits.and_then(|it| i32::try_from(it).ok()), None),
         Type::Text | Type::Char(None) | Type::Varchar(None) => (None, Some(1 << 30)),
         _ => (None, None),
     }
@@ -169,8 +191,15 @@ pub(super) fn digits_of_seconds(ty: &Type) -> Option<i32> {
         Type::Date => Some(0),
         Type::Time(digits) | Type::Timestamp(digits) | Type::TimestampTz(digits) => Some(digits.map_or(6, i32::from)),
         Type::Interval(modifier) => Some(modifier.digits.unwrap_or(6).into()),
+        Type::Extended(Extended::TimeTz, digits) => Some(digits.map_or(6, u32::cast_signed)),
         _ => None,
     }
+}
+
+/// The fields that an interval is restricted to, such as `DAY TO SECOND(3)`.
+pub(super) fn interval_type(ty: &Type) -> Option<String> {
+    let Type::Interval(modifier) = ty else { return None };
+    modifier.fields.map(|_| modifier.to_string().trim_start().to_uppercase())
 }
 
 system_table! {
@@ -189,14 +218,14 @@ system_table! {
         "numeric_precision_radix" "int4" = precision(&column.ty).1;
         "numeric_scale" "int4" = precision(&column.ty).2;
         "datetime_precision" "int4" = digits_of_seconds(&column.ty);
-        "interval_type" "varchar" = Value::Null;
+        "interval_type" "varchar" = interval_type(&column.ty);
         "interval_precision" "int4" = Value::Null;
         "character_set_catalog" "name" = Value::Null;
         "character_set_schema" "name" = Value::Null;
         "character_set_name" "name" = Value::Null;
         "collation_catalog" "name" = column.collation.map(|_| column.database);
-        "collation_schema" "name" = column.collation.map(|_| "pg_catalog");
-        "collation_name" "name" = column.collation;
+        "collation_schema" "name" = column.collation.map(|(schema, _)| schema);
+        "collation_name" "name" = column.collation.map(|(_, name)| name);
         "domain_catalog" "name" = column.domain.map(|_| column.database);
         "domain_schema" "name" = column.domain.map(|domain| &*domain.schema.name);
         "domain_name" "name" = column.domain.map(|domain| domain.name.as_str());
@@ -210,7 +239,8 @@ system_table! {
         "dtd_identifier" "name" = column.number.to_string();
         "is_self_referencing" "varchar" = "NO";
         "is_identity" "varchar" = yes(column.identity.is_some());
-        "identity_generation" "varchar" = column.identity.map(|_| if column.generated == Some(Generated::IdentityAlways) { "ALWAYS" } else { "BY DEFAULT" });
+        "identity_generation" "varchar" = column.identity
+            .map(|_| if column.generated == Some(Generated::IdentityAlways) { "ALWAYS" } else { "BY DEFAULT" });
         "identity_start" "varchar" = column.identity.map(|sequence| sequence.start.to_string());
         "identity_increment" "varchar" = column.identity.map(|sequence| sequence.params.increment.to_string());
         "identity_maximum" "varchar" = column.identity.map(|sequence| sequence.params.max.to_string());

@@ -2,22 +2,35 @@
 //!
 //! Operators come from the function registry, and families from the rows of `pg_opclass`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use super::extension_members::schema_of_member;
-use super::{Definition, TableContext, VirtualTable, system_table};
-use crate::catalog::Composition;
-use crate::catalog::oids;
+use super::operator_classes::classes;
+use super::{Definition, TableContext, system_table};
+use crate::catalog::{Composition, OperatorClass, oids};
 use crate::error::Error;
 use crate::functions::regproc;
 use crate::functions::{ListedOperator, listed_operators, support_function};
+use crate::parse::ddl::AccessMethod;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&OPERATOR, &FAMILY, &FAMILY_OPERATORS];
 
 /// The families that are not named after their first class.
-const FAMILY_NAMES: [(u32, &str); 4] =
-    [(434, "datetime_ops"), (1970, "float_ops"), (1976, "integer_ops"), (1994, "text_ops")];
+const FAMILY_NAMES: [(u32, &str); 11] = [
+    (434, "datetime_ops"),
+    (1970, "float_ops"),
+    (1971, "float_ops"),
+    (1974, "network_ops"),
+    (1975, "network_ops"),
+    (1976, "integer_ops"),
+    (1977, "integer_ops"),
+    (1994, "text_ops"),
+    (1995, "text_ops"),
+    (3550, "network_ops"),
+    (3794, "network_ops"),
+];
 
 /// The families whose operators are `~<~` and its kind.
 const PATTERN_FAMILIES: [u32; 2] = [2095, 2097];
@@ -70,7 +83,10 @@ impl Operator<'_> {
     }
 
     fn commutator_and_negator(&self) -> (u32, u32) {
-        self.built_in.and_then(ListedOperator::commutator_and_negator).unwrap_or_default()
+        static LISTED: LazyLock<BTreeSet<u32>> =
+            LazyLock::new(|| listed_operators().iter().map(ListedOperator::oid).collect());
+        let (commutator, negator) = self.built_in.and_then(ListedOperator::commutator_and_negator).unwrap_or_default();
+        (if LISTED.contains(&commutator) { commutator } else { 0 }, negator)
     }
 }
 
@@ -96,34 +112,28 @@ system_table! {
 }
 
 struct Family {
-    method: u32,
-    name: Value,
+    /// Its first class.
+    class: OperatorClass,
     /// The OIDs of the input types of its classes.
     types: Vec<u32>,
 }
 
 /// The families by their OIDs.
-fn families(sources: &TableContext<'_>) -> Result<BTreeMap<u32, Family>, Error> {
-    let classes = VirtualTable::find(None, "pg_opclass").ok_or_else(|| Error::internal("pg_opclass is missing"))?;
-    let columns = classes.columns();
-    let position = |name| columns.iter().position(|(column, _)| *column == name);
-    let wanted = Vec::from_iter(["opcfamily", "opcmethod", "opcintype", "opcname"].into_iter().filter_map(position));
+fn families(sources: &TableContext<'_>) -> BTreeMap<u32, Family> {
     let mut families = BTreeMap::new();
-    for row in classes.rows(sources, &wanted)? {
-        let [Value::Oid(oid), Value::Oid(method), Value::Oid(ty), class] = &row[..] else { continue };
-        let name = FAMILY_NAMES.into_iter().find(|(known, _)| known == oid);
-        let name = name.map_or_else(|| class.clone(), |(_, name)| name.into());
-        families.entry(*oid).or_insert(Family { method: *method, name, types: Vec::new() }).types.push(*ty);
+    for class in classes(sources) {
+        families.entry(class.family).or_insert(Family { class, types: Vec::new() }).types.push(class.input);
     }
-    Ok(families)
+    families
 }
 
 system_table! {
-    FAMILY = "pg_catalog"."pg_opfamily"(2753), |sources| families(sources)?, |(oid, family)| {
+    FAMILY = "pg_catalog"."pg_opfamily"(2753), |sources| families(sources), |(oid, family)| {
         "oid" "oid" = Value::Oid(oid);
-        "opfmethod" "oid" = Value::Oid(family.method);
-        "opfname" "name" = family.name;
-        "opfnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
+        "opfmethod" "oid" = Value::Oid(family.class.method.oid());
+        "opfname" "name" =
+            FAMILY_NAMES.into_iter().find(|(known, _)| *known == oid).map_or(family.class.name, |it| it.1);
+        "opfnamespace" "oid" = Value::Oid(schema_of_member(sources, family.class.extension));
         "opfowner" "oid" = Value::Oid(oids::USER);
     }
 }
@@ -139,19 +149,20 @@ fn strategy(family: u32, operator: &ListedOperator) -> Option<i16> {
 }
 
 /// The operators of the B-tree families, each with its family and strategy.
-fn family_operators(sources: &TableContext<'_>) -> Result<Vec<(u32, &'static ListedOperator, i16)>, Error> {
+fn family_operators(sources: &TableContext<'_>) -> Vec<(u32, &'static ListedOperator, i16)> {
     let mut found = Vec::new();
-    for (oid, family) in families(sources)?.into_iter().filter(|(_, family)| family.method == oids::BTREE) {
+    for (oid, family) in families(sources).into_iter().filter(|(_, family)| family.class.method == AccessMethod::Btree)
+    {
         let operators = listed_operators().iter();
         let own = operators.filter(|it| family.types.contains(&it.left) && family.types.contains(&it.right));
         found.extend(own.filter_map(|operator| Some((oid, operator, strategy(oid, operator)?))));
     }
-    Ok(found)
+    found
 }
 
 system_table! {
     FAMILY_OPERATORS = "pg_catalog"."pg_amop"(2602),
-    |sources| (FIRST_MEMBER_OID..).zip(family_operators(sources)?),
+    |sources| (FIRST_MEMBER_OID..).zip(family_operators(sources)),
     |(oid, (family, operator, strategy))| {
         "oid" "oid" = Value::Oid(oid);
         "amopfamily" "oid" = Value::Oid(family);

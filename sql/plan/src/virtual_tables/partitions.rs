@@ -1,10 +1,10 @@
 //! Partitioned tables and indexes: `pg_inherits`, `pg_partitioned_table`, and the columns about them in other tables.
 
 use super::relations::number;
-use super::{Definition, TableContext, server, system_table, vector};
+use super::{Definition, TableContext, operator_classes, system_table, vector};
 use crate::catalog::Column;
 use crate::catalog::{Constraint, IndexKey, PartitionKey, Partitioning, Table, oids};
-use crate::parse::ddl::Indexed;
+use crate::parse::ddl::{AccessMethod, Indexed};
 use crate::types::Extended;
 use crate::value::Value;
 
@@ -122,9 +122,11 @@ system_table! {
         "partdefid" "oid" = Value::Oid(partitioning.default_partition().unwrap_or(0));
         "partattrs" "int2vector" = vector(Extended::Int2Vector, as_index_keys(partitioning).map(column_number));
         "partclass" "oidvector" =
-            vector(Extended::OidVector, as_index_keys(partitioning).map(|it| Value::Oid(server::operator_class(&it))));
+            vector(Extended::OidVector, as_index_keys(partitioning)
+                .map(|it| operator_classes::oid(AccessMethod::Btree, &it)));
         "partcollation" "oidvector" =
-            vector(Extended::OidVector, as_index_keys(partitioning).map(|key| super::collations::of_key(table, &key)));
+            vector(Extended::OidVector, as_index_keys(partitioning)
+                .map(|key| super::collations::of_key(sources.catalog, table, &key)));
         "partexprs" "text" = expressions(sources, table, partitioning);
     }
 }

@@ -120,11 +120,22 @@ fn installed<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = &'static
         Some(oids) => oids.iter().filter_map(|oid| procedure_by_oid(*oid)).collect(),
         None => listed().collect(),
     };
-    selected.into_iter().filter(|it| it.extension().is_none_or(|name| sources.catalog.extension(name).is_some()))
+    selected.into_iter().filter(|it| {
+        it.extension().is_none_or(|name| sources.catalog.extension(name).is_some())
+            && has_types(sources, it.parameters.iter().map(|it| it.ty.oid()).chain([it.result.oid()]))
+    })
+}
+
+/// Whether none of these types belongs to an extension that is not installed.
+fn has_types(sources: &TableContext<'_>, oids: impl IntoIterator<Item = u32>) -> bool {
+    let mut extensions = oids.into_iter().filter_map(|oid| Extended::from_oid(oid)?.extension());
+    extensions.all(|name| sources.catalog.extension(name).is_some())
 }
 
 fn entries<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = Entry<'a>> {
-    let support = support_functions().iter().filter(|it| sources.selects_built_in(it.oid)).map(Entry::Support);
+    let exists = |it: &&SupportFunction| has_types(sources, [it.parameter, it.result]);
+    let support = support_functions().iter().filter(|it| sources.selects_built_in(it.oid)).filter(exists);
+    let support = support.map(Entry::Support);
     installed(sources).map(Entry::BuiltIn).chain(support).chain(routines(sources).map(Entry::Defined))
 }
 

@@ -164,7 +164,8 @@ system_table! {
         "relrowsecurity" "bool" = relation.table.is_some_and(|table| table.row_security);
         "relforcerowsecurity" "bool" = relation.table.is_some_and(|table| table.forces_row_security);
         "relispopulated" "bool" = relation.kind != "m" || relation.view().is_some_and(|view| view.is_populated);
-        "relreplident" "char" = relation.table.filter(|table| table.has_storage() || table.is_partitioned()).map_or("n", |table| table.replica_identity.letter());
+        "relreplident" "char" = relation.table
+            .filter(|table| table.has_storage() || table.is_partitioned()).map_or("n", |table| table.replica_identity.letter());
         "relispartition" "bool" = partitions::is_partition(sources, relation.oid);
         "relrewrite" "oid" = Value::Oid(0);
         "relfrozenxid" "oid" = Value::Oid(0);
@@ -176,7 +177,8 @@ system_table! {
         };
         "reloptions" "text[]" = super::text_array(match sources.catalog.index(relation.oid) {
             Some((_, index)) => index.method.options.iter().map(|(name, value)| format!("{name}={value}")).collect(),
-            None => relation.view().map(View::options).or_else(|| Some(relation.table?.options.clone())).unwrap_or_default(),
+            None => relation.view()
+                .map(View::options).or_else(|| Some(relation.table?.options.clone())).unwrap_or_default(),
         });
         "relpartbound" "text" =
             relation.table.and_then(|table| sources.catalog.partition_bound_text(table, sources.context.format()));
@@ -192,12 +194,24 @@ struct Attribute<'a> {
     ty: Type,
     /// Of a stored table.
     column: Option<&'a Column>,
+    /// For a key of an index: the column that it holds, and its collation.
+    indexed: Option<(Option<&'a Column>, Value)>,
     is_dropped: bool,
+    is_of_sequence: bool,
 }
 
 impl Attribute<'_> {
+    fn collation(&self, sources: &TableContext<'_>) -> Value {
+        let own = self.column.and_then(|column| column.collation.as_deref());
+        let of_column =
+            || Value::Oid(own.map_or(types::collation(&self.ty), |it| collations::oid(sources.catalog, it)));
+        self.indexed.as_ref().map_or_else(of_column, |(_, collation)| collation.clone())
+    }
+
     fn declared_type(&self) -> (u32, i32) {
-        self.column.map_or_else(|| (self.ty.oid(), self.ty.modifier()), types::declared_type)
+        self.column
+            .or_else(|| self.indexed.as_ref()?.0)
+            .map_or_else(|| (self.ty.oid(), self.ty.modifier()), types::declared_type)
     }
 }
 
@@ -211,7 +225,9 @@ fn numbered<'a>(
         number,
         ty,
         column: None,
+        indexed: None,
         is_dropped: false,
+        is_of_sequence: false,
     })
 }
 
@@ -222,12 +238,28 @@ fn attributes<'a>(sources: &'a TableContext<'_>) -> Vec<Attribute<'a>> {
         found.extend((1..).zip(&table.layout).map(|(number, ty)| {
             let column = columns.next_if(|column| column.id + 1 == number);
             let name = column.map_or_else(|| format!("........pg.dropped.{number}........"), |own| own.name.clone());
-            Attribute { relation: table.id, name, number, ty: ty.clone(), column, is_dropped: column.is_none() }
+            Attribute {
+                relation: table.id,
+                name,
+                number,
+                ty: ty.clone(),
+                column,
+                indexed: None,
+                is_dropped: column.is_none(),
+                is_of_sequence: false,
+            }
         }));
-        let indexes = table.visible_indexes().map(crate::catalog::Index::as_written);
-        found.extend(indexes.flat_map(|index| numbered(index.id, index.attributes(table))));
+        for index in table.visible_indexes().map(crate::catalog::Index::as_written) {
+            found.extend(numbered(index.id, index.attributes(table)).map(|attribute| {
+                let indexed = index.keys.get(attribute.number - 1).map(|key| {
+                    (key.column().map(|id| table.column_by_id(id)), collations::of_key(sources.catalog, table, key))
+                });
+                Attribute { indexed, ..attribute }
+            }));
+        }
     }
-    found.extend(sources.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
+    let of_sequences = sources.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS));
+    found.extend(of_sequences.map(|attribute| Attribute { is_of_sequence: true, ..attribute }));
     found.extend(
         sources.system_tables().flat_map(|table| numbered(table.relation_oid(sources.catalog), table.columns())),
     );
@@ -239,7 +271,7 @@ system_table! {
         "attrelid" "oid" by OwnerOid = Value::Oid(attribute.relation);
         "attname" "name" = attribute.name.as_str();
         "atttypid" "oid" = Value::Oid(if attribute.is_dropped { 0 } else { attribute.declared_type().0 });
-        "attstattarget" "int4" = -1;
+        "attstattarget" "int4" = if attribute.is_dropped { 0 } else { -1 };
         "attlen" "int2" = attribute.ty.length();
         "attnum" "int2" = number(attribute.number);
         "attndims" "int4" = i32::from(attribute.ty.element().is_some());
@@ -249,7 +281,7 @@ system_table! {
         "attalign" "char" = types::alignment(&attribute.ty);
         "attstorage" "char" = types::storage(&attribute.ty);
         "attcompression" "char" = "";
-        "attnotnull" "bool" = attribute.column.is_some_and(|column| column.not_null);
+        "attnotnull" "bool" = attribute.is_of_sequence || attribute.column.is_some_and(|column| column.not_null);
         "atthasdef" "bool" = attribute.column.is_some_and(|column| column.displayed_default().is_some());
         "atthasmissing" "bool" = attribute.column.and_then(|column| column.missing.as_deref()).is_some();
         "attidentity" "char" = match attribute.column.and_then(|column| column.generated) {
@@ -261,11 +293,12 @@ system_table! {
         "attisdropped" "bool" = attribute.is_dropped;
         "attislocal" "bool" = partitions::column_origin(sources, attribute.relation, attribute.column).0;
         "attinhcount" "int4" = partitions::column_origin(sources, attribute.relation, attribute.column).1;
-        "attcollation" "oid" = Value::Oid(attribute.column.and_then(|column| column.collation.as_deref()).map_or(types::collation(&attribute.ty), collations::oid));
+        "attcollation" "oid" = attribute.collation(sources);
         "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
             sources.acl_items(Some(&table.acl), Err(attribute.number - 1))
         });
-        "attoptions" "text[]" = attribute.column.filter(|column| !column.options.is_empty()).map(|column| text_array(column.options.clone()));
+        "attoptions" "text[]" = attribute.column
+            .filter(|column| !column.options.is_empty()).map(|column| text_array(column.options.clone()));
         "attfdwoptions" "text[]" = Value::Null;
         "attmissingval" "text" = attribute.column.and_then(|column| column.missing.as_deref());
     }

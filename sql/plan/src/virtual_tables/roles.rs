@@ -3,27 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::{Definition, TableContext, array, system_table, text_array};
-use crate::catalog::{Acl, GridRole, Table, oids};
+use crate::catalog::{Acl, GridRole, oids};
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
 use crate::settings::display_name;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[
-    &ROLES,
-    &AUTHID,
-    &USER,
-    &SHADOW,
-    &GROUP,
-    &MEMBERS,
-    &ROLE_SETTINGS,
-    &DEFAULT_ACL,
-    &TABLE_PRIVILEGES,
-    &TABLE_GRANTS,
-];
+pub(super) const TABLES: &[&Definition] =
+    &[&ROLES, &AUTHID, &USER, &SHADOW, &GROUP, &MEMBERS, &ROLE_SETTINGS, &DEFAULT_ACL];
 
-fn roles<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
+pub(super) fn roles<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
     let rights = sources.rights;
     let login = rights.first_superuser() == rights.session_user;
     let first = GridRole {
@@ -147,13 +137,15 @@ system_table! {
     }
 }
 
-/// The default privileges, each with the OID of its schema or 0.
-fn defaults<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (u32, &'a (ObjectKind, Acl))> + use<'a> {
+/// The default privileges, each with its OID, and that of its schema or 0.
+pub(super) fn defaults<'a>(
+    sources: &TableContext<'a>,
+) -> impl Iterator<Item = (u32, (u32, &'a (ObjectKind, Acl)))> + use<'a> {
     let schemas = sources.catalog.schemas();
     let in_schemas = schemas.flat_map(|schema| schema.defaults.iter().map(|default| (schema.oid(), default)));
     let global =
         sources.catalog.acl().defaults.iter().filter(|(kind, acl)| *acl != Acl::initial(*kind, acl.owner.clone()));
-    global.map(|default| (0, default)).chain(in_schemas.filter(|(_, (_, acl))| !acl.grants.is_empty()))
+    (1..).zip(global.map(|default| (0, default)).chain(in_schemas.filter(|(_, (_, acl))| !acl.grants.is_empty())))
 }
 
 /// The defaults of a schema only add to those of the database, so they have no item for the owner.
@@ -167,7 +159,7 @@ fn default_items(sources: &TableContext<'_>, schema: u32, kind: ObjectKind, acl:
 
 system_table! {
     DEFAULT_ACL = "pg_catalog"."pg_default_acl"(826),
-    |sources| (1..).zip(defaults(sources)),
+    |sources| defaults(sources),
     |(oid, (schema, (kind, acl)))| {
         "oid" "oid" = Value::Oid(oid);
         "defaclrole" "oid" = Value::Oid(sources.owner(Some(acl)).0);
@@ -181,51 +173,3 @@ system_table! {
         "defaclacl" "text[]" = default_items(sources, schema, *kind, acl);
     }
 }
-
-/// Table, grantor, grantee, privilege and grant option, of the grants on whole tables.
-fn granted<'a>(
-    sources: &'a TableContext<'_>,
-) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str, bool)> {
-    sources.tables().flat_map(|table| {
-        let owner = sources.owner(Some(&table.acl)).1;
-        let others = table
-            .acl
-            .grants
-            .iter()
-            .filter(move |known| known.column.is_none() && known.grantee.as_deref() != Some(owner));
-        let others = others.map(move |it| {
-            (
-                it.grantor.as_deref().unwrap_or(owner),
-                it.grantee.as_deref().unwrap_or("PUBLIC"),
-                it.privileges,
-                it.grantable,
-            )
-        });
-        let own = ObjectKind::Table.privileges().without(table.acl.withheld);
-        [(owner, owner, own, own)].into_iter().chain(others).flat_map(move |(by, to, privileges, grantable)| {
-            privileges.names().map(move |name| (&**table, by, to, name.0, grantable.names().any(|it| it == name)))
-        })
-    })
-}
-
-/// `table_privileges` and `role_table_grants`.
-macro_rules! grants {
-    ($name:ident = $table:literal($oid:literal)) => {
-        system_table! {
-            $name = "information_schema".$table($oid, PerObject(7)),
-            |sources| granted(sources), |(table, by, to, privilege, is_grantable)| {
-                "grantor" "name" = by;
-                "grantee" "name" = to;
-                "table_catalog" "name" = sources.database;
-                "table_schema" "name" by SchemaName = &*table.schema.name;
-                "table_name" "name" by OwnerName = table.name.as_str();
-                "privilege_type" "varchar" = privilege;
-                "is_grantable" "varchar" = super::information_schema::yes(is_grantable);
-                "with_hierarchy" "varchar" = super::information_schema::yes(privilege == "SELECT");
-            }
-        }
-    };
-}
-
-grants!(TABLE_PRIVILEGES = "table_privileges"(13130));
-grants!(TABLE_GRANTS = "role_table_grants"(13131));

@@ -1,12 +1,13 @@
 //! Routines in `information_schema`: `routines` and `parameters`.
 
-use super::information_schema::{TypeColumns, yes};
+use super::information_schema::{TypeColumns, specific_name, yes};
 use super::{Definition, TableContext, system_table};
 use crate::catalog::{Object, Routine, RoutineParameter, SignatureType};
 use crate::functions::parameter_default;
 use crate::functions::{Volatility, listed};
 use crate::parse::ddl::PseudoType;
 use crate::parse::ddl::{Language, RoutineBody, RoutineKind, RoutineVolatility};
+use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -56,8 +57,14 @@ fn result<'a>(sources: &TableContext<'a>, routine: &Routine) -> Option<TypeName<
     type_name(sources, &routine.result).filter(|_| routine.kind != RoutineKind::Procedure)
 }
 
-fn parameters<'a>(sources: &TableContext<'a>) -> Vec<(&'a Routine, i32, &'a RoutineParameter, Option<TypeName<'a>>)> {
-    let all = routines(sources).flat_map(|routine| {
+fn shown<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = &'a Routine> {
+    routines(sources).filter(|routine| sources.shows(&routine.acl, ObjectKind::Function))
+}
+
+fn parameters<'a>(
+    sources: &'a TableContext<'_>,
+) -> Vec<(&'a Routine, i32, &'a RoutineParameter, Option<TypeName<'a>>)> {
+    let all = shown(sources).flat_map(|routine| {
         (1..).zip(&routine.parameters).map(move |(number, it)| (routine, number, it, type_name(sources, &it.ty)))
     });
     all.collect()
@@ -76,8 +83,23 @@ struct RoutineRow<'a> {
     routine: Option<&'a Routine>,
 }
 
+impl RoutineRow<'_> {
+    /// `None` for built-in functions and for aggregates.
+    fn language(&self) -> Option<Language> {
+        self.routine.filter(|it| it.composition.is_none()).map(|it| it.language)
+    }
+
+    /// Only the owner sees it.
+    fn definition(&self, sources: &TableContext<'_>) -> Option<&str> {
+        match self.routine {
+            Some(routine) => sources.rights.owns(&routine.acl).then(|| source(routine)),
+            None => sources.rights.is_superuser.then_some(self.name),
+        }
+    }
+}
+
 fn all_listed<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (RoutineRow<'a>, Option<TypeName<'a>>)> {
-    let defined = routines(sources).map(|it| {
+    let defined = shown(sources).map(|it| {
         let listed = RoutineRow {
             schema: &it.schema.name,
             name: &it.name,
@@ -120,33 +142,82 @@ system_table! {
         "routine_schema" "name" by SchemaName = it.schema;
         "routine_name" "name" = it.name;
         "routine_type" "varchar" = it.kind.map(|kind| kind.word().to_uppercase());
+        "module_catalog" "name" = Value::Null;
+        "module_schema" "name" = Value::Null;
+        "module_name" "name" = Value::Null;
+        "udt_catalog" "name" = Value::Null;
+        "udt_schema" "name" = Value::Null;
+        "udt_name" "name" = Value::Null;
         "data_type" "varchar" = ty.as_ref().map(|ty| ty.data_type.as_str());
         "character_maximum_length" "int4" = Value::Null;
         "character_octet_length" "int4" = Value::Null;
+        "character_set_catalog" "name" = Value::Null;
+        "character_set_schema" "name" = Value::Null;
+        "character_set_name" "name" = Value::Null;
+        "collation_catalog" "name" = Value::Null;
+        "collation_schema" "name" = Value::Null;
+        "collation_name" "name" = Value::Null;
         "numeric_precision" "int4" = Value::Null;
         "numeric_precision_radix" "int4" = Value::Null;
         "numeric_scale" "int4" = Value::Null;
         "datetime_precision" "int4" = Value::Null;
-        "character_set_name" "name" = Value::Null;
-        "collation_name" "name" = Value::Null;
+        "interval_type" "varchar" = Value::Null;
+        "interval_precision" "int4" = Value::Null;
         "type_udt_catalog" "name" = ty.as_ref().map(|_| sources.database);
         "type_udt_schema" "name" = ty.as_ref().map(|ty| ty.schema);
         "type_udt_name" "name" = ty.as_ref().map(|ty| ty.name.as_str());
+        "scope_catalog" "name" = Value::Null;
+        "scope_schema" "name" = Value::Null;
+        "scope_name" "name" = Value::Null;
+        "maximum_cardinality" "int4" = Value::Null;
         "dtd_identifier" "name" = ty.as_ref().map(|_| "0");
-        "routine_body" "varchar" =
-            if it.routine.is_some_and(|it| it.language == Language::Sql) { "SQL" } else { "EXTERNAL" };
-        "routine_definition" "varchar" = it.routine.filter(|it| sources.rights.owns(&it.acl)).map(source);
+        "routine_body" "varchar" = if it.language() == Some(Language::Sql) { "SQL" } else { "EXTERNAL" };
+        "routine_definition" "varchar" = it.definition(sources);
         "external_name" "varchar" = Value::Null;
-        "external_language" "varchar" = it.routine.map_or("internal", |it| it.language.name()).to_uppercase();
+        "external_language" "varchar" = it.language().map_or("internal", |it| it.name()).to_uppercase();
         "parameter_style" "varchar" = "GENERAL";
         "is_deterministic" "varchar" = yes(it.is_immutable);
         "sql_data_access" "varchar" = "MODIFIES";
         "is_null_call" "varchar" = ty.as_ref().map(|_| yes(it.is_strict));
+        "sql_path" "varchar" = Value::Null;
         "schema_level_routine" "varchar" = "YES";
+        "max_dynamic_result_sets" "int4" = 0;
+        "is_user_defined_cast" "varchar" = Value::Null;
+        "is_implicitly_invocable" "varchar" = Value::Null;
         "security_type" "varchar" =
             if it.routine.is_some_and(|it| it.is_security_definer) { "DEFINER" } else { "INVOKER" };
+        "to_sql_specific_catalog" "name" = Value::Null;
+        "to_sql_specific_schema" "name" = Value::Null;
+        "to_sql_specific_name" "name" = Value::Null;
+        "as_locator" "varchar" = "NO";
         "created" "timestamptz" = Value::Null;
         "last_altered" "timestamptz" = Value::Null;
+        "new_savepoint_level" "varchar" = Value::Null;
+        "is_udt_dependent" "varchar" = "NO";
+        "result_cast_from_data_type" "varchar" = Value::Null;
+        "result_cast_as_locator" "varchar" = Value::Null;
+        "result_cast_char_max_length" "int4" = Value::Null;
+        "result_cast_char_octet_length" "int4" = Value::Null;
+        "result_cast_char_set_catalog" "name" = Value::Null;
+        "result_cast_char_set_schema" "name" = Value::Null;
+        "result_cast_char_set_name" "name" = Value::Null;
+        "result_cast_collation_catalog" "name" = Value::Null;
+        "result_cast_collation_schema" "name" = Value::Null;
+        "result_cast_collation_name" "name" = Value::Null;
+        "result_cast_numeric_precision" "int4" = Value::Null;
+        "result_cast_numeric_precision_radix" "int4" = Value::Null;
+        "result_cast_numeric_scale" "int4" = Value::Null;
+        "result_cast_datetime_precision" "int4" = Value::Null;
+        "result_cast_interval_type" "varchar" = Value::Null;
+        "result_cast_interval_precision" "int4" = Value::Null;
+        "result_cast_type_udt_catalog" "name" = Value::Null;
+        "result_cast_type_udt_schema" "name" = Value::Null;
+        "result_cast_type_udt_name" "name" = Value::Null;
+        "result_cast_scope_catalog" "name" = Value::Null;
+        "result_cast_scope_schema" "name" = Value::Null;
+        "result_cast_scope_name" "name" = Value::Null;
+        "result_cast_maximum_cardinality" "int4" = Value::Null;
+        "result_cast_dtd_identifier" "name" = Value::Null;
     }
 }
 
@@ -156,7 +227,7 @@ system_table! {
     |(routine, number, parameter, ty)| {
         "specific_catalog" "name" = sources.database;
         "specific_schema" "name" by SchemaName = &*routine.schema.name;
-        "specific_name" "name" = format!("{}_{}", routine.name, routine.id);
+        "specific_name" "name" = specific_name(routine);
         "ordinal_position" "int4" = number;
         "parameter_mode" "varchar" = ["IN", "OUT", "INOUT", "IN", "OUT"][parameter.mode as usize];
         "is_result" "varchar" = "NO";
@@ -165,16 +236,27 @@ system_table! {
         "data_type" "varchar" = ty.as_ref().map(|ty| ty.data_type.as_str());
         "character_maximum_length" "int4" = Value::Null;
         "character_octet_length" "int4" = Value::Null;
+        "character_set_catalog" "name" = Value::Null;
+        "character_set_schema" "name" = Value::Null;
+        "character_set_name" "name" = Value::Null;
+        "collation_catalog" "name" = Value::Null;
+        "collation_schema" "name" = Value::Null;
+        "collation_name" "name" = Value::Null;
         "numeric_precision" "int4" = Value::Null;
         "numeric_precision_radix" "int4" = Value::Null;
         "numeric_scale" "int4" = Value::Null;
         "datetime_precision" "int4" = Value::Null;
-        "character_set_name" "name" = Value::Null;
-        "collation_name" "name" = Value::Null;
+        "interval_type" "varchar" = Value::Null;
+        "interval_precision" "int4" = Value::Null;
         "udt_catalog" "name" = ty.as_ref().map(|_| sources.database);
         "udt_schema" "name" = ty.as_ref().map(|ty| ty.schema);
         "udt_name" "name" = ty.as_ref().map(|ty| ty.name.as_str());
+        "scope_catalog" "name" = Value::Null;
+        "scope_schema" "name" = Value::Null;
+        "scope_name" "name" = Value::Null;
+        "maximum_cardinality" "int4" = Value::Null;
         "dtd_identifier" "name" = number.to_string();
-        "parameter_default" "varchar" = parameter_default(sources.context, parameter);
+        "parameter_default" "varchar" =
+            parameter_default(sources.context, parameter).filter(|_| sources.rights.owns(&routine.acl));
     }
 }

@@ -47,7 +47,10 @@ system_table! {
 }
 
 system_table! {
-    SCHEMATA = "information_schema"."schemata"(13101, PerSchema), |sources| schemas(sources), |(oid, name, acl)| {
+    SCHEMATA = "information_schema"."schemata"(13101, PerSchema),
+    |sources| schemas(sources).into_iter()
+        .filter(|(.., acl)| acl.is_none_or(|it| sources.shows(it, ObjectKind::Schema))),
+    |(oid, name, acl)| {
         "catalog_name" "name" = sources.database;
         "schema_name" "name" by OwnSchemaName = name;
         "schema_owner" "name" = owner(sources, oid, acl).1;

@@ -7,8 +7,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::constraints::numbered_not_null;
 use super::context::Selection;
 use super::definition::Key;
+use super::extension_members::extension_of;
 use super::types::{built_in_types, pseudo_types};
 use super::{Definition, TableContext, definitions};
 use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, TypeDefinition, oids};
@@ -31,6 +33,9 @@ impl Selection {
             }
             _ => {
                 self.add_stored(catalog, key, catalog.owners_of_oid(oid));
+                if key == Key::ReferencedOid {
+                    self.add_stored(catalog, key, extension_of(catalog, oid));
+                }
                 self.system.insert(oid);
             }
         }
@@ -46,11 +51,12 @@ impl Selection {
                 let candidates = catalog.tables().filter(|table| may_be_default || !table.not_null_names.is_empty());
                 let of_not_null =
                     candidates.filter(|table| table.not_null_constraints().any(|it| pattern.matches(it.name())));
-                self.add_stored(
-                    catalog,
-                    key,
-                    catalog.owners_of_constraints(pattern).chain(of_not_null.map(|table| table.id)),
-                )
+                let ids = catalog.owners_of_constraints(pattern).chain(of_not_null.map(|table| table.id));
+                // `information_schema` calls them `schema_table_column_not_null`, by OIDs and numbers.
+                let numbered = catalog.tables().filter(|table| {
+                    may_be_default && table.columns.iter().any(|it| pattern.matches(&numbered_not_null(table, it.id)))
+                });
+                self.add_stored(catalog, key, ids.chain(numbered.map(|table| table.id)));
             }
             Key::TypeName => {
                 let built_in = built_in_types().filter(|ty| pattern.matches(&ty.internal_name()));

@@ -5,6 +5,7 @@ use super::{Definition, TableContext, system_table};
 use crate::catalog::Sequence;
 use crate::context::SequenceCall;
 use crate::error::{Error, SqlState};
+use crate::parse::privileges::ObjectKind;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&SEQUENCE, &PG_SEQUENCES, &SEQUENCES];
@@ -52,7 +53,9 @@ system_table! {
 
 system_table! {
     SEQUENCES = "information_schema"."sequences"(13015, PerObject(1)),
-    |sources| sources.sequences().filter(|sequence| sources.catalog.identity_of(sequence).is_none()),
+    |sources| sources.sequences().filter(|sequence| {
+        sources.catalog.identity_of(sequence).is_none() && sources.shows(&sequence.acl, ObjectKind::Sequence)
+    }),
     |sequence| {
         "sequence_catalog" "name" = sources.database;
         "sequence_schema" "name" by SchemaName = &*sequence.schema.name;

@@ -21,12 +21,18 @@ system_table! {
     }
 }
 
+/// The abbreviations of daylight saving times.
+const DAYLIGHT_SAVING: &str = "acdt acsst adt aedt aesst akdt almst awsst azost bdst brst bst cadt cdt cest cetdst \
+    chadt clst clt easst east edt eest eetdst egst fjst fnst idt kdt kgst lhdt mdt mest mesz \
+    metdst msd must ndt nzdt pdt pkst pmdt pyst sadt ulast uyst uzst wadt wdt wetdst wgst \
+    yekst";
+
 system_table! {
     ABBREVIATIONS = "pg_catalog"."pg_timezone_abbrevs"(12122),
     |sources| zone_abbreviations().into_iter().filter_map(|name| Some((name, TimeZone::of_abbreviation(name)?))),
     |(name, zone)| {
         "abbrev" "text" = name.to_ascii_uppercase();
         "utc_offset" "interval" = offset(sources, &zone);
-        "is_dst" "bool" = Value::Null;
+        "is_dst" "bool" = DAYLIGHT_SAVING.split(' ').any(|it| it == name);
     }
 }

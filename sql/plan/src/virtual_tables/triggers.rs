@@ -26,7 +26,8 @@ fn arguments(trigger: &Trigger) -> Value {
 }
 
 fn condition(sources: &TableContext<'_>, table: &Table, trigger: &Trigger) -> Option<String> {
-    trigger.condition.as_ref().map(|text| sources.context.deparse_trigger_condition(table, text, false))
+    let shown = trigger.condition.as_ref().filter(|_| sources.rights.owns(&table.acl));
+    shown.map(|text| sources.context.deparse_trigger_condition(table, text, false))
 }
 
 /// A row for each event that the standard knows.
@@ -72,7 +73,7 @@ system_table! {
 
 system_table! {
     STANDARD = "information_schema"."triggers"(13016, PerObject(1)),
-    |sources| events(sources),
+    |sources| events(sources).filter(|(table, ..)| sources.shows_constraints(table)),
     |(table, trigger, event)| {
         "trigger_catalog" "name" = sources.database;
         "trigger_schema" "name" by SchemaName = &*table.schema.name;

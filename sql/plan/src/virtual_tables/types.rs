@@ -4,9 +4,11 @@ use std::sync::LazyLock;
 
 use super::collations;
 use super::{Definition, TableContext, system_table};
-use crate::catalog::{Acl, CatalogType, Column, Extension, Object, SchemaName, Table, TypeDefinition, oids};
+use crate::catalog::{
+    Acl, CatalogType, Column, Extension, Object, OperatorClass, SchemaName, Table, TypeDefinition, oids,
+};
 use crate::functions::{SUPPORT_TYPES, io_function, support_function};
-use crate::parse::ddl::PseudoType;
+use crate::parse::ddl::{AccessMethod, PseudoType};
 use crate::parse::privileges::ObjectKind;
 use crate::types::{Category, Extended, Type};
 use crate::value::Value;
@@ -15,7 +17,7 @@ pub(super) const TABLES: &[&Definition] = &[&TYPE, &RANGE];
 
 /// `typbyval`: whether PostgreSQL passes values of the type by value.
 pub(super) fn by_value(ty: &Type) -> bool {
-    matches!(ty.length(), 1 | 2 | 4 | 8)
+    matches!(ty.length(), 1 | 2 | 4 | 8) && ty.extended() != Some(Extended::MacAddr8)
 }
 
 /// `typalign`.
@@ -29,7 +31,13 @@ pub(super) fn alignment(ty: &Type) -> &'static str {
         | Type::Interval(_)
         | Type::Record(_) => "d",
         Type::User(_) if ty.is_record() => "d",
-        Type::Int16 => "s",
+        Type::Extended(Extended::TimeTz | Extended::Lsn | Extended::Money | Extended::Point, _) => "d",
+        Type::Extended(kind, _)
+            if kind.member_range().unwrap_or(*kind).range_subtype().is_some_and(|it| alignment(&it) == "d") =>
+        {
+            "d"
+        }
+        Type::Int16 | Type::Extended(Extended::Tid, _) => "s",
         Type::Bool | Type::InternalChar | Type::Name | Type::Uuid | Type::Unknown => "c",
         Type::Array(element) if alignment(element) == "d" => "d",
         _ => "i",
@@ -39,7 +47,8 @@ pub(super) fn alignment(ty: &Type) -> &'static str {
 /// `typstorage`.
 pub(super) fn storage(ty: &Type) -> &'static str {
     match ty {
-        Type::Numeric(_) => "m",
+        Type::Numeric(_) | Type::Extended(Extended::Inet | Extended::Cidr, _) => "m",
+        Type::Extended(Extended::Int2Vector | Extended::OidVector | Extended::TsQuery, _) => "p",
         ty if ty.length() == -1 => "x",
         _ => "p",
     }
@@ -60,7 +69,8 @@ fn category(ty: &Type) -> &'static str {
         Category::Array => "A",
         Category::Boolean => "B",
         Category::DateTime => "D",
-        Category::Numeric => "N",
+        Category::Numeric | Category::Money => "N",
+        Category::Geometric => "G",
         Category::Pseudo => "P",
         Category::String => "S",
         Category::Timespan => "T",
@@ -69,7 +79,7 @@ fn category(ty: &Type) -> &'static str {
         Category::Internal => "Z",
         Category::Network => "I",
         Category::BitString => "V",
-        Category::Range => "R",
+        Category::Range | Category::Multirange => "R",
         Category::Enum => "E",
         Category::Composite => "C",
     }
@@ -133,6 +143,7 @@ impl<'a> TypeRow<'a> {
             Category::Enum => "e",
             Category::Composite => "c",
             Category::Range => "r",
+            Category::Multirange => "m",
             _ => "b",
         }
     }
@@ -194,7 +205,8 @@ system_table! {
     TYPE = "pg_catalog"."pg_type"(1247, PerObject(2)), |sources| types(sources), |row| {
         "oid" "oid" by TypeOid = Value::Oid(row.oid());
         "typname" "name" by TypeName = row.name();
-        "typnamespace" "oid" = Value::Oid(row.source.and_then(|it| it.object.schema()).map_or(oids::PG_CATALOG, SchemaName::oid));
+        "typnamespace" "oid" =
+            Value::Oid(row.source.and_then(|it| it.object.schema()).map_or(oids::PG_CATALOG, SchemaName::oid));
         "typowner" "oid" = Value::Oid(row.source.map_or(oids::USER, |it| sources.owner(Some(it.object.acl())).0));
         "typlen" "int2" = row.ty.length();
         "typbyval" "bool" = by_value(&row.ty);
@@ -213,7 +225,7 @@ system_table! {
         "typsend" "regproc" = support_function(&io_function(&row.ty, "send"));
         "typmodin" "regproc" = support_function("");
         "typmodout" "regproc" = support_function("");
-        "typanalyze" "regproc" = support_function("");
+        "typanalyze" "regproc" = support_function(if row.ty.element().is_some() { "array_typanalyze" } else { "" });
         "typalign" "char" = alignment(&row.ty);
         "typstorage" "char" = storage(&row.ty);
         "typnotnull" "bool" = row.domain().is_some_and(|(_, value)| value.not_null);
@@ -221,7 +233,9 @@ system_table! {
         "typtypmod" "int4" = row.domain().map_or(-1, |(_, value)| declared_type(value).1);
         "typndims" "int4" = i32::from(row.domain().is_some() && row.ty.element().is_some());
         "typcollation" "oid" = Value::Oid(
-            row.domain().and_then(|(_, value)| value.collation.as_deref()).map_or(collation(&row.ty), collations::oid)
+            row.domain().and_then(|(_, value)| value.collation.as_deref()).map_or(collation(&row.ty), |name| {
+                collations::oid(sources.catalog, name)
+            })
         );
         "typdefaultbin" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
         "typdefault" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
@@ -240,9 +254,11 @@ system_table! {
     |_sources| Extended::ALL.iter().filter_map(|kind| Some((kind.ty(), kind.range_subtype()?))), |(range, subtype)| {
         "rngtypid" "oid" = Value::Oid(range.oid());
         "rngsubtype" "oid" = Value::Oid(subtype.oid());
-        "rngmultitypid" "oid" = Value::Oid(0);
+        "rngmultitypid" "oid" =
+            Value::Oid(range.extended().and_then(Extended::multirange).map_or(0, |it| it.ty().oid()));
         "rngcollation" "oid" = Value::Oid(0);
-        "rngsubopc" "oid" = Value::Oid(0);
+        "rngsubopc" "oid" =
+            Value::Oid(OperatorClass::defaults(AccessMethod::Btree, &subtype).next().map_or(0, |it| it.oid));
         "rngcanonical" "regproc" = support_function("");
         "rngsubdiff" "regproc" = support_function("");
     }

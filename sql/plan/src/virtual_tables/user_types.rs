@@ -1,21 +1,17 @@
 //! Enums, domains and extensions: `pg_enum`, `information_schema.domains`, `pg_extension` and related tables.
 
-use super::information_schema::{TypeColumns, digits_of_seconds, lengths, precision, yes};
+use super::information_schema::{
+    TypeColumns, column_collation, digits_of_seconds, interval_type, lengths, precision, yes,
+};
 use super::{Definition, TableContext, system_table};
-use crate::catalog::{AVAILABLE_EXTENSIONS, Column, Extension, LabelEntry, PLPGSQL, Table, TypeKind, oids};
-use crate::types::Type;
+use crate::catalog::{
+    AVAILABLE_EXTENSIONS, Column, Extension, LabelEntry, PLPGSQL, Table, TypeDefinition, TypeKind, oids,
+};
+use crate::parse::privileges::ObjectKind;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[
-    &ENUM,
-    &DOMAINS,
-    &DOMAIN_CONSTRAINTS,
-    &COMPOSITE_TYPES,
-    &ELEMENT_TYPES,
-    &EXTENSION,
-    &AVAILABLE,
-    &AVAILABLE_VERSIONS,
-];
+pub(super) const TABLES: &[&Definition] =
+    &[&ENUM, &DOMAINS, &DOMAIN_CONSTRAINTS, &COMPOSITE_TYPES, &EXTENSION, &AVAILABLE, &AVAILABLE_VERSIONS];
 
 /// The labels with the ids of their enums, in the order of their OIDs.
 fn labels<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a LabelEntry)> {
@@ -38,8 +34,12 @@ system_table! {
     }
 }
 
-fn domains<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Column)> + use<'a> {
-    sources.type_definitions().filter_map(|definition| Some((&definition.shape, definition.domain_value()?)))
+fn shown_types<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = &'a TypeDefinition> {
+    sources.type_definitions().map(|it| &**it).filter(|it| sources.shows(&it.shape.acl, ObjectKind::Type))
+}
+
+fn domains<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (&'a Table, &'a Column)> {
+    shown_types(sources).filter_map(|definition| Some((&definition.shape, definition.domain_value()?)))
 }
 
 system_table! {
@@ -55,14 +55,14 @@ system_table! {
         "character_set_catalog" "name" = Value::Null;
         "character_set_schema" "name" = Value::Null;
         "character_set_name" "name" = Value::Null;
-        "collation_catalog" "name" = Value::Null;
-        "collation_schema" "name" = Value::Null;
-        "collation_name" "name" = Value::Null;
+        "collation_catalog" "name" = column_collation(sources, value).map(|_| sources.database);
+        "collation_schema" "name" = column_collation(sources, value).map(|(schema, _)| schema);
+        "collation_name" "name" = column_collation(sources, value).map(|(_, name)| name);
         "numeric_precision" "int4" = precision(&value.ty).0;
         "numeric_precision_radix" "int4" = precision(&value.ty).1;
         "numeric_scale" "int4" = precision(&value.ty).2;
         "datetime_precision" "int4" = digits_of_seconds(&value.ty);
-        "interval_type" "varchar" = Value::Null;
+        "interval_type" "varchar" = interval_type(&value.ty);
         "interval_precision" "int4" = Value::Null;
         "domain_default" "varchar" = sources.default_of(domain, value);
         "udt_catalog" "name" = sources.database;
@@ -93,7 +93,7 @@ system_table! {
 
 system_table! {
     COMPOSITE_TYPES = "information_schema"."user_defined_types"(13017),
-    |sources| sources.type_definitions().filter(|it| it.kind == TypeKind::Composite).map(|it| &it.shape),
+    |sources| shown_types(sources).filter(|it| it.kind == TypeKind::Composite).map(|it| &it.shape),
     |shape| {
         "user_defined_type_catalog" "name" = sources.database;
         "user_defined_type_schema" "name" = &*shape.schema.name;
@@ -124,50 +124,6 @@ system_table! {
         "interval_precision" "int4" = Value::Null;
         "source_dtd_identifier" "name" = Value::Null;
         "ref_dtd_identifier" "name" = Value::Null;
-    }
-}
-
-/// The columns of tables and views that hold arrays, each with the type of its elements.
-fn array_columns<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Column, &'a Type)> + use<'a> {
-    sources.tables().flat_map(|table| {
-        let columns = table.columns.iter().filter(|column| column.domain.is_none());
-        columns.filter_map(move |column| Some((&**table, column, column.ty.element()?)))
-    })
-}
-
-system_table! {
-    ELEMENT_TYPES = "information_schema"."element_types"(13013),
-    |sources| array_columns(sources),
-    |(table, column, element)| {
-        "object_catalog" "name" = sources.database;
-        "object_schema" "name" = &*table.schema.name;
-        "object_name" "name" = table.name.as_str();
-        "object_type" "varchar" = "TABLE";
-        "collection_type_identifier" "name" = column.number().to_string();
-        "data_type" "varchar" = TypeColumns::of(sources, element).data_type;
-        "character_maximum_length" "int4" = Value::Null;
-        "character_octet_length" "int4" = Value::Null;
-        "character_set_catalog" "name" = Value::Null;
-        "character_set_schema" "name" = Value::Null;
-        "character_set_name" "name" = Value::Null;
-        "collation_catalog" "name" = Value::Null;
-        "collation_schema" "name" = Value::Null;
-        "collation_name" "name" = Value::Null;
-        "numeric_precision" "int4" = Value::Null;
-        "numeric_precision_radix" "int4" = Value::Null;
-        "numeric_scale" "int4" = Value::Null;
-        "datetime_precision" "int4" = Value::Null;
-        "interval_type" "varchar" = Value::Null;
-        "interval_precision" "int4" = Value::Null;
-        "domain_default" "varchar" = Value::Null;
-        "udt_catalog" "name" = sources.database;
-        "udt_schema" "name" = TypeColumns::of(sources, element).udt_schema;
-        "udt_name" "name" = element.internal_name();
-        "scope_catalog" "name" = Value::Null;
-        "scope_schema" "name" = Value::Null;
-        "scope_name" "name" = Value::Null;
-        "maximum_cardinality" "int4" = Value::Null;
-        "dtd_identifier" "name" = format!("a{}", column.number());
     }
 }
 
@@ -209,10 +165,10 @@ system_table! {
         "name" "name" = extension.name;
         "version" "text" = extension.version;
         "installed" "bool" = sources.catalog.extension(extension.name).is_some();
-        "superuser" "bool" = false;
+        "superuser" "bool" = true;
         "trusted" "bool" = true;
-        "relocatable" "bool" = false;
-        "schema" "name" = Value::Null;
+        "relocatable" "bool" = extension.name != PLPGSQL;
+        "schema" "name" = (extension.name == PLPGSQL).then_some("pg_catalog");
         "requires" "name[]" = Value::Null;
         "comment" "text" = extension.comment;
     }

@@ -5,6 +5,7 @@ use super::relations::has_indexes;
 use super::{Definition, TableContext, system_table};
 use crate::catalog::{Part, Table, View, oids};
 use crate::parse::ddl::{RelationKind, TriggerEvent};
+use crate::parse::privileges::ObjectKind;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&VIEWS, &MATERIALIZED, &REWRITE, &STANDARD, &TABLE_USAGE, &COLUMN_USAGE];
@@ -69,7 +70,7 @@ system_table! {
 
 system_table! {
     STANDARD = "information_schema"."views"(13019, PerObject(1)),
-    |sources| views(sources).filter(|(_, view)| !view.is_materialized),
+    |sources| views(sources).filter(|(it, view)| !view.is_materialized && sources.shows(&it.acl, ObjectKind::Table)),
     |(table, view)| {
         "table_catalog" "name" = sources.database;
         "table_schema" "name" by SchemaName = &*table.schema.name;

@@ -16,21 +16,13 @@ use super::new_keys::NewKeys;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
+pub(crate) use crate::parse::CursorMove;
 use crate::response::Column;
 use crate::storage::SeenAt;
 use crate::value::{Row, Value};
 
 /// The limit on the open cursors of one transaction's routines.
 const CURSORS_MAX: usize = 10_000;
-
-/// The direction of FETCH or MOVE. ALL is a count of `u64::MAX`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum CursorMove {
-    Forward(u64),
-    Backward(u64),
-    Absolute(i64),
-    Relative(i64),
-}
 
 /// A cursor's columns, the last row that a movement reached, and the number of rows that it passed.
 pub(crate) type Moved = (Arc<[Column]>, Option<Row>, u64);
@@ -393,12 +385,16 @@ impl RoutineState {
         Ok((cursor.columns.clone(), reached.map(|row| row[..cursor.columns.len()].to_vec()), rows.len() as u64))
     }
 
-    /// Runs the client's FETCH FORWARD on rows that are already computed. Errors: 34000.
-    pub(crate) fn fetch(&self, name: &str, count: u64) -> Result<Vec<Row>, Error> {
+    /// Runs the client's FETCH on rows that are already computed. Errors: 34000.
+    pub(crate) fn fetch(&self, name: &str, movement: CursorMove) -> Result<Vec<Row>, Error> {
         let cursors = &mut self.state().cursors;
         let cursor = cursors.find(name)?;
-        let passed = cursor.advance(CursorMove::Forward(count))?;
-        Ok(cursor.rows[passed].iter().map(|row| row[..cursor.columns.len()].to_vec()).collect())
+        let passed = cursor.advance(movement)?;
+        let mut rows = Vec::from_iter(cursor.rows[passed].iter().map(|row| row[..cursor.columns.len()].to_vec()));
+        if matches!(movement, CursorMove::Backward(_)) {
+            rows.reverse();
+        }
+        Ok(rows)
     }
 
     /// Errors: 34000.

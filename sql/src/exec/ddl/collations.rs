@@ -28,7 +28,9 @@ impl Editor<'_> {
         domain: Option<u32>,
     ) -> Result<Option<Arc<str>>, Error> {
         let of_domain = || self.context.catalog.domain_chain(domain?).next()?.domain_value()?.collation.as_deref();
-        let written = declared.or_else(of_domain).map(shown_collation);
+        let shown = declared.or_else(of_domain).map(shown_collation);
+        let internal = shown.map(|name| self.context.catalog.internal_collation(name)).transpose()?;
+        let written = internal.as_deref();
         let recorded = recorded_collation(written, ty, self.allows_descriptors())?;
         if self.context.database.feature_level() < Feature::CaseRules.level() {
             return Ok(recorded);
@@ -38,6 +40,7 @@ impl Editor<'_> {
 
     /// The order of a key with `COLLATE name`. Its `collation` is resolved later.
     pub(super) fn declared_order(&self, name: Option<String>) -> Result<KeyOrder, Error> {
+        let name = name.map(|name| self.context.catalog.internal_collation(&name)).transpose()?;
         if let Some(name) = name.as_deref().filter(|name| !is_byte_order(name)) {
             require_icu_collation(name)?;
             self.require_level(Feature::Collations.level(), "an ICU collation in a key")?;

@@ -44,6 +44,10 @@ impl Editor<'_> {
                 self.edit_publication(publication, |publication| change(&mut publication.comments));
                 Ok(())
             }
+            Some(Object::Collation(collation)) => {
+                self.edit_collation(collation, |collation| change(&mut collation.comments));
+                Ok(())
+            }
             Some(Object::Sequence(sequence)) => {
                 self.edit_sequence(sequence.id, |sequence| change(&mut sequence.comments));
                 Ok(())
@@ -164,6 +168,7 @@ impl Editor<'_> {
             CommentTarget::Type(name) => Address::whole(self.owned_type(name)?.shape.id),
             CommentTarget::Extension(name) => Address::whole(self.owned_extension(name)?.id),
             CommentTarget::Publication(name) => Address::whole(self.owned_publication(name)?.id),
+            CommentTarget::Collation(name) => Address::whole(self.owned_collation(name)?.id),
             CommentTarget::Routine(name) => Address::whole(self.owned_routine(name)?.id),
             CommentTarget::Trigger(table, name) => {
                 let table = self.table(self.find_table_or_view(table)?);

@@ -36,6 +36,7 @@ impl Editor<'_> {
             (_, Some(Object::Schema(schema))) => format!("schema {}", schema.name),
             (_, Some(Object::Extension(extension))) => format!("extension {}", extension.name),
             (_, Some(Object::Publication(publication))) => format!("publication {}", publication.name),
+            (_, Some(Object::Collation(collation))) => format!("collation {}", collation.name),
             (_, Some(Object::Routine(routine))) if routine.kind == RoutineKind::Operator => {
                 format!("operator {}", routine_signature(&self.context, routine).unwrap_or_default())
             }

@@ -8,8 +8,8 @@ use super::Editor;
 use crate::error::Error;
 use crate::exec::table_locks::wait_for_exclusive_lock;
 use crate::parse::ddl::{
-    AlterOperation, Change, CommentTarget, PartitionAction, PublicationStatement, RoutineName, RoutineStatement, Rule,
-    TriggerAction, TypeName, TypeStatement,
+    AlterOperation, Change, CollationStatement, CommentTarget, PartitionAction, PublicationStatement, RoutineName,
+    RoutineStatement, Rule, TriggerAction, TypeName, TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
@@ -164,7 +164,11 @@ impl Editor<'_> {
         let owned_type = |name: &TypeName| self.owned_type(name).ok().map(|found| found.shape.id);
         let routine = |name: &RoutineName| self.owned_routine(name).ok().map(|found| found.id);
         let publication = |name: &String| self.owned_publication(name).ok().map(|found| found.id);
+        let collation = |name: &TableName| self.owned_collation(name).ok().map(|found| found.id);
         match change {
+            Change::Collation(CollationStatement::Alter(name, _))
+            | Change::Comment(CommentTarget::Collation(name), _) => Vec::from_iter(collation(name)),
+            Change::Collation(CollationStatement::Drop { names, .. }) => names.iter().filter_map(collation).collect(),
             Change::Publication(PublicationStatement::Alter(name, _))
             | Change::Comment(CommentTarget::Publication(name), _) => Vec::from_iter(publication(name)),
             Change::Publication(PublicationStatement::Drop { names, .. }) => {

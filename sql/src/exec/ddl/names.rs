@@ -105,9 +105,9 @@ impl Editor<'_> {
         if_not_exists: bool,
     ) -> Result<Option<SchemaName>, Error> {
         let schema = self.creation_schema(name.schema.as_deref()).map_err(|error| error.located(name.position))?;
-        if VirtualTable::find(None, &name.name).is_some() || name.name.starts_with("pg_") {
+        if VirtualTable::find(None, &name.name).is_some() {
             return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable table name \"{}\"", name.name))
-                .with_detail("The prefix \"pg_\" is reserved for system catalogs.")
+                .with_detail("A system catalog has this name.")
                 .located(name.position));
         }
         Ok(self.is_name_available(&schema, &name.name, if_not_exists)?.then_some(schema))

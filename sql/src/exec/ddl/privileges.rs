@@ -70,7 +70,8 @@ impl Editor<'_> {
             | Change::Type(_)
             | Change::Routine(_)
             | Change::Publication(_)
-            | Change::Comment(CommentTarget::Publication(_), _)
+            | Change::Collation(_)
+            | Change::Comment(CommentTarget::Publication(_) | CommentTarget::Collation(_), _)
             | Change::CreateView(_)
             | Change::Comment(CommentTarget::Routine(_), _)
             | Change::Grant(Grant { on: Objects::Routines(_) | Objects::AllRoutines(..), .. })
@@ -155,6 +156,7 @@ impl Editor<'_> {
             Some(Object::Extension(extension)) => self.edit_extension(extension, |extension| extension.acl = acl),
             Some(Object::Routine(routine)) => self.edit_routine(routine, |routine| routine.acl = acl),
             Some(Object::Publication(publication)) => self.edit_publication(publication, |it| it.acl = acl),
+            Some(Object::Collation(collation)) => self.edit_collation(collation, |it| it.acl = acl),
             Some(Object::Sequence(_)) => self.edit_sequence(id, |sequence| sequence.acl = acl),
             None => {
                 let message = "an index has no owner or privileges of its own; change those of its table";

@@ -80,6 +80,7 @@ impl Editor<'_> {
     fn move_to_schema(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
         match object {
             Object::Schema(_) | Object::Publication(_) => {}
+            Object::Collation(collation) => self.edit_collation(collation, |it| it.schema = schema.clone()),
             Object::Routine(routine) => self.edit_routine(routine, |it| it.schema = schema.clone()),
             Object::Table(table) => self.edit(table.id, |table| table.schema = schema.clone())?,
             Object::Type(definition) => self.edit(definition.shape.id, |shape| shape.schema = schema.clone())?,

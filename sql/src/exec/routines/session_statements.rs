@@ -79,6 +79,7 @@ impl Invocation<'_> {
             Statement::Prepare { .. } | Statement::Execute { .. } | Statement::Deallocate(_) => "a prepared statement",
             Statement::Declare(_) | Statement::Fetch(_) => "the SQL form of DECLARE, FETCH or MOVE",
             Statement::Discard(_) => "DISCARD",
+            Statement::Checkpoint => "CHECKPOINT",
             _ => return Ok(()),
         };
         Err(Error::unsupported(format!("{refused} inside a routine"), "Run it from the client."))

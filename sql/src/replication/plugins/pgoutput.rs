@@ -205,7 +205,8 @@ impl PgOutput {
                 "messages" => plugin.has_messages = boolean_option(name, value)?,
                 "streaming" if value == Some("parallel") => {}
                 "streaming" => drop(boolean_option(name, value)?),
-                "origin" if value == Some("any") => {}
+                // No change has an origin.
+                "origin" if matches!(value, Some("any" | "none")) => {}
                 "two_phase" if !boolean_option(name, value)? => {}
                 "origin" | "two_phase" => {
                     let feature = format!("the pgoutput option {name} '{}'", value.unwrap_or_default());

@@ -2,12 +2,16 @@
 
 pub mod bits;
 pub mod citext;
+pub mod cstring;
 pub mod enums;
 pub mod hstore;
 pub mod json;
 pub mod lsn;
 pub mod ltree;
+pub mod money;
+pub mod multirange;
 pub mod network;
+pub mod point;
 pub mod range;
 pub mod refcursor;
 pub mod reg;
@@ -16,6 +20,7 @@ pub mod tid;
 pub mod timetz;
 pub mod vector;
 pub mod xid;
+pub mod xml;
 
 mod encoding;
 
@@ -38,9 +43,14 @@ const CODECS: &[Codecs] = &[
     xid::CODECS,
     lsn::CODECS,
     refcursor::CODECS,
+    cstring::CODECS,
     text_search::CODECS,
     vector::CODECS,
     ltree::CODECS,
+    money::CODECS,
+    point::CODECS,
+    xml::CODECS,
+    multirange::CODECS,
 ];
 
 /// The codec of an extended type or an enum.

@@ -82,7 +82,26 @@ extended_types! {
     LtxtQuery 12014 12015 User -1 ["ltxtquery"];
     Xid 28 1011 User 4 ["xid"];
     Lsn 3220 3221 User 8 ["pg_lsn"];
+    Money 790 791 Money 8 ["money"];
+    Point 600 1017 Geometric 16 ["point"];
+    Xml 142 143 User -1 ["xml"];
+    Int4Multirange 4451 6150 Multirange -1 ["int4multirange"];
+    NumMultirange 4532 6151 Multirange -1 ["nummultirange"];
+    TsMultirange 4533 6152 Multirange -1 ["tsmultirange"];
+    TsTzMultirange 4534 6153 Multirange -1 ["tstzmultirange"];
+    DateMultirange 4535 6155 Multirange -1 ["datemultirange"];
+    Int8Multirange 4536 6157 Multirange -1 ["int8multirange"];
+    Cstring 2275 1263 Pseudo -2 ["cstring"];
 }
+
+const MULTIRANGES: [(Extended, Extended); 6] = [
+    (Extended::Int4Range, Extended::Int4Multirange),
+    (Extended::Int8Range, Extended::Int8Multirange),
+    (Extended::NumRange, Extended::NumMultirange),
+    (Extended::TsRange, Extended::TsMultirange),
+    (Extended::TsTzRange, Extended::TsTzMultirange),
+    (Extended::DateRange, Extended::DateMultirange),
+];
 
 impl Extended {
     /// The type without a modifier.
@@ -112,7 +131,11 @@ impl Extended {
 
     /// The first feature level whose binaries have the type.
     pub fn feature_level(self) -> u32 {
-        if self >= Extended::Vector { 4 } else { 3 }
+        match self {
+            _ if self >= Extended::Money => 5,
+            _ if self >= Extended::Vector => 4,
+            _ => 3,
+        }
     }
 
     /// The largest modifier of a type of the extension `vector`, which is its number of dimensions.
@@ -128,7 +151,14 @@ impl Extended {
     pub fn is_comparable(self) -> bool {
         !matches!(
             self,
-            Extended::Json | Extended::JsonPath | Extended::Refcursor | Extended::Lquery | Extended::LtxtQuery
+            Extended::Cstring
+                | Extended::Json
+                | Extended::JsonPath
+                | Extended::Refcursor
+                | Extended::Lquery
+                | Extended::LtxtQuery
+                | Extended::Point
+                | Extended::Xml
         )
     }
 
@@ -143,6 +173,16 @@ impl Extended {
             Extended::DateRange => Type::Date,
             _ => return None,
         })
+    }
+
+    /// The multirange type of a range type.
+    pub fn multirange(self) -> Option<Extended> {
+        MULTIRANGES.into_iter().find(|(range, _)| *range == self).map(|(_, multirange)| multirange)
+    }
+
+    /// The range type of a multirange type.
+    pub fn member_range(self) -> Option<Extended> {
+        MULTIRANGES.into_iter().find(|(_, multirange)| *multirange == self).map(|(range, _)| range)
     }
 
     /// The element type of a vector. A vector is cast to an array wherever an array is expected.

@@ -8,6 +8,7 @@ mod enums;
 mod hstore;
 mod json;
 mod ltree;
+mod multiranges;
 mod numeric;
 mod records;
 mod scalars;

@@ -80,3 +80,37 @@ fn ranges() {
         });
     }
 }
+
+#[test]
+fn money_survives_every_encoding() {
+    let ty = Extended::Money.ty();
+    check_encodings(&ty, |random| {
+        let cents = random.random::<i64>() >> random.random_range(0..64);
+        let (sign, amount) = (if cents < 0 { "-" } else { "" }, cents.unsigned_abs());
+        parse(&format!("{sign}{}.{:02}", amount / 100, amount % 100), &ty)
+    });
+}
+
+#[test]
+fn points_survive_every_encoding() {
+    let ty = Extended::Point.ty();
+    check_encodings(&ty, |random| {
+        let [x, y] =
+            [(); 2].map(|()| f64::from(random.random_range(-5..5)) * 10_f64.powi(random.random_range(-30..30)));
+        parse(&format!("({x},{y})"), &ty)
+    });
+}
+
+#[test]
+fn xml_survives_every_encoding() {
+    let ty = Extended::Xml.ty();
+    let parts = ["text", "<a b='1'/>", "<!--é-->", "&amp;", "<![CDATA[<]]>", "<?p q?>"];
+    check_encodings(&ty, |random| {
+        let mut text = String::new();
+        for _ in 0..random.random_range(0..5) {
+            let part = parts[random.random_range(0..parts.len())];
+            text = if random.random() { format!("<n>{text}{part}</n>") } else { text + part };
+        }
+        parse(&text, &ty)
+    });
+}

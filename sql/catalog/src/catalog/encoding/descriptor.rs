@@ -14,7 +14,7 @@ use super::{DESCRIPTOR, PLACED_DESCRIPTOR};
 use crate::catalog::{
     Acl, AclItem, Check, Column, Comments, Distribution, Extension, ForeignKey, Index, IndexKey, LabelEntry, Labels,
     NewPlacement, ObjectDescriptor, Part, PrimaryKey, Publication, Reference, Routine, Schema, SchemaName, Sequence,
-    SequenceParams, ShadowTable, Table, TypeDefinition, TypeKind,
+    SequenceParams, ShadowTable, Table, TypeDefinition, TypeKind, UserCollation,
 };
 use crate::collation::{Collation, KeyOrder};
 use crate::error::Error;
@@ -88,6 +88,13 @@ pub(super) fn encode_publication(publication: &Publication) -> Vec<u8> {
     encode(publication.id, None, &publication.name, &publication.acl, &publication.comments, body)
 }
 
+pub(super) fn encode_collation(
+    UserCollation { id, name, schema, acl, comments, locale, tag }: &UserCollation,
+) -> Vec<u8> {
+    let body = Body::Collation(messages::UserCollation { locale: locale.clone(), tag: tag.clone() });
+    encode(*id, Some(schema), name, acl, comments, body)
+}
+
 fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
     let descriptor = messages::Descriptor {
         id,
@@ -145,6 +152,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ObjectDescriptor, Error> {
             comments,
             ..publications::read_publication(stored)
         }),
+        Body::Collation(messages::UserCollation { locale, tag }) => {
+            ObjectDescriptor::Collation(UserCollation { id, name, schema, acl, comments, locale, tag })
+        }
         Body::Extension(_) => {
             let schema = Some(schema).filter(|schema| schema.id != 0);
             ObjectDescriptor::Extension(Extension { id, name, schema, acl, comments })

@@ -1,13 +1,15 @@
-//! The operator classes of the access methods other than btree, with PostgreSQL's names and OIDs.
+//! The operator classes of the access methods, with PostgreSQL's names and OIDs.
 //!
 //! A class has no code here. It decides whether a definition is valid, and how it is shown in the catalog.
 
-use crate::parse::ddl::AccessMethod::{self, Brin, Gin, Gist, Hash, Hnsw, IvfFlat, SpGist};
+use super::IndexKey;
+use crate::parse::ddl::AccessMethod::{self, Brin, Btree, Gin, Gist, Hash, Hnsw, IvfFlat, SpGist};
 use crate::types::{Category, Extended, Type};
 
 const ANY_ARRAY: u32 = 2277;
 const ANY_ENUM: u32 = 3500;
 const ANY_RANGE: u32 = 3831;
+const ANY_MULTIRANGE: u32 = 4537;
 const RECORD: u32 = 2249;
 /// The classes of extensions are numbered from here, in the order of [`OF_EXTENSIONS`].
 const FIRST_EXTENSION_OID: u32 = 15_000;
@@ -21,7 +23,7 @@ pub struct OperatorClass {
     /// The OID of the type that it accepts.
     pub input: u32,
     pub family: u32,
-    /// The OID of the type of its keys in PostgreSQL, or 0 for the input type.
+    /// The OID of the type of its keys in PostgreSQL, or 0 for the input type and for a type that Quorate lacks.
     pub key_type: u32,
     pub is_default: bool,
     /// The extension without which it does not exist.
@@ -48,6 +50,18 @@ impl OperatorClass {
         built_in.chain(of_extensions)
     }
 
+    pub fn named(method: AccessMethod, name: &str) -> Option<OperatorClass> {
+        OperatorClass::all().find(|class| class.method == method && class.name == name)
+    }
+
+    /// The class that a key names, or else the default for its type.
+    pub fn of_key(method: AccessMethod, key: &IndexKey) -> Option<OperatorClass> {
+        match key.class_name() {
+            Some(name) => OperatorClass::named(method, name),
+            None => OperatorClass::defaults(method, &key.ty).next(),
+        }
+    }
+
     /// The classes of a method that are used for a type when none is named, the best first.
     pub fn defaults(method: AccessMethod, ty: &Type) -> impl Iterator<Item = OperatorClass> {
         let of_input = move |input| {
@@ -68,9 +82,11 @@ fn inputs(ty: &Type) -> [u32; 2] {
         Type::Array(_) => ANY_ARRAY,
         Type::Varchar(_) | Type::Extended(Extended::Citext, _) => Type::Text.oid(),
         Type::Extended(Extended::Cidr, _) => Extended::Inet.ty().oid(),
+        Type::Regclass | Type::Regtype | Type::Extended(Extended::Regconfig, _) => Type::Oid.oid(),
         _ if ty.enum_labels().is_some() => ANY_ENUM,
         _ if ty.is_record() => RECORD,
         _ if ty.category() == Category::Range => ANY_RANGE,
+        _ if ty.category() == Category::Multirange => ANY_MULTIRANGE,
         _ => ty.oid(),
     };
     [ty.oid(), general]
@@ -78,6 +94,48 @@ fn inputs(ty: &Type) -> [u32; 2] {
 
 /// Method, OID, name, input type, family, key type, and whether it is the default.
 const BUILT_IN: &[(AccessMethod, u32, &str, u32, u32, u32, bool)] = &[
+    (Btree, 1978, "int4_ops", 23, 1976, 0, true),
+    (Btree, 1979, "int2_ops", 21, 1976, 0, true),
+    (Btree, 1981, "oid_ops", 26, 1989, 0, true),
+    (Btree, 3122, "date_ops", 1082, 434, 0, true),
+    (Btree, 3123, "float8_ops", 701, 1970, 0, true),
+    (Btree, 3124, "int8_ops", 20, 1976, 0, true),
+    (Btree, 3125, "numeric_ops", 1700, 1988, 0, true),
+    (Btree, 3126, "text_ops", 25, 1994, 0, true),
+    (Btree, 3127, "timestamptz_ops", 1184, 434, 0, true),
+    (Btree, 3128, "timestamp_ops", 1114, 434, 0, true),
+    (Btree, 4217, "text_pattern_ops", 25, 2095, 0, false),
+    (Btree, 4218, "varchar_pattern_ops", 25, 2095, 0, false),
+    (Btree, 4219, "bpchar_pattern_ops", 1042, 2097, 0, false),
+    (Btree, 10000, "array_ops", 2277, 397, 0, true),
+    (Btree, 10002, "bit_ops", 1560, 423, 0, true),
+    (Btree, 10003, "bool_ops", 16, 424, 0, true),
+    (Btree, 10004, "bpchar_ops", 1042, 426, 0, true),
+    (Btree, 10006, "bytea_ops", 17, 428, 0, true),
+    (Btree, 10007, "char_ops", 18, 429, 0, true),
+    (Btree, 10009, "cidr_ops", 869, 1974, 0, false),
+    (Btree, 10012, "float4_ops", 700, 1970, 0, true),
+    (Btree, 10015, "inet_ops", 869, 1974, 0, true),
+    (Btree, 10022, "interval_ops", 1186, 1982, 0, true),
+    (Btree, 10024, "macaddr_ops", 829, 1984, 0, true),
+    (Btree, 10026, "macaddr8_ops", 774, 3371, 0, true),
+    (Btree, 10028, "name_ops", 19, 1994, 2275, true),
+    (Btree, 10032, "oidvector_ops", 30, 1991, 0, true),
+    (Btree, 10034, "record_ops", 2249, 2994, 0, true),
+    (Btree, 10038, "time_ops", 1083, 1996, 0, true),
+    (Btree, 10041, "timetz_ops", 1266, 2000, 0, true),
+    (Btree, 10043, "varbit_ops", 1562, 2002, 0, true),
+    (Btree, 10044, "varchar_ops", 25, 1994, 0, false),
+    (Btree, 10047, "money_ops", 790, 2099, 0, true),
+    (Btree, 10050, "tid_ops", 27, 2789, 0, true),
+    (Btree, 10065, "uuid_ops", 2950, 2968, 0, true),
+    (Btree, 10067, "pg_lsn_ops", 3220, 3253, 0, true),
+    (Btree, 10069, "enum_ops", 3500, 3522, 0, true),
+    (Btree, 10071, "tsvector_ops", 3614, 3626, 0, true),
+    (Btree, 10074, "tsquery_ops", 3615, 3683, 0, true),
+    (Btree, 10076, "range_ops", 3831, 3901, 0, true),
+    (Btree, 10080, "multirange_ops", 4537, 4199, 0, true),
+    (Btree, 10088, "jsonb_ops", 3802, 4033, 0, true),
     (Brin, 10092, "bytea_minmax_ops", 17, 4064, 17, true),
     (Brin, 10093, "bytea_bloom_ops", 17, 4578, 17, false),
     (Brin, 10094, "char_minmax_ops", 18, 4062, 18, true),
@@ -151,9 +209,11 @@ const BUILT_IN: &[(AccessMethod, u32, &str, u32, u32, u32, bool)] = &[
     (Gin, 10090, "jsonb_ops", 3802, 4036, 25, true),
     (Gin, 10091, "jsonb_path_ops", 3802, 4037, 23, false),
     (Gist, 10017, "inet_ops", 869, 3550, 0, false),
-    (Gist, 10072, "tsvector_ops", 3614, 3655, 3642, true),
+    (Gist, 10072, "tsvector_ops", 3614, 3655, 0, true),
     (Gist, 10075, "tsquery_ops", 3615, 3702, 20, true),
     (Gist, 10078, "range_ops", 3831, 3919, 0, true),
+    (Gist, 10061, "point_ops", 600, 1029, 0, true),
+    (Gist, 10082, "multirange_ops", 4537, 6158, 3831, true),
     (Hash, 10001, "array_ops", 2277, 627, 0, true),
     (Hash, 10005, "bpchar_ops", 1042, 427, 0, true),
     (Hash, 10008, "char_ops", 18, 431, 0, true),
@@ -189,6 +249,9 @@ const BUILT_IN: &[(AccessMethod, u32, &str, u32, u32, u32, bool)] = &[
     (Hash, 10070, "enum_ops", 3500, 3523, 0, true),
     (Hash, 10077, "range_ops", 3831, 3903, 0, true),
     (Hash, 10089, "jsonb_ops", 3802, 4034, 0, true),
+    (Hash, 10081, "multirange_ops", 4537, 4225, 0, true),
+    (SpGist, 10084, "quad_point_ops", 600, 4015, 0, true),
+    (SpGist, 10085, "kd_point_ops", 600, 4016, 0, false),
     (SpGist, 10018, "inet_ops", 869, 3794, 0, true),
     (SpGist, 10079, "range_ops", 3831, 3474, 0, true),
     (SpGist, 10086, "text_ops", 25, 4017, 0, true),
@@ -279,4 +342,13 @@ const OF_EXTENSIONS: &[(AccessMethod, &str, &str, u32, bool)] = &[
     (IvfFlat, "vector", "halfvec_ip_ops", 12006, false),
     (IvfFlat, "vector", "halfvec_cosine_ops", 12006, false),
     (IvfFlat, "vector", "bit_hamming_ops", 1560, false),
+    (Btree, "citext", "citext_ops", 12000, true),
+    (Btree, "hstore", "btree_hstore_ops", 12002, true),
+    (Btree, "ltree", "ltree_ops", 12010, true),
+    (Btree, "vector", "vector_ops", 12004, true),
+    (Btree, "vector", "halfvec_ops", 12006, true),
+    (Btree, "vector", "sparsevec_ops", 12008, true),
+    (Gin, "intarray", "gin__int_ops", 1007, false),
+    (Gist, "intarray", "gist__int_ops", 1007, true),
+    (Gist, "intarray", "gist__intbig_ops", 1007, false),
 ];

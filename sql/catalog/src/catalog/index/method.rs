@@ -48,7 +48,8 @@ impl IndexKey {
     /// Whether a B-tree can serve the operators that a BRIN, GiST or SP-GiST index on it is made for.
     fn has_useful_order(&self) -> bool {
         let is_network = matches!(self.ty.extended(), Some(Extended::Inet | Extended::Cidr));
-        !is_network && !self.is_range() && self.ty.extended() != Some(Extended::TsQuery)
+        let is_extent = matches!(self.ty.category(), Category::Range | Category::Multirange | Category::Geometric);
+        !is_network && !is_extent && self.ty.extended() != Some(Extended::TsQuery)
     }
 }
 
@@ -64,7 +65,7 @@ impl Index {
             AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist => {
                 let needs_terms = |part: &IndexKey| {
                     part.has_trigrams()
-                        || part.ty.element().is_some_and(|element| element.extended() == Some(Extended::Ltree))
+                        || part.ty.element().is_some()
                         || matches!(part.ty.extended(), Some(Extended::TsVector | Extended::TsQuery | Extended::Hstore))
                         || !key::is_supported(&part.ty)
                 };
@@ -125,10 +126,7 @@ impl Index {
     /// The operator class of a part; `None` for a btree index.
     pub fn operator_class(&self, part: &IndexKey) -> Option<OperatorClass> {
         let method = Some(self.method.kind).filter(|method| *method != AccessMethod::Btree)?;
-        match part.class_name() {
-            Some(name) => OperatorClass::all().find(|class| class.method == method && class.name == name),
-            None => OperatorClass::defaults(method, &part.ty).next(),
-        }
+        OperatorClass::of_key(method, part)
     }
 }
 
@@ -154,7 +152,7 @@ impl Catalog {
         let default = OperatorClass::defaults(method, &part.ty).next();
         let (class, missing) = match part.class_name() {
             Some(name) => (
-                OperatorClass::all().find(|class| class.method == method && class.name == name),
+                OperatorClass::named(method, name),
                 format!("operator class \"{name}\" does not exist for access method \"{method_name}\""),
             ),
             None => {

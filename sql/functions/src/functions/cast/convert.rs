@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::CastContext;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::extended::cstring::Cstring;
 use crate::functions::enums::require_committed;
 use crate::functions::jsonpath::check_patterns;
 use crate::functions::object_names::text_of;
@@ -37,7 +38,14 @@ pub(super) fn convert(
         return convert_record(context, value.as_record()?, to, explicit);
     }
     value.admit_text()?;
+    if from.extended() == Some(Extended::Cstring) {
+        return parse(context, &value.datum::<Cstring>()?.0, to);
+    }
     match to {
+        Type::Extended(Extended::Cstring, _) if matches!(from, Type::Bool | Type::Char(_)) => {
+            Ok(Value::of(Cstring(crate::format::to_text(&value, context.format()))))
+        }
+        Type::Extended(Extended::Cstring, _) => Ok(Value::of(Cstring(text_of(context, &value, from)))),
         Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar => convert_to_text(context, value, from, to),
         Type::Char(_) => match value {
             Value::Text(text) if !matches!(from, Type::InternalChar) => Ok(Value::Char(text)),

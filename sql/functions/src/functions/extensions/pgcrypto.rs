@@ -1,5 +1,11 @@
 //! The hashes, random bytes and bcrypt password hashes of `pgcrypto`.
 
+mod armor;
+mod cipher;
+pub(in crate::functions) mod encryption;
+mod packets;
+mod pgp;
+
 use std::ops::RangeInclusive;
 
 use base64::Engine as _;
@@ -31,6 +37,11 @@ const OTHER_HASHES: [&str; 8] = ["blake2", "md4", "ripemd", "rmd160", "sha3", "s
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message.into())
+}
+
+/// The error of pgcrypto for keys and data that do not fit.
+fn failed(message: impl Into<String>) -> Error {
+    Error::new(EXTERNAL_ROUTINE_INVOCATION_EXCEPTION, message.into())
 }
 
 #[derive(Clone, Copy)]

@@ -53,9 +53,11 @@ impl Bindings {
                 Pseudo::Record => argument.is_record().then_some(())?,
                 Pseudo::Element | Pseudo::NonArray | Pseudo::Enum => unify(&mut bindings.element, argument.clone())?,
                 Pseudo::Array => unify(&mut bindings.element, element_of(argument)?)?,
-                Pseudo::Range => {
-                    unify(&mut bindings.element, argument.extended()?.range_subtype()?)?;
-                    unify(&mut bindings.range, argument.clone())?;
+                Pseudo::Range | Pseudo::Multirange => {
+                    let kind = argument.extended()?;
+                    let range = if pseudo == Pseudo::Range { kind } else { kind.member_range()? };
+                    unify(&mut bindings.element, range.range_subtype()?)?;
+                    unify(&mut bindings.range, range.ty())?;
                 }
             }
         }
@@ -82,6 +84,7 @@ impl Bindings {
             Declared::Pseudo(Pseudo::Element | Pseudo::NonArray | Pseudo::Enum) => self.element.clone(),
             Declared::Pseudo(Pseudo::Array) => self.element.clone().map(Type::array),
             Declared::Pseudo(Pseudo::Range) => self.range.clone(),
+            Declared::Pseudo(Pseudo::Multirange) => Some(self.range.as_ref()?.extended()?.multirange()?.ty()),
             Declared::Pseudo(Pseudo::Compatible | Pseudo::CompatibleNonArray) => self.compatible.clone(),
             Declared::Pseudo(Pseudo::CompatibleRange) => self.compatible_range.clone(),
             Declared::Pseudo(Pseudo::CompatibleArray) => self.compatible.clone().map(Type::array),

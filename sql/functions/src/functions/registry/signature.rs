@@ -22,6 +22,7 @@ pub enum Pseudo {
     CompatibleArray,
     CompatibleNonArray,
     CompatibleRange,
+    Multirange,
 }
 
 const PSEUDO_TYPES: &[(Pseudo, &str, u32)] = &[
@@ -36,6 +37,7 @@ const PSEUDO_TYPES: &[(Pseudo, &str, u32)] = &[
     (Pseudo::CompatibleArray, "anycompatiblearray", 5078),
     (Pseudo::CompatibleNonArray, "anycompatiblenonarray", 5079),
     (Pseudo::CompatibleRange, "anycompatiblerange", 5080),
+    (Pseudo::Multirange, "anymultirange", 4537),
 ];
 
 /// The declared type of a parameter or result.

@@ -284,6 +284,25 @@ impl QuorateDialect {
         Parser::new(self).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens)
     }
 
+    /// BETWEEN SYMMETRIC as two ranges, as in PostgreSQL. The copy of the operands counts as parsing them again.
+    fn between_symmetric(&self, parser: &mut Parser, operand: &Expr, negated: bool) -> Result<Expr, ParserError> {
+        let first = parser.parse_between(operand.deep_copy(), negated)?;
+        let mut size = 0;
+        let _ = ast::visit_expressions(&first, |_| {
+            size += 1;
+            std::ops::ControlFlow::<()>::Continue(())
+        });
+        let left = self.parse_budget.get().checked_sub(size);
+        self.parse_budget.set(left.unwrap_or(0));
+        left.ok_or(ParserError::RecursionLimitExceeded)?;
+        let mut second = first.deep_copy();
+        if let Expr::Between { low, high, .. } = &mut second {
+            std::mem::swap(low, high);
+        }
+        let op = if negated { BinaryOperator::And } else { BinaryOperator::Or };
+        Ok(Expr::Nested(Box::new(Expr::BinaryOp { left: Box::new(first), op, right: Box::new(second) })))
+    }
+
     /// Classifies the token after the parentheses that open this many tokens ahead. Reads no further than that token.
     fn peek_after_parentheses(&self, parser: &mut Parser, ahead: usize) -> AfterParentheses {
         let (mut read, mut open) = (0, 0);
@@ -520,6 +539,12 @@ impl Dialect for QuorateDialect {
         }
         let negated = parser.peek_keyword(Keyword::NOT);
         let word = usize::from(negated);
+        if keyword(parser.peek_nth_token_ref(word)) == Keyword::BETWEEN
+            && is_word(parser.peek_nth_token_ref(word + 1), "SYMMETRIC")
+        {
+            (0..word + 2).for_each(|_| parser.advance_token());
+            return Some(self.between_symmetric(parser, expr, negated));
+        }
         if matches!(&parser.peek_nth_token_ref(word).token, Token::Word(word) if word.keyword == Keyword::IN)
             && is_parenthesis(parser, word + 1)
             && is_parenthesis(parser, word + 2)

@@ -33,6 +33,10 @@ pub enum Marker {
     ExcludeCurrentRow,
     ExcludeGroup,
     ExcludeTies,
+    /// The name of the call whose arguments are the functions of ROWS FROM.
+    RowsFrom,
+    /// The first key of GROUP BY DISTINCT.
+    DistinctSets,
     /// The prefix of a placeholder that holds a chunk of a long list.
     Chunk,
 }
@@ -62,6 +66,8 @@ impl Marker {
             Marker::ExcludeCurrentRow => (Form::Placeholder, "EXCLUDE CURRENT ROW"),
             Marker::ExcludeGroup => (Form::Placeholder, "EXCLUDE GROUP"),
             Marker::ExcludeTies => (Form::Placeholder, "EXCLUDE TIES"),
+            Marker::RowsFrom => (Form::Word, "ROWS FROM"),
+            Marker::DistinctSets => (Form::Placeholder, "DISTINCT"),
             Marker::Chunk => (Form::Placeholder, " "),
         }
     }

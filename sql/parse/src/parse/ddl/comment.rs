@@ -46,6 +46,8 @@ impl Reader<'_> {
             Ok(CommentTarget::Extension(self.identifier()?))
         } else if self.word("PUBLICATION") {
             Ok(CommentTarget::Publication(self.identifier()?))
+        } else if self.word("COLLATION") {
+            Ok(CommentTarget::Collation(self.table_name()?))
         } else if self.word("COLUMN") {
             let mut table = self.parser.parse_object_name(false)?;
             let Some(column) = table.0.pop().filter(|_| !table.0.is_empty()).and_then(|part| part.as_ident().map(fold))

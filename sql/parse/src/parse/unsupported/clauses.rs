@@ -13,7 +13,6 @@ use crate::parse::{Positions, is_word};
 const OBJECT_KINDS: &[&str] = &[
     "ACCESS METHOD",
     "CAST",
-    "COLLATION",
     "CONVERSION",
     "DEFAULT CONVERSION",
     "EVENT TRIGGER",
@@ -39,17 +38,11 @@ const OBJECT_KINDS: &[&str] = &[
 /// A token pattern, the feature's name, and a hint. `_` is any token, and `name` a possibly qualified name. `^`
 /// precedes the first token at which the parser may have stopped; a leading `$` anchors the pattern at the start.
 const CLAUSES: &[(&str, &str, &str)] = &[
-    ("^ ROWS FROM (", "ROWS FROM", "Join the functions on their WITH ORDINALITY columns."),
-    ("BETWEEN ^ SYMMETRIC _", "BETWEEN SYMMETRIC", "Use BETWEEN least(a, b) AND greatest(a, b)."),
-    ("BETWEEN ^ ASYMMETRIC _", "BETWEEN ASYMMETRIC", "Omit ASYMMETRIC, which is the default."),
     ("^ COLLATION FOR (", "COLLATION FOR", NO_HINT),
-    ("GROUP BY ^ DISTINCT _", "GROUP BY DISTINCT", "List the grouping sets without duplicates."),
-    ("GROUP BY ^ ALL _", "GROUP BY ALL", "Omit ALL, which is the default."),
     ("FETCH _ ^ (", "WITH TIES with a count that is not a literal", NO_HINT),
-    ("^ REPEATABLE ( _ _", "TABLESAMPLE", "Use WHERE random() < fraction."),
+    ("^ REPEATABLE ( _ _", "a seed of TABLESAMPLE that is not a number literal", NO_HINT),
     ("TABLE name ^ OF", "CREATE TABLE … OF type", "List the columns."),
     ("TABLE IF NOT EXISTS name ^ OF", "CREATE TABLE … OF type", "List the columns."),
-    ("$ ALTER INDEX name ^ ALTER", "ALTER INDEX … ALTER COLUMN", NO_HINT),
     ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
     (", PERIOD ^ name", "PERIOD in a foreign key", "Check the periods in a trigger."),
     ("^ FORMAT JSON", "FORMAT JSON in this place", "Cast the value to json."),
@@ -152,7 +145,7 @@ fn nested_merge(tokens: &[TokenWithSpan], stop: usize) -> Option<Error> {
 fn xml_function(before: &[TokenWithSpan]) -> Option<Error> {
     let mut called = before.windows(2).filter(|pair| pair[1].token == Token::LParen);
     let name = called.find_map(|pair| XML_FUNCTIONS.iter().find(|name| is_word(&pair[0], name)))?;
-    Some(Error::unsupported(name, "Store XML as text, and process it in the application."))
+    Some(Error::unsupported(name, "Process XML in the application."))
 }
 
 /// An operator that the tokenizer has split in two, or one that the parser does not accept before ANY or ALL.
@@ -187,10 +180,7 @@ mod tests {
             ("drop operator class c using btree", "a user-defined operator class or family"),
             ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),
-            ("select * from rows from (f(), g())", "ROWS FROM"),
-            ("select 1 where a between symmetric 2 and 1", "BETWEEN SYMMETRIC"),
             ("create table s.t of pair", "CREATE TABLE … OF type"),
-            ("alter index s.i alter column 1 set statistics 10", "ALTER INDEX … ALTER COLUMN"),
             ("grant select on large object 7 to public", "a privilege on a large object"),
             ("select xmlelement(name item, 1)", "XMLELEMENT"),
             ("select row(1) *< row(2)", "the operator *<"),

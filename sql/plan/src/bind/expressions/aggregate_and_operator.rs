@@ -17,7 +17,7 @@ use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
 use crate::catalog::{AggregateDefinition, Composition, Routine, SignatureType, SupportingFunction};
 use crate::error::{Error, SqlState};
-use crate::functions::{Bindings, Call, resolve_binary, resolve_call};
+use crate::functions::{BinaryOp, Bindings, Call, operator_extension, resolve_binary, resolve_call};
 use crate::logical::expression::Expr;
 use crate::logical::fold::Fold;
 use crate::parse::TableName;
@@ -111,7 +111,14 @@ impl Binder<'_> {
     /// 0A000 for a pseudo-type that an operator cannot have.
     pub fn has_built_in_operator(&self, symbol: &str, [left, right]: [&SignatureType; 2]) -> Result<bool, Error> {
         let (left, right) = (self.sample_of(left, 0)?.ty, self.sample_of(right, 0)?.ty);
-        Ok(crate::functions::BinaryOp::from_symbol(symbol).is_some_and(|op| resolve_binary(op, &left, &right).is_ok()))
+        Ok(BinaryOp::from_symbol(symbol).is_some_and(|op| self.is_built_in_operator(op, &left, &right)))
+    }
+
+    /// Databases without `intarray` may have defined its operators themselves.
+    fn is_built_in_operator(&self, op: BinaryOp, left: &Type, right: &Type) -> bool {
+        const INTARRAY: &str = "intarray";
+        resolve_binary(op, left, right).is_ok()
+            && (operator_extension(op, left, right) != Some(INTARRAY) || self.catalog.extension(INTARRAY).is_some())
     }
 
     fn call_supporting(&mut self, function: &SupportingFunction, values: Vec<TypedExpr>) -> Result<TypedExpr, Error> {
@@ -201,7 +208,7 @@ impl Binder<'_> {
         operands: [&TypedExpr; 2],
     ) -> Result<Option<BoundRoutine>, Error> {
         let is_built_in =
-            || binary_operator(op).is_ok_and(|op| resolve_binary(op, &operands[0].ty, &operands[1].ty).is_ok());
+            || binary_operator(op).is_ok_and(|op| self.is_built_in_operator(op, &operands[0].ty, &operands[1].ty));
         if !self.catalog.has_routines() || is_built_in() {
             return Ok(None);
         }

@@ -170,6 +170,15 @@ impl Binder<'_> {
             let arguments = vec![container, self.array_subscript(index)?];
             return Ok(call("name_subscript", arguments, Type::InternalChar, Body::Code(name_byte)));
         }
+        if let (Some(Extended::Point), [ast::Subscript::Index { index }]) = (container.ty.extended(), written) {
+            let arguments = vec![container, self.array_subscript(index)?];
+            return Ok(call(
+                "point_subscript",
+                arguments,
+                Type::Float8,
+                Body::Code(crate::functions::point_coordinate),
+            ));
+        }
         if let (Some(Extended::Hstore), [ast::Subscript::Index { index }]) = (container.ty.extended(), written) {
             let key = self.expression(index)?;
             let key = self.coerce(key, &Type::Text, CastContext::Assignment)?;

@@ -13,7 +13,7 @@ use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::RelationColumn;
 pub use crate::bind::typed_expr::Collation;
 use crate::bind::typed_expr::{BYTE_ORDER, DEFAULT, DerivedCollation, INDETERMINATE, is_collatable};
-use crate::catalog::{Catalog, Object};
+use crate::catalog::{Address, Catalog, Object};
 use crate::collation::require_icu_collation;
 use crate::context::EvalContext;
 use crate::corrections::Correction;
@@ -225,6 +225,10 @@ impl Binder<'_> {
         if written.0.last().and_then(|part| part.as_ident()).is_some_and(|part| crate::parse::fold(part) != name) {
             self.require_level_to_store(feature_level::COLLATION_ALIASES, format_args!("the collation {written}"))?;
         }
+        if let Some(defined) = self.catalog.collation(&name) {
+            self.dependencies.named_objects.push(Address::whole(defined.id));
+        }
+        let name = self.catalog.internal_collation(&name)?;
         let operand = self.expression(operand)?;
         let is_icu = icu_collation(Some(&name), &operand.ty)?.is_some();
         if is_icu {

@@ -20,8 +20,10 @@ impl Binder<'_> {
     pub(crate) fn as_prepared(&self, literal: &Value, ty: &Type) -> Option<Value> {
         let (format, text) = (self.literal_format.filter(|_| !self.mode.binds_stored_text)?, literal.as_str()?);
         let element = ty.element().unwrap_or(ty);
-        let may_have_times = matches!(element.category(), Category::DateTime | Category::Timespan | Category::Range)
-            || element.fields().is_some();
+        let may_have_times = matches!(
+            element.category(),
+            Category::DateTime | Category::Timespan | Category::Range | Category::Multirange
+        ) || element.fields().is_some();
         let folded = text.to_ascii_lowercase();
         if !may_have_times || ["now", "today", "tomorrow", "yesterday"].iter().any(|word| folded.contains(word)) {
             return None;

@@ -77,14 +77,13 @@ impl Binder<'_> {
     /// The source and the names that one item of FROM gives, and whether it is a function with a scalar result.
     pub(crate) fn from(&mut self, factor: &TableFactor) -> Result<(BoundSource, Relation, bool), Error> {
         match factor {
-            TableFactor::Table {
-                name, alias, args: None, sample: None, version: None, with_ordinality: false, ..
-            } => {
+            TableFactor::Table { name, alias, args: None, sample, version: None, with_ordinality: false, .. } => {
                 let name = self.table_name(name)?;
                 let own = alias.as_ref().map_or_else(|| name.name.clone(), |alias| fold(&alias.name));
                 let (mut source, mut relation) = self.named_source(&name, alias.as_ref(), self.lock_of_item(&own))?;
                 relation.add_rows_to_lock(&source);
                 self.apply_only_for_scan(&mut source, is_only(factor));
+                sample.iter().try_for_each(|sample| self.apply_sample(&mut source, sample))?;
                 Ok((source, relation, false))
             }
             TableFactor::Table {
@@ -97,6 +96,9 @@ impl Binder<'_> {
             | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
                 if has_json_clauses(args) && !*with_ordinality && name.to_string().eq_ignore_ascii_case("json_table") {
                     return self.json_table(args, alias.as_ref());
+                }
+                if crate::parse::query_clauses::is_rows_from_call(name) {
+                    return self.rows_from(args, alias.as_ref(), *with_ordinality);
                 }
                 let name = self.called_name(name)?;
                 self.function_source(&name, args, alias.as_ref(), *with_ordinality)

@@ -56,6 +56,7 @@ impl Binder<'_> {
         if expressions.is_empty() {
             return Ok(None);
         }
+        let (is_distinct, expressions) = crate::parse::query_clauses::split_distinct(expressions);
         let with_sets = expressions
             .iter()
             .any(|expr| matches!(expr, ast::Expr::GroupingSets(_) | ast::Expr::Rollup(_) | ast::Expr::Cube(_)));
@@ -71,6 +72,10 @@ impl Binder<'_> {
             for set in &mut sets {
                 set.sort_unstable();
                 set.dedup();
+            }
+            if is_distinct {
+                let mut seen = std::collections::HashSet::new();
+                sets.retain(|set| seen.insert(set.clone()));
             }
             keys.sets = Some(sets);
         }

@@ -16,11 +16,13 @@ use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, is_aggregate, overloads, resolve_binary};
 use crate::logical::conditions::same;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
 use crate::logical::series::SeriesPlan;
 use crate::parse::ddl::RoutineKind;
 use crate::parse::fold;
+use crate::parse::query_clauses::rows_from_item;
 use crate::types::{Field, Type};
 use crate::value::Value;
 
@@ -28,6 +30,14 @@ use crate::value::Value;
 struct SrfCall {
     array: Expr,
     element: Type,
+}
+
+/// A function in FROM as it is written.
+struct FromCall<'a> {
+    called: &'a FunctionName,
+    arguments: &'a [FunctionArg],
+    /// Its column definition list, which may be empty.
+    definitions: &'a [ast::TableAliasColumnDef],
 }
 
 /// 42601 unless a function with this result takes a column definition list.
@@ -75,64 +85,119 @@ impl Binder<'_> {
         alias: Option<&ast::TableAlias>,
         with_ordinality: bool,
     ) -> Result<(BoundSource, Relation, bool), Error> {
-        self.level = Level::new(None, Clause::From);
+        let call = FromCall { called, arguments, definitions: &[] };
+        self.functions_source(&[call], alias, with_ordinality)
+    }
+
+    /// ROWS FROM, whose functions are the arguments of a marker.
+    pub(crate) fn rows_from(
+        &mut self,
+        items: &[FunctionArg],
+        alias: Option<&ast::TableAlias>,
+        with_ordinality: bool,
+    ) -> Result<(BoundSource, Relation, bool), Error> {
+        self.require_level_to_store(feature_level::MORE_CLAUSES, "ROWS FROM")?;
+        let items: Option<Vec<_>> = items.iter().map(rows_from_item).collect();
+        let items = items.filter(|items| !items.is_empty());
+        let items = items.ok_or_else(|| Error::syntax("ROWS FROM takes a list of function calls"))?;
+        let names = items.iter().map(|item| self.called_name(item.name)).collect::<Result<Vec<_>, _>>()?;
+        let calls = items.iter().zip(&names);
+        let calls =
+            calls.map(|(item, called)| FromCall { called, arguments: item.arguments, definitions: &item.columns });
+        self.functions_source(&calls.collect::<Vec<_>>(), alias, with_ordinality)
+    }
+
+    /// The sets of one call, each with the name of its OUT parameter and its collation. `unnest` gives one for each
+    /// array. If `inlined` is given, it gets the body of a function that can be inlined.
+    fn sets_of_call(
+        &mut self,
+        &FromCall { called, arguments, definitions }: &FromCall<'_>,
+        mut inlined: Option<&mut Option<(Node, Expr)>>,
+    ) -> Result<Vec<(SrfCall, Option<String>, Collation)>, Error> {
         let name = called.name.as_str();
         let arguments = self.arguments(arguments)?;
         if !self.level.srf_calls.is_empty() {
             let message = "set-returning functions must appear at top level of FROM";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        // `unnest` with several arrays gives one column for each.
         let calls: Vec<Arguments> = match name {
             "unnest" if arguments.values.len() > 1 => {
+                inlined = None;
                 arguments.values.into_iter().map(|array| vec![array].into()).collect()
             }
             _ => vec![arguments],
         };
-        let collations = Vec::from_iter(calls.iter().map(|call| Collation::of_all(&call.values)));
-        // The named columns of `unnest(tsvector)` do not apply to `unnest` of an array.
-        let mut declarations = overloads(name).iter().filter(|it| it.columns.len() == 1);
-        let mut out_column = declarations.find_map(|it| it.columns.first()?.name).map(str::to_owned);
-        let definitions = alias.map_or(&[][..], |alias| &alias.columns);
-        let has_types = calls.len() == 1 && definitions.iter().any(|column| column.data_type.is_some());
+        let has_types = calls.len() == 1 && !definitions.is_empty();
         let columns = has_types.then(|| self.column_definitions(definitions)).transpose()?;
         let defined = columns.as_ref().map(|columns| Vec::from_iter(columns.iter().map(|(field, _)| field.clone())));
-        let (mut sets, mut inlined) = (Vec::with_capacity(calls.len()), None);
-        let is_plain_call = calls.len() == 1 && !with_ordinality && !has_types;
+        let mut sets = Vec::with_capacity(calls.len());
         for arguments in calls {
-            sets.push(match self.resolve_routine(called, arguments, RoutineKind::Function)? {
+            let collation = Collation::of_all(&arguments.values);
+            let (mut set, out_column) = match self.resolve_routine(called, arguments, RoutineKind::Function)? {
                 Resolution::BuiltIn(arguments) => {
                     let mut set = self.function_rows(name, arguments)?;
                     defined.clone().map_or(Ok(()), |fields| define_columns(&mut set, fields))?;
-                    set
+                    // The named columns of `unnest(tsvector)` do not apply to `unnest` of an array.
+                    let mut declarations = overloads(name).iter().filter(|it| it.columns.len() == 1);
+                    (set, declarations.find_map(|it| it.columns.first()?.name).map(str::to_owned))
                 }
                 Resolution::Routine(mut bound) => {
                     if let Some(fields) = defined.clone() {
                         check_definitions_allowed(&bound.call.result_type)?;
                         bound.call = bound.call.returning(Type::record(fields));
                     }
-                    out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
-                    if is_plain_call {
-                        inlined = self.inlined_function(&bound)?;
+                    let out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
+                    if let Some(inlined) = inlined.take().filter(|_| !has_types) {
+                        *inlined = self.inlined_function(&bound)?;
                     }
                     let returns_set = bound.call.routine.returns_set;
                     let TypedExpr { expr, ty, .. } = self.result_of_call(bound)?;
-                    SrfCall { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
+                    let array = if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) };
+                    (SrfCall { array, element: ty }, out_column)
                 }
-            });
+            };
+            if let Some(columns) = &columns {
+                let declared = columns.iter().map(|(field, domain)| (&field.ty, *domain));
+                set.array = self.with_checked_columns(set.array, &set.element, declared)?;
+            }
+            if set.element == Type::RECORD {
+                return Err(Error::syntax("a column definition list is required for functions returning \"record\""));
+            }
+            sets.push((set, out_column, collation));
         }
-        if let ([set], Some(columns)) = (&mut sets[..], columns) {
-            let declared = columns.iter().map(|(field, domain)| (&field.ty, *domain));
-            set.array = self.with_checked_columns(set.array.clone(), &set.element, declared)?;
+        Ok(sets)
+    }
+
+    /// The rows of one or more functions side by side. The shorter sets are padded with NULLs.
+    fn functions_source(
+        &mut self,
+        calls: &[FromCall<'_>],
+        alias: Option<&ast::TableAlias>,
+        with_ordinality: bool,
+    ) -> Result<(BoundSource, Relation, bool), Error> {
+        self.level = Level::new(None, Clause::From);
+        let definitions = alias.map_or(&[][..], |alias| &alias.columns);
+        let has_types = definitions.iter().any(|column| column.data_type.is_some());
+        if has_types && !matches!(calls, [FromCall { definitions: [], .. }]) {
+            return Err(Error::syntax("ROWS FROM takes one column definition list after each function")
+                .with_hint("Write the list inside the parentheses of ROWS FROM."));
         }
-        if sets.iter().any(|set| set.element == Type::RECORD) {
-            return Err(Error::syntax("a column definition list is required for functions returning \"record\""));
+        let (mut found, mut inlined) = (Vec::with_capacity(calls.len()), None);
+        for call in calls {
+            let call = FromCall { definitions: if has_types { definitions } else { call.definitions }, ..*call };
+            let sets = self.sets_of_call(&call, (calls.len() == 1 && !with_ordinality).then_some(&mut inlined))?;
+            found.extend(sets.into_iter().map(|set| (&call.called.name, set)));
         }
+        let name = calls.first().map_or("", |call| &call.called.name);
         let alias_name = alias.map(|alias| fold(&alias.name)).filter(|name| !name.is_empty());
-        let scalar_name =
-            out_column.as_deref().or(alias_name.as_deref().filter(|_| sets.len() == 1)).unwrap_or(name).to_owned();
+        let shared_name = alias_name.as_ref().filter(|_| found.len() == 1);
+        let (mut sets, mut names, mut collations) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, (set, out_column, collation)) in found {
+            names.push(out_column.unwrap_or_else(|| shared_name.unwrap_or(name).clone()));
+            sets.push(set);
+            collations.push(collation);
+        }
         let is_scalar = matches!(&sets[..], [set] if !set.element.is_record()) && !with_ordinality;
-        let mut names = vec![scalar_name; sets.len()];
         let mut input = Node::Rows(Box::new(BoundQuery::one_row()));
         if with_ordinality {
             // Counting the rows must not call a routine again.
@@ -168,6 +233,9 @@ impl Binder<'_> {
         rename(&mut relation, alias)?;
         if let Some(set) = sets.first() {
             relation.referenced = self.record_row_type(&set.element, !definitions.is_empty())?;
+        }
+        for set in sets.iter().skip(1) {
+            self.record_row_type(&set.element, true)?;
         }
         if let Some((rows, _)) = inlined {
             let output = columns.into_iter().map(|(_, value)| (value.expr, value.ty)).collect();

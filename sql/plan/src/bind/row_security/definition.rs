@@ -49,6 +49,7 @@ impl Binder<'_> {
         };
         let bind = || {
             self.pin_names(parse_expression(text)?, &Positions::new(text), |binder, parsed| {
+                binder.require_known_syntax(text)?;
                 binder.level = Level::of_policy(table, &pinned);
                 binder.policy_condition(parsed)
             })

@@ -68,6 +68,12 @@ impl Binder<'_> {
         self.mode.records_literals && self.mode.variables.is_none()
     }
 
+    /// Refuses a text that is about to be stored, if other gateways of the grid may be unable to parse it.
+    pub(crate) fn require_known_syntax(&self, text: &str) -> Result<(), Error> {
+        let clause = crate::parse::query_clauses::expanded_clause(text);
+        clause.map_or(Ok(()), |clause| self.require_level_to_store(crate::logical::feature_level::MORE_CLAUSES, clause))
+    }
+
     /// Refuses a part of an expression that is about to be stored in the catalog, if it needs a higher feature level
     /// than the grid has. Every gateway must be able to bind a stored expression.
     pub(crate) fn require_level_to_store(&self, level: u32, written: impl std::fmt::Display) -> Result<(), Error> {

@@ -49,11 +49,12 @@ pub(super) fn single_table(
     match &*query.body {
         SetExpr::Query(inner) => single_table(inner),
         SetExpr::Select(select) => match &select.from[..] {
-            [ast::TableWithJoins { relation: TableFactor::Table { name, alias, args: None, .. }, joins }]
-                if joins.is_empty() =>
-            {
-                Ok((query, select, name, alias.as_ref()))
-            }
+            [
+                ast::TableWithJoins {
+                    relation: TableFactor::Table { name, alias, args: None, sample: None, .. },
+                    joins,
+                },
+            ] if joins.is_empty() => Ok((query, select, name, alias.as_ref())),
             _ => Err(Updatability::NotOneTable),
         },
         _ => Err(Updatability::NotOneTable),
@@ -70,6 +71,7 @@ impl Binder<'_> {
             parse_query(&create.text, self.context.database()).and_then(|(query, positions)| {
                 self.pin_names(query, &positions, |binder, query| {
                     let ast::Expr::Subquery(query) = query else { return Err(Error::internal("a view has no query")) };
+                    binder.require_known_syntax(&create.text)?;
                     let columns = binder.query(query)?.columns.to_vec();
                     Ok((binder.updatability(query, &columns)?, columns))
                 })

@@ -316,7 +316,7 @@ impl Binder<'_> {
         if !target.joins.is_empty() {
             return Err(Error::unsupported(format_args!("JOIN in {command}"), "Use a subquery in WHERE."));
         }
-        let ast::TableFactor::Table { name, alias, args: None, .. } = &target.relation else {
+        let ast::TableFactor::Table { name, alias, args: None, sample: None, .. } = &target.relation else {
             return Err(Error::unsupported(format_args!("{command} of anything but a table"), ""));
         };
         let table = self.written_table(name, events, command)?;

@@ -396,6 +396,10 @@ impl Printer<'_> {
     }
 
     pub(super) fn table_function(&mut self, name: &ast::ObjectName, arguments: &[FunctionArg]) -> Option<String> {
+        if crate::parse::query_clauses::is_rows_from_call(name) {
+            let items = arguments.iter().map(|argument| self.rows_from_item(argument));
+            return Some(format!("ROWS FROM({})", items.collect::<Option<Vec<_>>>()?.join(", ")));
+        }
         let plain = fold(name.0.last()?.as_ident()?);
         if has_json_clauses(arguments) {
             return Some(format!("JSON_TABLE({})", self.json_arguments(arguments)?));
@@ -403,6 +407,17 @@ impl Printer<'_> {
         let is_keyword = matches!(&plain[..], "coalesce" | "nullif" | "greatest" | "least");
         let callee = if is_keyword { plain.to_uppercase() } else { self.callee(name)? };
         Some(format!("{callee}({})", self.arguments(arguments, &[])?))
+    }
+
+    fn rows_from_item(&mut self, argument: &FunctionArg) -> Option<String> {
+        let item = crate::parse::query_clauses::rows_from_item(argument)?;
+        let call = self.table_function(item.name, item.arguments)?;
+        let columns = item.columns.iter().map(|column| {
+            let name = crate::keywords::quote_ident(&fold(&column.name));
+            Some(format!("{name} {}", self.written_type(column.data_type.as_ref()?)?))
+        });
+        let columns = columns.collect::<Option<Vec<_>>>()?;
+        Some(if columns.is_empty() { call } else { format!("{call} AS ({})", columns.join(", ")) })
     }
 
     fn function(&mut self, expr: &ast::Expr, call: &ast::Function) -> Option<String> {

@@ -144,6 +144,11 @@ impl Printer<'_> {
             };
             text += &format!("({})", Vec::from_iter(names.columns.iter().enumerate().map(column)).join(", "));
         }
+        if let TableFactor::Table { sample: Some(sample), .. } = factor {
+            let (method, percentage, seed) = crate::bind::queries::sample::sample_parts(sample)?;
+            text += &format!(" TABLESAMPLE {method} ({})", self.plain_list(std::slice::from_ref(percentage))?);
+            text.extend(seed.map(|seed| format!(" REPEATABLE ({seed})")));
+        }
         Some(text)
     }
 

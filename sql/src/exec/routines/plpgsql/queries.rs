@@ -15,9 +15,10 @@ use crate::bind::variables::Variables;
 use crate::catalog::Routine;
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
+use crate::exec::prepared::argument_values;
 use crate::exec::routines::{Executed, NestedRows, NestedStatement};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
-use crate::parse::{Statement, parse_in};
+use crate::parse::{Parsed, Statement, parse_in};
 use crate::plan::Plan;
 use crate::types::Type;
 use crate::value::Value;
@@ -224,7 +225,12 @@ impl Interpreter<'_, '_> {
             values.push((value, ty));
         }
         let parsed = parse_in(&text, Some(self.invocation.context().database()));
-        let parsed = parsed.map_err(|error| in_statement(error, &text))?;
+        let mut parsed = parsed.map_err(|error| in_statement(error, &text))?;
+        if let [only] = &mut parsed[..]
+            && let Some(prepared) = Box::pin(self.prepared(only)).await.map_err(|error| in_statement(error, &text))?
+        {
+            (*only, values) = prepared;
+        }
         for statement in parsed.iter().map(|parsed| &*parsed.statement) {
             if is_transaction_command(statement) {
                 return Err(not_implemented("transaction commands"));
@@ -236,6 +242,29 @@ impl Interpreter<'_, '_> {
             statements: parsed.into_iter().map(NestedStatement::dynamic).collect(),
             using: values,
         })
+    }
+
+    /// For SQL's EXECUTE: the statement that it runs, and the values of that statement's parameters.
+    async fn prepared(&mut self, execute: &Parsed) -> Result<Option<(Parsed, Vec<(Value, Type)>)>, Error> {
+        let Statement::Execute { name, into, .. } = &*execute.statement else { return Ok(None) };
+        let context = self.invocation.context();
+        let Some(prepared) = context.session_state.prepared.lock().get(name).cloned() else {
+            let message = format!("prepared statement \"{name}\" does not exist");
+            return Err(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, message));
+        };
+        let values = argument_values(&execute.statement, &prepared.parameters, &execute.positions, context).await?;
+        let mut typed = Vec::with_capacity(values.len());
+        for (mut value, ty) in values.into_iter().zip(prepared.parameters) {
+            if matches!((ty.element().unwrap_or(&ty), &value), (Type::User(_), Value::Text(_))) {
+                value = self.convert(value, &Type::Unknown, &DeclaredType::plain(ty.clone())).await?;
+            }
+            typed.push((value, ty));
+        }
+        let mut parsed = prepared.parsed;
+        if let Some(table) = into {
+            parsed.statement = Arc::new(table.with_query(&parsed.statement)?);
+        }
+        Ok(Some((parsed, typed)))
     }
 
     /// Runs `statements`, which belong to `dynamic`. Returns the result of the last one, with at most `limit` rows.

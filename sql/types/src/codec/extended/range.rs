@@ -77,6 +77,11 @@ impl Bound {
         matches!(self, Bound::Finite(_, Side::At))
     }
 
+    /// Whether this upper bound and a lower bound leave no value between them, and share none.
+    pub fn meets(&self, lower: &Bound) -> bool {
+        self.value() == lower.value() && self.is_inclusive() != lower.is_inclusive()
+    }
+
     /// Moves a bound on side `from` of a discrete value to side `to` of the next value.
     fn canonical(self, from: Side, to: Side) -> Result<Bound, Error> {
         let next = match &self {
@@ -169,6 +174,12 @@ impl Range {
         self.bounds.as_ref().map(|(lower, upper)| (lower, upper))
     }
 
+    /// Takes the key of a range that is not empty from the front of `bytes`.
+    pub(super) fn take_key(bytes: &mut &[u8], ty: &Type) -> Result<Range, Error> {
+        let (kind, subtype) = kind_of(ty)?;
+        Ok(Range { kind, bounds: Some((Bound::read_key(bytes, &subtype)?, Bound::read_key(bytes, &subtype)?)) })
+    }
+
     fn values(&self) -> impl Iterator<Item = &Value> {
         self.bounds.iter().flat_map(|(lower, upper)| [lower, upper]).filter_map(Bound::value)
     }
@@ -238,12 +249,7 @@ impl Encoding for Range {
     }
 
     fn read_key(mut bytes: &[u8], ty: &Type) -> Result<Self, Error> {
-        let (kind, subtype) = kind_of(ty)?;
-        if bytes.is_empty() {
-            return Ok(Range { kind, bounds: None });
-        }
-        let bounds = (Bound::read_key(&mut bytes, &subtype)?, Bound::read_key(&mut bytes, &subtype)?);
-        Ok(Range { kind, bounds: Some(bounds) })
+        if bytes.is_empty() { Range::empty(ty) } else { Range::take_key(&mut bytes, ty) }
     }
 
     fn write_key(&self, out: &mut Vec<u8>) -> Result<(), Error> {

@@ -28,8 +28,9 @@ impl Datum for Tid {
 
 impl Encoding for Tid {
     fn parse(text: &str, _: &Type, _: &FormatSettings) -> Result<Self, Error> {
+        // PostgreSQL ignores the text around the parentheses, and clients rely on that.
         let read = || {
-            let (block, offset) = text.trim().strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
+            let (block, offset) = text.split_once('(')?.1.split_once(')')?.0.split_once(',')?;
             Some(Tid { block: block.trim_start().parse().ok()?, offset: offset.trim_start().parse().ok()? })
         };
         read().ok_or_else(|| {

@@ -56,7 +56,10 @@ fn is_sent_as_text(ty: &Type) -> bool {
     match ty {
         Type::InternalChar => false,
         Type::Unknown | Type::Name => true,
-        Type::Extended(Extended::Json | Extended::Jsonb | Extended::JsonPath | Extended::Refcursor, _) => true,
+        Type::Extended(
+            Extended::Json | Extended::Jsonb | Extended::JsonPath | Extended::Refcursor | Extended::Cstring,
+            _,
+        ) => true,
         Type::Extended(Extended::Ltree | Extended::Lquery | Extended::LtxtQuery, _) => true,
         _ => matches!(ty.category(), Category::String | Category::Enum),
     }

@@ -22,7 +22,7 @@ pub(super) struct Descriptor {
     pub acl: Option<Acl>,
     #[prost(message, repeated, tag = "6")]
     pub comments: Vec<Comment>,
-    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24")]
+    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25")]
     pub body: Option<Body>,
 }
 
@@ -46,6 +46,17 @@ pub(super) enum Body {
     Routine(Box<RoutineMessage>),
     #[prost(message, tag = "24")]
     Publication(PublicationMessage),
+    #[prost(message, tag = "25")]
+    Collation(UserCollation),
+}
+
+/// The body of a collation.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct UserCollation {
+    #[prost(string, tag = "1")]
+    pub locale: String,
+    #[prost(string, tag = "2")]
+    pub tag: String,
 }
 
 /// The body of an enum.

@@ -1,0 +1,42 @@
+//! Multiranges.
+
+use std::collections::BTreeSet;
+
+use quorate_sql_types::types::Extended;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::{CASES, check_encodings, parse, show};
+
+/// Half-open ranges that may be empty, overlap or touch.
+fn ranges(random: &mut StdRng) -> Vec<(i32, i32)> {
+    let count = random.random_range(0..5);
+    (0..count).map(|_| random.random_range(-9..9)).map(|low| (low, low + low.rem_euclid(4))).collect()
+}
+
+fn literal(ranges: impl IntoIterator<Item = (i32, i32)>) -> String {
+    format!("{{{}}}", Vec::from_iter(ranges.into_iter().map(|(low, high)| format!("[{low},{high})"))).join(","))
+}
+
+#[test]
+fn multiranges_survive_every_encoding() {
+    for ty in [Extended::Int4Multirange, Extended::Int8Multirange, Extended::NumMultirange].map(Extended::ty) {
+        check_encodings(&ty, |random| parse(&literal(ranges(random)).replace("[-9,", "(,"), &ty));
+    }
+}
+
+#[test]
+fn a_multirange_is_the_union_of_its_ranges() {
+    let mut random = StdRng::seed_from_u64(1);
+    for _ in 0..CASES {
+        let written = ranges(&mut random);
+        let mut merged: Vec<(i32, i32)> = Vec::new();
+        for member in BTreeSet::from_iter(written.iter().flat_map(|(low, high)| *low..*high)) {
+            match merged.last_mut() {
+                Some((_, high)) if *high == member => *high += 1,
+                _ => merged.push((member, member + 1)),
+            }
+        }
+        assert_eq!(show(&parse(&literal(written), &Extended::Int4Multirange.ty())), literal(merged));
+    }
+}
