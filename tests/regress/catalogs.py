@@ -1,7 +1,8 @@
 """The command line of `make catalogs`: compares how Quorate and PostgreSQL describe themselves.
 
-It compares the catalogs and their columns, the settings, and the signatures and volatility of functions. The result
-must equal `catalog_differences.txt`, so that a new difference is a decision.
+It compares the catalogs and their columns, the settings, the signatures and volatility of functions, and the rows
+that describe a sample schema. The result must equal `catalog_differences.txt`, so that a new difference is a decision.
+With `--postgres-18`, only the rows are compared, for a database that reports that version.
 """
 
 import argparse
@@ -15,9 +16,11 @@ from harness import servers
 from harness.ports import Ports
 from harness.process import HarnessError, exit_on_signals
 from harness.servers import Database
+from regress import catalog_values
 
 KNOWN = Path(__file__).with_name("catalog_differences.txt")
-HEADER = "# How Quorate's catalogs differ from PostgreSQL 15's. `make catalogs ARGS=--update` writes this file.\n"
+KNOWN_18 = KNOWN.with_name("catalog_differences_18.txt")
+HEADER = "# How Quorate's catalogs differ from PostgreSQL {}'s. `make catalogs ARGS=--update` writes this file.\n"
 # Each query gives an object, one of its members, and what is compared of that member.
 COLUMNS = """
     SELECT n.nspname || '.' || c.relname, a.attname, format_type(coalesce(nullif(t.typbasetype, 0), t.oid), NULL)
@@ -73,26 +76,33 @@ def main() -> None:
     parser.add_argument("--quorate", type=Path, required=True, metavar="BINARY")
     parser.add_argument("--update", action="store_true", help=f"write the result to {KNOWN.name}")
     parser.add_argument("--base-port", type=int, metavar="N", help="search for free ports from here (default: random)")
+    parser.add_argument("--postgres-18", type=Path, metavar="DIRECTORY", help="the binaries of PostgreSQL 18")
+    parser.add_argument("--verbose", action="store_true", help="show every row that differs")
     arguments = parser.parse_args()
+    version, known_file = (18, KNOWN_18) if arguments.postgres_18 else (15, KNOWN)
     exit_on_signals()
     ports = Ports(arguments.base_port)
     lines: list[str] = []
     with (
         servers.quorate(arguments.quorate, ports, instances=1, replica_sets=1) as grid,
-        servers.postgres(ports) as reference,
+        servers.postgres(ports, arguments.postgres_18) as reference,
         grid.database("catalogs") as quorate,
         reference.database("catalogs") as postgres,
     ):
-        for subject, query in SUBJECTS.items():
-            lines.extend(differences(subject, describe(quorate, query), describe(postgres, query)))
-    found = HEADER + "\n".join(lines) + "\n"
+        if arguments.postgres_18:
+            quorate.sql("ALTER DATABASE catalogs SET quorate.postgres_version = 18")
+        else:
+            for subject, query in SUBJECTS.items():
+                lines.extend(differences(subject, describe(quorate, query), describe(postgres, query)))
+        lines.extend(catalog_values.compare(quorate, postgres, is_verbose=arguments.verbose))
+    found = HEADER.format(version) + "\n".join(lines) + "\n"
     if arguments.update:
-        KNOWN.write_text(found, encoding="utf-8")
-    known = KNOWN.read_text(encoding="utf-8")
+        known_file.write_text(found, encoding="utf-8")
+    known = known_file.read_text(encoding="utf-8")
     if found != known:
         sys.stdout.writelines(difflib.unified_diff(known.splitlines(True), found.splitlines(True), "known", "found"))
         sys.exit("The differences have changed. If that is intended, run again with --update.")
-    print(f"The differences are those of {KNOWN.name}.")
+    print(f"The differences are those of {known_file.name}.")
 
 
 if __name__ == "__main__":
