@@ -42,3 +42,7 @@ SELECT n, pg_get_function_arg_default('dflt'::regproc, n) FROM generate_series(0
 SELECT max(age(relfrozenxid)) >= 0, max(mxid_age(relminmxid)) >= 0 FROM pg_class
 SELECT age('2020-01-01', '2019-01-01'), age(NULL::timestamp)
 SELECT pg_lsn(4294967297), pg_walfile_name('1/5000001')
+-- A join that begins with a lateral relation
+SELECT x.i, n.t FROM (SELECT ARRAY[1, 20] AS a) e, unnest(e.a) x (i) LEFT JOIN nums n ON n.n = x.i ORDER BY 1
+SELECT * FROM nums a, LATERAL (SELECT a.n + 8 AS n) b LEFT JOIN nums c USING (n) JOIN nums d ON d.n + 8 = b.n AND d.n < 4, nums e WHERE e.n = a.n AND c.t IS NULL
+SELECT count(*), count(c.n) FROM nums a, generate_series(1, a.n) g LEFT JOIN nums c ON c.n = g AND g > 8

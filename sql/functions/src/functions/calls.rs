@@ -53,8 +53,9 @@ pub fn resolve_call(
         registry::find(name, call, |found| found.is_function() && found.feature_level <= level && is_visible(found))
     };
     // A new overload must not make a released call ambiguous, as `trunc(macaddr)` would `trunc('1.5')`.
+    let as_released = |reason| if reason == NoMatch::Ambiguous { find(4).or_else(|_| find(2)).ok() } else { None };
     let Match { procedure, sources, arguments, result } = find(u32::MAX)
-        .or_else(|reason| if reason == NoMatch::Ambiguous { find(2).or(Err(reason)) } else { Err(reason) })
+        .or_else(|reason| as_released(reason).ok_or(reason))
         .map_err(|reason| no_match(reason, name, call))?;
     // A variadic parameter gets an array if it is marked VARIADIC, named, or left to its default.
     let is_spread = !call.is_variadic && call.names.is_empty() && matches!(sources.last(), Some(Argument::Given(_)));

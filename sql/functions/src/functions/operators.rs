@@ -76,8 +76,14 @@ fn find_operator(symbol: &str, left: &Type, right: &Type) -> Result<(&'static Pr
         if assumed[0].is_record() && assumed[1].is_record() && symbol == "=" { assumed } else { [left, right] };
     let operands = operands.map(Type::clone);
     // An extension's operator must not make a core one ambiguous, as hstore's `?` would `'{"a": 1}' ? 'a'`.
-    let found = registry::find(symbol, Call::positional(&operands), |_| true)
-        .or_else(|_| registry::find(symbol, Call::positional(&operands), |found| found.extension().is_none()))?;
+    let find = |level: u32| {
+        let call = Call::positional(&operands);
+        registry::find(symbol, call, |found| found.feature_level <= level).or_else(|_| {
+            registry::find(symbol, call, |found| found.feature_level <= level && found.extension().is_none())
+        })
+    };
+    // Nor must a new operator make a released use ambiguous.
+    let found = find(u32::MAX).or_else(|reason| find(4).map_err(|_| reason))?;
     let [left, right] = <[Type; 2]>::try_from(found.arguments).map_err(|_| NoMatch::Undefined)?;
     Ok((found.procedure, [left, right, found.result]))
 }

@@ -102,4 +102,29 @@ mod tests {
         let declared = definitions::all().count();
         assert_eq!(seen.len() + REGISTRY.casts.len(), declared);
     }
+
+    #[test]
+    fn no_new_overload_takes_over_a_released_call() {
+        let types = Vec::from_iter(Type::built_in().filter(|ty| ty.feature_level() <= 4).chain([Type::Int32.array()]));
+        let mut calls = vec![vec![Type::Unknown], vec![Type::Unknown; 2]];
+        for ty in types {
+            calls.extend([vec![ty.clone()], vec![ty.clone(), Type::Unknown], vec![Type::Unknown, ty]]);
+        }
+        let mut changed = Vec::new();
+        for (name, _) in REGISTRY.by_name.iter().filter(|(_, all)| all.iter().any(|it| it.feature_level > 4)) {
+            for call in &calls {
+                let chosen = |level: u32| {
+                    let found = find(name, Call::positional(call), |it| it.feature_level <= level);
+                    found.ok().map(|found| found.procedure.definition.signature)
+                };
+                // An ambiguous call falls back to the released overloads.
+                if let (Some(old), Some(new)) = (chosen(4), chosen(u32::MAX))
+                    && old != new
+                {
+                    changed.push(format!("{call:?}: {old} became {new}"));
+                }
+            }
+        }
+        assert_eq!(changed, Vec::<String>::new());
+    }
 }

@@ -11,7 +11,7 @@ use super::{CASES, check_encodings, parse, show};
 /// Half-open ranges that may be empty, overlap or touch.
 fn ranges(random: &mut StdRng) -> Vec<(i32, i32)> {
     let count = random.random_range(0..5);
-    (0..count).map(|_| random.random_range(-9..9)).map(|low| (low, low + low.rem_euclid(4))).collect()
+    (0..count).map(|_| random.random_range(-9..9_i32)).map(|low| (low, low + low.rem_euclid(4))).collect()
 }
 
 fn literal(ranges: impl IntoIterator<Item = (i32, i32)>) -> String {

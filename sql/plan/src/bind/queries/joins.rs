@@ -133,10 +133,25 @@ impl Binder<'_> {
             self.level.star.extend(star);
             *tree = Some(match tree.take() {
                 None => right,
-                Some(left) => join(left, right, JoinKind::Inner, Vec::new()),
+                Some(left) => self.cross_join(left, right),
             });
         }
         self.level.require_unique_names(0)
+    }
+
+    /// If `right` begins with a lateral relation, `left` is joined to that one first, which gives the same rows.
+    fn cross_join(&self, left: FromTree, right: FromTree) -> FromTree {
+        let mut first = &right;
+        while let FromTree::Join { left, kind: JoinKind::Inner | JoinKind::Left, .. } = first {
+            first = left;
+        }
+        let begins_lateral = matches!(first, FromTree::Relation(first) if self.level.lateral.contains(first));
+        match right {
+            FromTree::Join { left: inner, right, kind, on } if begins_lateral => {
+                join(self.cross_join(left, *inner), *right, kind, on)
+            }
+            right => join(left, right, JoinKind::Inner, Vec::new()),
+        }
     }
 
     fn table_with_joins(
