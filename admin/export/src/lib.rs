@@ -159,14 +159,21 @@ async fn import_csv(
     Ok((rows, input.notes.clone()))
 }
 
-/// Replaces COPY's row number in an error with the line of the file.
+/// Replaces COPY's row number in an error with the line of the file, and adds a remedy for a word such as `n/a`.
 fn with_file_line(error: &Error, input: &csv::Input) -> Option<Error> {
     let (Error::Database(cause), false) = (error, error.is_rolled_back()) else { return None };
     let context = cause.as_db_error()?.where_()?.lines().find(|line| line.starts_with("COPY "))?;
     let (table, rest) = context.split_once(", line ")?;
     let (row, rest) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len()));
     let line = input.line_of(row.parse().ok()?)?;
-    Some(Error::Invalid(error.to_string().replace(context, &format!("{table}, line {line}{rest}"))))
+    let mut message = error.to_string().replace(context, &format!("{table}, line {line}{rest}"));
+    let value = rest.strip_prefix(", column ").and_then(|rest| rest.split_once(": \"")?.1.strip_suffix('"'));
+    let is_invalid_text = matches!(cause.code().map(|code| code.code()), Some("22P02" | "22007"));
+    if let Some(word) = value.filter(|value| is_invalid_text && !value.contains(|letter: char| letter.is_ascii_digit()))
+    {
+        message += &format!("; if that stands for a missing value, pass -null '{}'", word.replace('\'', r"'\''"));
+    }
+    Some(Error::Invalid(message))
 }
 
 async fn import_parquet(client: &Client, table: &Table, path: &Path) -> Result<u64, Error> {

@@ -64,6 +64,7 @@ async fn every_type_round_trips_in_both_formats_and_an_invalid_file_adds_no_row(
     grid.admin().must(&format!("{european} -encoding latin1 -date-order dmy")).await;
     let row = session.value("SELECT concat_ws(' ', g, l, j) FROM every WHERE c = 8").await.unwrap();
     assert_eq!(row, "1234.50 2024-02-01 ä");
+    assert_admin_refused(&grid, &import("missing.csv", b"c,g\n9,n/a\n"), "pass -null 'n/a'").await;
     let dotted = import("dotted.csv", b"c,g,l\n9,n/a,03.04.2025\n") + " -null n/a";
     assert_admin_refused(&grid, &dotted, "-date-order").await;
     grid.admin().must(&format!("{dotted} -date-order dmy")).await;
