@@ -22,7 +22,6 @@ enum Effect {
     Unsupported,
 }
 
-const C_LOCALES: &[&str] = &["C", "POSIX"];
 const ENGLISH_LOCALES: &[&str] = &["C", "POSIX", "en_US"];
 
 /// The built-in settings that affect results, each with the values that behave like Quorate's default.
@@ -49,7 +48,7 @@ const SETTINGS: &[(&str, Effect, &[&str])] = &[
     ("array_nulls", Effect::Unsupported, &["on"]),
     ("backslash_quote", Effect::Unsupported, &["safe_encoding", "on"]),
     ("gin_fuzzy_search_limit", Effect::Unsupported, &["0"]),
-    ("lc_monetary", Effect::Unsupported, C_LOCALES),
+    ("lc_monetary", Effect::Unsupported, ENGLISH_LOCALES),
     ("lc_numeric", Effect::Unsupported, ENGLISH_LOCALES),
     ("lc_time", Effect::Unsupported, ENGLISH_LOCALES),
     ("quote_all_identifiers", Effect::Unsupported, &["off"]),
@@ -225,6 +224,17 @@ mod tests {
             let mut settings = Settings::default();
             settings.keep_version_at_least(major_version);
             assert_eq!(Vec::from_iter(settings.carried.iter().map(Setting::argument)), expected);
+        }
+    }
+
+    #[test]
+    fn only_locales_other_than_english_cause_warnings() {
+        for (locale, count) in [("en_US.UTF-8", 0), ("C.UTF-8", 0), ("de_DE.UTF-8", 3)] {
+            let mut settings = Settings::default();
+            for name in ["lc_monetary", "lc_numeric", "lc_time"] {
+                settings.add(Setting { name: name.into(), value: locale.into(), ..Setting::default() });
+            }
+            assert_eq!(settings.warnings.len(), count, "{locale}");
         }
     }
 
