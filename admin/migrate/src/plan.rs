@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::session::identifier;
 use crate::settings::Setting;
 use crate::source::Source;
+use crate::tokens::Token;
 
 /// The label of all large objects together.
 pub(crate) const LARGE_OBJECTS: &str = "LARGE OBJECTS";
@@ -146,6 +147,7 @@ impl Plan {
                     plan.skipped.push(label);
                     continue;
                 }
+                let Some(sql) = without_internal_option(sql) else { continue };
                 let mut dependencies = entry.dependencies.clone();
                 dependencies.extend((!is_first).then_some(entry.id));
                 let creates = is_first.then_some(entry.id);
@@ -206,6 +208,25 @@ impl Plan {
         }
         self.steps.sort_by_key(|step| step.phase);
     }
+}
+
+/// Removes `pg_attver` from the options that a statement sets for a column. Returns `None` if no option is left.
+///
+/// Some servers keep it there for their own use. Only their own pg_dump hides it, and no server accepts it.
+fn without_internal_option(sql: String) -> Option<String> {
+    if !sql.starts_with("ALTER ") || !sql.contains("pg_attver") {
+        return Some(sql);
+    }
+    let tokens = crate::tokens::split(&sql);
+    let is_start = |tokens: &&[Token]| {
+        tokens[0].is_any_of(&["column"]) && tokens[2].is_any_of(&["set"]) && tokens[3].is_symbol('(')
+    };
+    let start = tokens.windows(4).find(is_start).map(|tokens| tokens[3].span.end);
+    let Some((start, options)) = start.and_then(|start| Some((start, sql[start..].strip_suffix(");")?))) else {
+        return Some(sql);
+    };
+    let kept = Vec::from_iter(options.split(", ").filter(|option| !option.starts_with("pg_attver=")));
+    (!kept.is_empty()).then(|| format!("{}{});", &sql[..start], kept.join(", ")))
 }
 
 /// Makes `ALTER SEQUENCE … OWNED BY` depend on its table, which a dump does not record.
@@ -281,6 +302,15 @@ mod tests {
         assert_eq!(plan("FUNCTION n1"), ("TABLE n2, TABLE n2 #2, CONSTRAINT n5, POLICY n2 p".into(), true));
         assert_eq!(plan("TABLE n2"), ("FUNCTION n1".into(), false));
         assert_eq!(plan("TABLE n2 #2"), ("FUNCTION n1, TABLE n2, CONSTRAINT n5, INDEX n3, POLICY n2 p".into(), true));
+    }
+
+    #[test]
+    fn the_internal_option_of_a_column_is_left_out() {
+        let set = |options| format!("ALTER TABLE ONLY s.t ALTER COLUMN \"SET (pg_attver=1\" SET ({options});");
+        let default = "ALTER TABLE ONLY s.t ALTER COLUMN a SET DEFAULT ('pg_attver=1');";
+        let statements = ["CREATE", &set("pg_attver=1"), &set("pg_attver=2, n_distinct=5"), default];
+        let plan = Plan::select(vec![entry(1, "TABLE", &[], &statements)], &[]);
+        assert_eq!(Vec::from_iter(plan.steps.iter().map(|step| &step.sql)), ["CREATE", &set("n_distinct=5"), default]);
     }
 
     #[test]

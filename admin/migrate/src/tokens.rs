@@ -1,6 +1,6 @@
 //! A lexer for the SQL that pg_dump writes and for the bodies of routines. Strings are standard-conforming.
 //!
-//! The tokens only guide the check's search for further refusals. They never change a statement of the real copy.
+//! The tokens guide the check's search for further refusals, and locate names and options in the plan's statements.
 
 use std::ops::Range;
 
