@@ -5,6 +5,8 @@ use std::path::PathBuf;
 /// Command line of `quorate migrate`.
 #[derive(clap::Args, Clone)]
 #[command(after_help = "Exit codes: 0 success; 1 failure; 2 usage error; 3 Quorate would refuse an object.")]
+#[command(group = clap::ArgGroup::new("switch").args(["cutover", "cutback"]))]
+#[command(group = clap::ArgGroup::new("live").args(["follow", "cutover", "reverse", "cutback"]).multiple(true))]
 pub struct Args {
     /// The PostgreSQL database to copy: postgres://USER@HOST:PORT/DATABASE. The password is read from
     /// QUORATE_SOURCE_PASSWORD, the URL or PGPASSWORD
@@ -26,17 +28,20 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["check", "follow", "cutover"])]
     pub abort: bool,
     /// With --cutover: keep a way back, by applying the grid's changes to PostgreSQL from then on. Alone: resume that.
-    /// With --abort: give up the way back
-    #[arg(long, conflicts_with = "check")]
+    /// With --abort: give up the way back. With --check: test its requirements too
+    #[arg(long)]
     pub reverse: bool,
     /// Return to PostgreSQL after --reverse: verify it, close the grid's database to writers, and reopen PostgreSQL's
     #[arg(long, conflicts_with_all = ["check", "follow", "cutover", "abort", "reverse"])]
     pub cutback: bool,
-    /// With --cutback: keep PostgreSQL's version of a definition, an owner or privileges that differ in the grid, named
-    /// as in the error; may be repeated
-    #[arg(long, value_name = "DIFFERENCE", requires = "cutback")]
-    #[arg(conflicts_with_all = ["check", "follow", "cutover", "abort", "reverse"])]
+    /// With --cutover or --cutback: go on although the new side lacks a change to a definition, an owner or privileges,
+    /// named as in the error; may be repeated
+    #[arg(long, value_name = "DIFFERENCE", requires = "switch", conflicts_with_all = ["check", "abort"])]
     pub accept_difference: Vec<String>,
+    /// With --follow, --cutover, --reverse or --cutback: first copy this table again, in place of its pending changes;
+    /// may be repeated
+    #[arg(long, value_name = "TABLE", requires = "live", conflicts_with_all = ["check", "abort"])]
+    pub recopy: Vec<String>,
     /// Do not scan the source's tables for rows that Quorate would refuse
     #[arg(long)]
     pub no_row_check: bool,

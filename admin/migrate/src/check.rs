@@ -13,12 +13,13 @@ use quorate_shell::wire::Report;
 
 use self::stub_table::StubTable;
 use crate::Args;
-use crate::error::{Error, describe};
+use crate::error::{Error, describe, is_undefined_name};
 use crate::locale::Locale;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan, Step, view_of_rule};
 use crate::session::{Session, identifier};
-use crate::source::{Source, read_tsvector_columns};
+use crate::source::{Source, read_tsvector_columns, slot_warning};
 use crate::staging::Staging;
+use crate::terminal::option;
 
 /// The part of a statement that a report quotes.
 const EXCERPT_CHARS: usize = 200;
@@ -62,8 +63,8 @@ impl StubbedObject {
     }
 }
 
-fn skip_option(label: &str) -> String {
-    format!("--skip '{}'", label.replace('\'', r"'\''"))
+pub(crate) fn skip_option(label: &str) -> String {
+    option("--skip", label)
 }
 
 /// The start of a statement, on one line. It ends before the first string if that can hold a password.
@@ -120,8 +121,7 @@ impl Findings {
         let has_failed_dependency = step.dependencies.iter().any(|id| self.causes.contains_key(id));
         let mut own = (self.refusals[cause].label == step.label).then_some(cause);
         for part in &stub.refused {
-            let is_undefined = matches!(part.report.code(), "42704" | "42883" | "42P01" | "3F000");
-            if has_failed_dependency && is_undefined {
+            if has_failed_dependency && is_undefined_name(part.report.code()) {
                 continue;
             }
             let reason = format!("{}\n  In:     {}", describe(&part.report), excerpt(&step.kind, &part.sql));
@@ -273,7 +273,12 @@ pub(crate) async fn run(
     try_steps(early, &mut session, &mut findings, &mut refused).await?;
     if !args.no_row_check {
         let mut target = staging.connect_to_load().await?;
-        suspects::run(plan, source, &mut target, &mut findings).await?;
+        target.use_default_search_path().await?;
+        // The routines of a refused object would be reported a second time.
+        if !findings.has_refusals() {
+            suspects::try_routines(plan, source, &mut target, &mut findings).await?;
+        }
+        suspects::run(plan, source, &locale, &mut target, &mut findings).await?;
         target.close().await;
     }
     try_steps(late, &mut session, &mut findings, &mut refused).await?;
@@ -322,6 +327,7 @@ pub(crate) async fn run(
             format!("move them to bytea columns with lo_get; or leave them out with {}", skip_option(LARGE_OBJECTS));
         findings.refuse(LARGE_OBJECTS.to_owned(), "large objects are not copied".to_owned(), remedy);
     }
+    findings.warnings.extend(slot_warning(&mut source.session).await?);
     findings.warnings.extend(source.locale.warnings(&locale));
     findings.warnings.extend(tsvector_warnings(args, plan, source, &locale).await?);
     Ok(findings)

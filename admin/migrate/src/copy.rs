@@ -50,8 +50,8 @@ pub(crate) async fn read_and_check(
 
     print_line(&format!("Checking {} in a scratch database", pluralize(plan.steps.len() as u64, "statement")));
     let mut findings = check::run(args, &mut plan, &mut source, staging).await?;
-    if args.follow {
-        follow::check(&plan, &mut source, &mut findings).await?;
+    if args.follow || args.reverse {
+        follow::check(args, &plan, &mut source, &mut findings).await?;
     }
     staging.discard().await?;
     for step in plan.steps.iter().filter(|step| step.kind == SETTING && step.phase == Phase::BeforeRows) {
@@ -101,7 +101,10 @@ pub(crate) async fn fill(load: &Load<'_>, mut source: Source, staging: &mut Stag
             let (mut target, _) = staging.create(&source.wanted_locale()).await?;
             load.apply(Phase::BeforeRows, &mut target, false).await?;
             staging.record(&mut target, fingerprint, Progress::Loading).await?;
-            (target, None)
+            // Only a new session has the database's settings as its defaults.
+            let loader = staging.connect_to_load().await?;
+            target.close().await;
+            (loader, None)
         };
         if let Some(counts) = load.copy_tables(&mut source, staging, &mut target, resumed).await? {
             break (target, resumed, counts);

@@ -5,27 +5,35 @@
 //!                               NAME_incomplete_…              NAME_following_…                        NAME
 //! ```
 //!
-//! Invariants: the following database equals the source at the position that it records. Each change to the source is
-//! announced first. Every exit either removes the replication slot or says that it still retains WAL.
+//! Invariants: the following database equals the source at the position that it records, except in the tables
+//! that it records as stale. Each change to the source is announced first. Every exit either removes the replication
+//! slot or says that it still retains WAL.
 
 mod apply;
 mod batch;
+mod catalog;
 mod comparison;
 mod cutover;
+mod dumped;
+mod follower;
 mod pause;
 mod publisher;
+mod readers;
+mod recopy;
+mod requirements;
 mod reverse;
 mod schema;
+mod schema_changes;
 mod state;
 mod stream;
 
 use quorate_shell::wire::Target;
 
-pub(crate) use self::publisher::check;
+pub(crate) use self::requirements::check;
 
-use self::apply::{Applier, Stop};
 use self::publisher::Publisher;
-use self::state::State;
+use self::schema::Schema;
+use self::state::{State, Update};
 use crate::copy::{self, CheckedSource, EXIT_REFUSED};
 use crate::error::Error;
 use crate::load::Load;
@@ -34,6 +42,10 @@ use crate::source;
 use crate::staging::{self, Staging};
 use crate::terminal::{interruptible, print_line};
 use crate::{Args, dump};
+
+/// The source has already run triggers and referential actions, and their effects are in its rows.
+const APPLY_SETTINGS: &str =
+    "SET session_replication_role = replica; SET default_transaction_isolation = 'read committed'";
 
 /// The servers and names of one migration.
 struct Migration<'a> {
@@ -52,8 +64,19 @@ impl Migration<'_> {
         if self.is_reversed { (self.staging.target(), staging::SIDE) } else { (self.from, source::SIDE) }
     }
 
+    /// A session on the server that the changes come from.
+    async fn connect_to_publisher(&self, state: &State) -> Result<Publisher, Error> {
+        let (from, side) = self.publisher();
+        Publisher::open(from, side, state.slot.clone()).await
+    }
+
     /// A session with durable commits in the database that the changes are applied to.
     async fn connect_to_apply(&self) -> Result<Session, Error> {
+        let mut session = self.connect_to_target().await?;
+        session.query(APPLY_SETTINGS).await.map(|_| session)
+    }
+
+    async fn connect_to_target(&self) -> Result<Session, Error> {
         if self.is_reversed {
             let mut session = reverse::connect(self.from).await?;
             return if State::exists(&mut session).await? { Ok(session) } else { Err(Error::TakenOver) };
@@ -71,7 +94,7 @@ impl Migration<'_> {
 pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
     let outcome = run_command(args, from, staging).await;
     match publisher::remaining_slots(from).await {
-        Ok(slots) => slots.iter().for_each(|slot| warn_of_slot(slot)),
+        Ok(slots) => slots.iter().for_each(|slot| warn_of_slot(slot, outcome.is_err())),
         Err(_) => print_line(
             "The source could not be asked for replication slots. One of this migration may still retain WAL.",
         ),
@@ -79,10 +102,11 @@ pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Re
     outcome
 }
 
-fn warn_of_slot(slot: &str) {
+fn warn_of_slot(slot: &str, has_failed: bool) {
+    let next = if has_failed { "Correct the error below and go on" } else { "Go on with --follow or --cutover" };
     print_line(&format!(
-        "The replication slot {slot} retains WAL on the source, whose disk fills unless another run follows it. Go on \
-         with --follow or --cutover, or give up with --abort. Without the grid, run in the source: \
+        "The replication slot {slot} retains WAL on the source, whose disk fills unless another run follows it. \
+         {next}, or give up with --abort. Without the grid, run in the source: \
          SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION {slot}"
     ));
 }
@@ -113,7 +137,7 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
         }
     }
     let mut target = staging.connect_to_write(&database).await?;
-    let state = State::load(&mut target).await?;
+    let mut state = State::load(&mut target).await?;
     let mut guard = match Publisher::connect(from, state.slot.clone()).await {
         Ok(guard) => guard,
         // A closed database refuses its owner too. Only its administrator can tell that no cutover is running.
@@ -133,28 +157,19 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
     if args.abort {
         return abort(guard, staging).await;
     }
-    let applier = Applier::new(&migration, &state, run);
+    readers::make_read_only(&migration, &mut state).await?;
+    interruptible(dumped::record_missing_baseline(&migration, &mut state)).await?;
+    interruptible(recopy::mark(&migration, &mut state, &args.recopy)).await?;
     if args.cutover {
-        cutover::run(&migration, &state, applier, guard).await?;
+        Box::pin(cutover::run(&migration, state, &run, guard)).await?;
         if args.reverse {
             reverse::run(args, from, staging).await?;
         }
     } else {
-        guard.close().await;
-        print_line("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
-        follow(applier).await?;
+        let message = "Applying the source's changes. To finish, run this command with --cutover instead of --follow.";
+        Box::pin(follower::run(&migration, state, &run, guard, message)).await?;
     }
     Ok(0)
-}
-
-async fn follow(mut applier: Applier<'_>) -> Result<(), Error> {
-    match interruptible(applier.run(Stop::Never)).await {
-        Err(Error::TakenOver) => {
-            print_line("Another run has taken over, or the copy was renamed or dropped.");
-            Ok(())
-        }
-        outcome => outcome,
-    }
 }
 
 /// Creates the following database. Returns false if the check refuses something.
@@ -196,13 +211,19 @@ async fn copy_at_slot(
     let snapshot = publisher::export_snapshot(from, source::SIDE, Some(slot)).await?;
     let mut source = copy::open_source(args, from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
-    let state = State::read(args, &plan, &entries, &mut source, &mut publisher).await?;
+    let mut state = State::read(args, &plan, &entries, &mut source, &mut publisher).await?;
     publisher.close().await;
-    state.require_same_schema(&dump::read(args, from, &source).await?)?;
+    let schema = Schema::read(&mut source.session, args).await?;
+    if let Some(label) = state.changed_objects(&dump::read(args, from, &source).await?).first() {
+        return Err(Error::Invalid(format!("{label} was created, altered or dropped after the check; try again")));
+    }
 
     let (table_count, rows) = copy::fill(&Load { plan: &plan, from, jobs: args.jobs.into() }, source, staging).await?;
     let mut target = staging.connect_to_load().await?;
+    let mut baseline = Update::default();
+    baseline.set_baseline(&schema, &Schema::read(&mut target, args).await?);
     state.store(&mut target, snapshot.position).await?;
+    state.update(&mut target, baseline).await?;
     target.close().await;
     staging.publish(&staging.following_name()).await?;
     copy::remind_of_warnings(warnings);

@@ -43,8 +43,8 @@ pub async fn run(args: Args) -> u8 {
     let outcome = match endpoints(&args) {
         Ok((from, to)) => {
             let mut staging = Staging::new(to);
-            let outcome = if (args.follow && !args.check) || args.cutover || args.abort || args.reverse || args.cutback
-            {
+            let is_live = args.follow || args.cutover || args.abort || args.reverse || args.cutback;
+            let outcome = if is_live && !args.check {
                 Box::pin(follow::run(&args, &from, &mut staging)).await
             } else {
                 interruptible(copy::migrate(&args, &from, &mut staging)).await

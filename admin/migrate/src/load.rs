@@ -84,7 +84,7 @@ async fn run_step(step: &Step, target: &mut Session, is_resumed: bool) -> Result
     {
         print_line(&format!("  {}", step.label));
     }
-    target.run_ddl(&step.sql, is_resumed).await
+    target.run_ddl_on_rows(&step.sql, is_resumed).await
 }
 
 impl Load<'_> {

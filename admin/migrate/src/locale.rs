@@ -54,6 +54,14 @@ impl Locale {
         choices
     }
 
+    /// The names of collations in PostgreSQL that sort like a new database with this locale, from the closest on.
+    pub(crate) fn collations_in_postgres(&self) -> Vec<String> {
+        let Some(collation) = &self.collation else { return vec!["C".to_owned()] };
+        let tag = collation.name().split(['.', '@']).next().unwrap_or_default().replace('_', "-");
+        let language = tag.split('-').next().unwrap_or_default();
+        Vec::from([&tag, language, "und"].map(|tag| format!("{tag}-x-icu")))
+    }
+
     /// The differences that users will notice in a database with the locale `chosen`.
     pub(crate) fn warnings(&self, chosen: &Locale) -> Vec<String> {
         let order = self.collation.as_ref().and_then(|own| {
@@ -81,6 +89,12 @@ impl Locale {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_system_locale_is_checked_in_the_order_of_icu() {
+        let locale = Locale { collation: Some(Collation::System("sv_SE.UTF-8".to_owned())), ..Locale::default() };
+        assert_eq!(locale.collations_in_postgres(), ["sv-SE-x-icu", "sv-x-icu", "und-x-icu"]);
+    }
 
     #[test]
     fn the_collation_falls_back_last_and_every_fallback_warns() {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_platform::{Pause, RetryPolicy};
 
-use crate::error::Error;
+use crate::error::{Error, is_undefined_name};
 use crate::session::Session;
 use crate::terminal::print_line;
 
@@ -105,6 +105,18 @@ impl Session {
                     backoff.pause(error).await?;
                 }
             }
+        }
+    }
+
+    /// Like [`Session::run_ddl`], for a statement that runs routines on the rows of tables.
+    ///
+    /// A dump's statements are written for an empty search path, so the default one is only the second choice.
+    pub(crate) async fn run_ddl_on_rows(&mut self, sql: &str, may_exist: bool) -> Result<(), Error> {
+        match self.run_ddl(sql, may_exist).await {
+            Err(error) if error.code().is_some_and(is_undefined_name) => {
+                self.with_default_search_path(async |session| session.run_ddl(sql, may_exist).await).await
+            }
+            result => result,
         }
     }
 

@@ -83,15 +83,17 @@ pub(crate) fn key_of(table: &Table, row: &[u8]) -> Option<String> {
     (!columns.is_empty()).then(|| format!("({})=({})", columns.join(", "), values.join(", ")))
 }
 
-/// Adds the key of the row that a COPY refused. The server only knows its line in the batch.
+/// The row of `batch` that a COPY refused. The server only knows its line.
+pub(crate) fn refused_row<'a>(error: &Error, batch: &'a [u8]) -> Option<&'a [u8]> {
+    let Error::Statement { report, .. } = error else { return None };
+    let (_, rest) = report.field(b'W')?.lines().find(|line| line.starts_with("COPY "))?.split_once(", line ")?;
+    let line = rest.split([',', ':']).next()?.parse::<usize>().ok()?;
+    batch.split(|byte| *byte == b'\n').nth(line.checked_sub(1)?)
+}
+
+/// Adds the key of the row that a COPY refused.
 fn with_refused_row(error: Error, table: &Table, batch: &[u8]) -> Error {
-    let key = || {
-        let Error::Statement { report, .. } = &error else { return None };
-        let (_, rest) = report.field(b'W')?.lines().find(|line| line.starts_with("COPY "))?.split_once(", line ")?;
-        let line = rest.split([',', ':']).next()?.parse::<usize>().ok()?;
-        key_of(table, batch.split(|byte| *byte == b'\n').nth(line.checked_sub(1)?)?)
-    };
-    match key() {
+    match refused_row(&error, batch).and_then(|row| key_of(table, row)) {
         Some(key) => error.for_object(&format!("row {key}")),
         None => error,
     }
@@ -118,7 +120,8 @@ async fn read_batch(source: &mut Session, table: &Table, digest: &mut Digest) ->
 /// Writes a batch, after which the table has `total` rows.
 async fn write_batch(target: &mut Session, table: &Table, batch: &[u8], total: u64) -> Result<(), Error> {
     let (name, mut backoff) = (&table.name, Backoff::new());
-    while let Err(error) = target.execute(&table.copy_in(), Some(batch)).await {
+    let write = async |target: &mut Session| target.execute(&table.copy_in(), Some(batch)).await;
+    while let Err(error) = target.with_default_search_path(&write).await {
         let may_be_written = error.code() == Some(OUTCOME_UNKNOWN);
         backoff.pause(error).await.map_err(|error| with_refused_row(error, table, batch))?;
         // If the batch commits even later, it is there twice, which the primary key or the checksum detects.
@@ -250,16 +253,29 @@ pub(crate) async fn copy_and_verify(
     Ok(Outcome::Equal { rows: found.rows() })
 }
 
-/// Compares a table on both servers, and returns the number of its rows.
-pub(crate) async fn verify(table: &Table, source: &mut Session, target: &mut Session) -> Result<u64, Error> {
+/// The digests of a table in the source and in the target.
+async fn read_digests(table: &Table, source: &mut Session, target: &mut Session) -> Result<(Digest, Digest), Error> {
     let reporter = || Reporter { label: &table.name, estimated_rows: table.estimated_rows, reported: Instant::now() };
     let (mut of_source, mut of_target) = (reporter(), reporter());
     source.send(&table.copy_out("")).await?;
     let ((expected, _), found) =
         tokio::try_join!(read_digest(source, u64::MAX, &mut of_source), read_back(target, table, &mut of_target))?;
+    Ok((expected, found))
+}
+
+pub(crate) async fn are_equal(table: &Table, source: &mut Session, target: &mut Session) -> Result<bool, Error> {
+    read_digests(table, source, target).await.map(|(expected, found)| expected == found)
+}
+
+/// Compares a table on both servers, and returns the number of its rows.
+pub(crate) async fn verify(table: &Table, source: &mut Session, target: &mut Session) -> Result<u64, Error> {
+    let (expected, found) = read_digests(table, source, target).await?;
     if found != expected {
         let difference = difference::explain(table, (source, &expected), (target, &found)).await?;
-        return Err(Error::Invalid(format!("the copy differs: {difference}")));
+        return Err(Error::TableDiffers {
+            table: table.name.clone(),
+            cause: format!("the copy differs: {difference}"),
+        });
     }
     Ok(found.rows())
 }

@@ -56,6 +56,30 @@ impl Session {
         self.query(SETTINGS).await.map(drop)
     }
 
+    /// Selects the search path of applications, on which the bodies of routines can rely. Such routines run in the
+    /// constraints, indexes and generated columns of a table that is written.
+    ///
+    /// The path also changes how values such as a `regclass` are printed, so rows are compared only without it.
+    pub(crate) async fn use_default_search_path(&mut self) -> Result<(), Error> {
+        self.query("SET search_path TO DEFAULT").await.map(drop)
+    }
+
+    pub(crate) async fn use_empty_search_path(&mut self) -> Result<(), Error> {
+        self.query("SELECT pg_catalog.set_config('search_path', '', false)").await.map(drop)
+    }
+
+    /// Runs `work` after [`Session::use_default_search_path`].
+    pub(crate) async fn with_default_search_path<T>(
+        &mut self,
+        work: impl AsyncFnOnce(&mut Session) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.use_default_search_path().await?;
+        let result = work(self).await;
+        // This fails in an aborted transaction, whose rollback then restores the path.
+        let restored = self.use_empty_search_path().await;
+        result.and_then(|value| restored.map(|()| value))
+    }
+
     pub(crate) fn server(&self) -> &Server {
         &self.connection.server
     }

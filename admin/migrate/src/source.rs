@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_shell::wire::Target;
 
+use crate::dump::OWN_OBJECT_PREFIX;
 use crate::error::Error;
 use crate::locale::{Collation, Locale};
 use crate::session::{Session, literal};
@@ -250,6 +251,23 @@ pub(crate) async fn read_tsvector_columns(session: &mut Session) -> Result<Vec<[
         WHERE relkind = 'r' AND 'tsvector'::regtype IN (t.oid, typbasetype, typelem) ORDER BY 2"
     );
     session.rows(&query).await
+}
+
+/// A warning that names the database's logical replication slots, except those of migrations.
+pub(crate) async fn slot_warning(session: &mut Session) -> Result<Option<String>, Error> {
+    let query = format!(
+        "SELECT slot_name FROM pg_replication_slots
+        WHERE database = current_database() AND NOT temporary AND slot_name::text !~ '^{OWN_OBJECT_PREFIX}' ORDER BY 1"
+    );
+    let slots = session.query(&query).await?.concat();
+    Ok((!slots.is_empty()).then(|| {
+        format!(
+            "replication slots do not move, so the consumers of these get no changes from the new database: {}. Let \
+             each read its last changes, give it a slot in the new database before applications write there, and drop \
+             the old slot, which retains WAL.",
+            slots.join(", ")
+        )
+    }))
 }
 
 /// Sequences ignore snapshots. Read after the snapshot, each is at or beyond every value in the copied rows.

@@ -16,6 +16,11 @@ pub(crate) fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// An option with its value, as it can be pasted into a shell.
+pub(crate) fn option(name: &str, value: &str) -> String {
+    format!("{name} '{}'", value.replace('\'', r"'\''"))
+}
+
 /// Ends the work at Ctrl-C.
 pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::select! {

@@ -127,6 +127,7 @@ async fn one_check_names_every_refused_object_and_row() {
         CREATE INDEX doc_n ON doc (n); CREATE RULE keep AS ON DELETE TO doc DO INSTEAD NOTHING;
         CREATE TABLE pair (id int PRIMARY KEY, a text, b text, CONSTRAINT ordered CHECK (a < b));
         INSERT INTO pair VALUES (1, 'a', 'b'), (2, 'ann', 'Bob');
+        ALTER TABLE pair ADD old text; ALTER TABLE pair DROP old;
         CREATE TABLE word (w text) PARTITION BY RANGE (w);
         CREATE TABLE late PARTITION OF word FOR VALUES FROM ('m') TO (MAXVALUE); INSERT INTO word VALUES ('Zoe');
         CREATE TABLE wide (id int PRIMARY KEY, note text, tag text); CREATE INDEX wide_tag ON wide (tag);
@@ -154,6 +155,23 @@ async fn one_check_names_every_refused_object_and_row() {
     let in_its_collation =
         expect_run(migrate_from(&source, "shop", &grid).arg("--check"), 3, &["would refuse: 4."]).await;
     assert!(!in_its_collation.contains("collation"), "{in_its_collation}");
+
+    // The grid lacks this locale, which ignores punctuation. Bytes are in the same order as there.
+    let create = "CREATE DATABASE other TEMPLATE template0 ENCODING LATIN1
+        LOCALE_PROVIDER icu ICU_LOCALE 'en-u-ka-shifted'";
+    demo.batch(create).await.unwrap();
+    let schema = "CREATE TABLE pair (id int PRIMARY KEY, a text, b text, CHECK (a < b));
+        INSERT INTO pair VALUES (1, 'a-b', 'a_b'), (2, 'a', 'B');
+        CREATE SCHEMA app; SET search_path = app; CREATE FUNCTION ok() RETURNS bool LANGUAGE sql AS 'SELECT true';
+        CREATE FUNCTION ok2() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN ok(); END';
+        CREATE TABLE checked (id int PRIMARY KEY CHECK (ok2())); INSERT INTO checked VALUES (1)";
+    Gateways { database: "other".to_owned(), ..source.gateways() }.only(0).batch(schema).await.unwrap();
+    let expected = [
+        "(23514)\n  Rows:   (id)=(1)\n",
+        "Rows of app.checked\n  Reason: a routine that runs for each row fails",
+        "Warning: PostgreSQL's database has the encoding LATIN1",
+    ];
+    expect_run(migrate_from(&source, "other", &grid).args(["--check", "--reverse"]), 3, &expected).await;
 
     let schema = "CREATE FUNCTION differing(n int) RETURNS bool IMMUTABLE LANGUAGE plpgsql
             AS 'BEGIN RETURN n = 7 AND current_database() <> ''demo''; END';

@@ -2,6 +2,7 @@
 
 pub(crate) mod breakpoints;
 mod losses;
+mod repairs;
 
 use std::process::Stdio;
 
@@ -135,6 +136,8 @@ async fn a_difference_stops_the_migration_and_leaves_the_source_open() {
     };
     let mut copy = following(&grid).await;
 
+    assert_eq!(copy.refused("UPDATE t SET n = 0").await, "25006");
+    copy.batch("SET default_transaction_read_only = off").await.unwrap();
     copy.batch("UPDATE t SET n = 0 WHERE id = 2").await.unwrap();
     run("--cutover", 1, "in the row (id)=(2), the column n is 2 in the source").await;
     copy.batch("DELETE FROM t WHERE id = 2").await.unwrap();
@@ -143,13 +146,18 @@ async fn a_difference_stops_the_migration_and_leaves_the_source_open() {
     copy.batch("INSERT INTO t VALUES (2, 2)").await.unwrap();
 
     demo.batch("CREATE INDEX t_n ON t (n)").await.unwrap();
-    run("--cutover", 1, "INDEX public.t_n was created").await;
+    run("--cutover", 1, "the copy lacks the source's change to the definition of INDEX public.t_n").await;
     demo.batch("DROP INDEX t_n; SELECT lo_create(1)").await.unwrap();
     run("--cutover", 1, "the source now has large objects").await;
     demo.batch("SELECT lo_unlink(1)").await.unwrap();
-    // This session keeps the copy from being renamed, so the cutover fails after it has closed the source.
-    run("--cutover", 1, "The source is open again").await;
-    let mut demo = source.gateways().only(0);
+    // Like a pool, this client comes back, and would keep the copy from being renamed.
+    let pool = tokio::spawn(async move {
+        loop {
+            copy.batch("SELECT pg_sleep(0.1)").await.ok();
+        }
+    });
+    run("--cutover", 1, "The source has not been closed").await;
+    pool.abort();
     demo.batch("ALTER TABLE t ADD more int; UPDATE t SET more = 1").await.unwrap();
     run("--follow", 1, "the table public.t was altered").await;
     run("--follow", 1, "retains WAL on the source").await;

@@ -1,5 +1,5 @@
-//! Finds rows that the target will refuse: oversized rows and index keys, and rows that satisfy a constraint or a
-//! partition bound only in the source's collation.
+//! Finds rows that the target will refuse: oversized rows and index keys, rows that satisfy a constraint or a partition
+//! bound only in the source's collation, and rows for which a routine does not find an object.
 //!
 //! The source selects suspects in one scan of each table that can have any. The target then judges them: each is copied
 //! into the scratch database and rolled back. So a reported row is certain to fail, whatever the target's limits are.
@@ -7,10 +7,11 @@
 use quorate_shell::wire::Report;
 
 use super::{Findings, skip_option, statement_error};
-use crate::error::{Error, describe};
+use crate::error::{Error, describe, is_undefined_name};
+use crate::locale::{Collation, Locale};
 use crate::plan::Plan;
 use crate::rows::{key_of, without_last_fields};
-use crate::session::{Session, literal};
+use crate::session::{Session, identifier, literal};
 use crate::source::{Source, Table};
 
 /// A quarter of the target's limits, because a value can be larger than its text.
@@ -69,7 +70,8 @@ async fn size_rules(session: &mut Session, table: &Table) -> Result<Vec<Rule>, E
 
 async fn order_rules(session: &mut Session, table: &Table) -> Result<Vec<Rule>, Error> {
     let oid = &table.oid;
-    let collated = format!("pg_attribute WHERE attrelid = {oid} AND attcollation = {DEFAULT_COLLATION}");
+    let collated =
+        format!("pg_attribute WHERE attrelid = {oid} AND NOT attisdropped AND attcollation = {DEFAULT_COLLATION}");
     let query = format!(
         "WITH RECURSIVE typed (name, type) AS (SELECT attname, atttypid FROM {collated}
             UNION SELECT name, typbasetype FROM typed JOIN pg_type t ON t.oid = type AND typtype = 'd')
@@ -86,38 +88,84 @@ async fn order_rules(session: &mut Session, table: &Table) -> Result<Vec<Rule>, 
     Ok(rules.map(|[subject, test]| Rule { subject, condition: format!("NOT ({test})"), size: String::new() }).collect())
 }
 
+/// The order of text in the target, from the source's point of view.
+enum TargetOrder {
+    Same,
+    /// That of this collation.
+    Like(String),
+    /// The source has no such collation.
+    Unknown,
+}
+
+impl TargetOrder {
+    async fn find(source: &mut Source, chosen: &Locale) -> Result<TargetOrder, Error> {
+        let own = &source.locale.collation;
+        // The grid sorts by ICU's rules even under the name of a system locale.
+        if *own == chosen.collation && !matches!(own, Some(Collation::System(_))) {
+            return Ok(TargetOrder::Same);
+        }
+        for name in chosen.collations_in_postgres() {
+            let query = format!(
+                "SELECT FROM pg_collation WHERE collname = {} AND collnamespace = 'pg_catalog'::regnamespace
+                    AND (collprovider <> 'i' OR getdatabaseencoding() <> 'SQL_ASCII')",
+                literal(&name)
+            );
+            if !source.session.query(&query).await?.is_empty() {
+                return Ok(TargetOrder::Like(name));
+            }
+        }
+        Ok(TargetOrder::Unknown)
+    }
+}
+
 /// The rules that have suspects, each with their number and the addresses of those to try.
 async fn find(
     session: &mut Session,
     table: &Table,
-    sorts_by_bytes: bool,
+    order: &TargetOrder,
+    findings: &mut Findings,
 ) -> Result<Vec<(Rule, usize, Vec<String>)>, Error> {
     let mut rules = size_rules(session, table).await?;
-    if !sorts_by_bytes {
-        rules.extend(order_rules(session, table).await?);
+    let mut collation = "default";
+    match order {
+        TargetOrder::Same => {}
+        TargetOrder::Like(name) => {
+            collation = name;
+            rules.extend(order_rules(session, table).await?);
+        }
+        TargetOrder::Unknown => findings.warnings.extend(order_rules(session, table).await?.iter().map(|rule| {
+            format!(
+                "{} of {} was not checked in Quorate's order, because the source has no ICU collation to try it in.",
+                rule.subject, table.name
+            )
+        })),
     }
     if rules.is_empty() {
         return Ok(Vec::new());
     }
-    let [in_byte_order] = session
+    let [in_target_order] = session
         .row(&format!(
             "SELECT format('(SELECT ctid, tableoid, %s FROM ONLY %s) AS %I', string_agg(format(CASE attcollation
-                WHEN {DEFAULT_COLLATION} THEN '%1$I COLLATE \"C\" AS %1$I' ELSE '%I' END, attname),
+                WHEN {DEFAULT_COLLATION} THEN '%1$I COLLATE %2$s AS %1$I' ELSE '%I' END, attname, {}),
                 ', ' ORDER BY attnum), c.oid::regclass, relname)
             FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
             WHERE c.oid = {} AND attnum > 0 AND NOT attisdropped GROUP BY c.oid, relname",
+            literal(&identifier(collation)),
             table.oid
         ))
         .await?;
+    session.with_default_search_path(async |session| scan(session, &in_target_order, rules).await).await
+}
+
+async fn scan(session: &mut Session, from: &str, rules: Vec<Rule>) -> Result<Vec<(Rule, usize, Vec<String>)>, Error> {
     let counts = Vec::from_iter(rules.iter().map(|rule| format!("count(*) FILTER (WHERE {})", rule.condition)));
-    let counts = session.query(&format!("SELECT {} FROM {in_byte_order}", counts.join(", "))).await?.concat();
+    let counts = session.query(&format!("SELECT {} FROM {from}", counts.join(", "))).await?.concat();
     let mut found = Vec::new();
     for (rule, count) in rules.into_iter().zip(counts) {
         if let Ok(count @ 1..) = count.parse() {
             let order = if rule.size.is_empty() { "ctid".to_owned() } else { format!("{} DESC", rule.size) };
             let condition = &rule.condition;
-            let query =
-                format!("SELECT ctid FROM {in_byte_order} WHERE {condition} ORDER BY {order} LIMIT {TRIALS_MAX}");
+            let query = format!("SELECT ctid FROM {from} WHERE {condition} ORDER BY {order} LIMIT {TRIALS_MAX}");
             let addresses = session.query(&query).await?.concat();
             found.push((rule, count, addresses));
         }
@@ -142,17 +190,51 @@ async fn try_row(
     Ok(report.map(|report| (key.unwrap_or_else(|| format!("ctid '{address}'")), report)))
 }
 
-/// Checks the rows of all tables. The scratch database must have its indexes, but no trigger or foreign key yet.
-pub(super) async fn run(
+/// Tries one row of each table whose constraints, indexes or columns can call a routine of the database.
+pub(super) async fn try_routines(
     plan: &Plan,
     source: &mut Source,
     target: &mut Session,
     findings: &mut Findings,
 ) -> Result<(), Error> {
-    let (session, sorts_by_bytes) = (&mut source.session, source.locale.collation.is_none());
+    let calling = "WITH caller AS (SELECT classid, objid FROM pg_depend
+            WHERE refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND deptype = 'n')
+        SELECT conrelid FROM pg_constraint c JOIN caller ON (classid, objid) = (c.tableoid, c.oid)
+        UNION SELECT attrelid FROM pg_constraint c JOIN caller ON (classid, objid) = (c.tableoid, c.oid)
+            JOIN pg_attribute ON atttypid = contypid
+        UNION SELECT adrelid FROM pg_attrdef d JOIN caller ON (classid, objid) = (d.tableoid, d.oid)
+        UNION SELECT coalesce(indrelid, objid) FROM caller LEFT JOIN pg_index ON indexrelid = objid
+            WHERE classid = 'pg_class'::regclass";
+    let session = &mut source.session;
+    let calling = session.query(calling).await?.concat();
+    let tables = source.tables.iter().filter(|it| calling.contains(&it.oid) && plan.creates(&it.oid) && !it.hides_rows);
+    for table in tables {
+        for [address] in session.rows(&format!("SELECT ctid FROM ONLY {} LIMIT 1", table.name)).await? {
+            let refusal = try_row(table, &address, session, target).await?;
+            if let Some((_, report)) = refusal.filter(|(_, report)| is_undefined_name(report.code())) {
+                let reason = format!("a routine that runs for each row fails: {}", describe(&report));
+                let remedy = "qualify the names in its body, or run ALTER FUNCTION … SET search_path in the source; \
+                              if Quorate lacks the object, rewrite the routine";
+                findings.refuse(format!("Rows of {}", table.name), reason, remedy.to_owned());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks the rows of all tables. The scratch database must have its indexes, but no trigger or foreign key yet.
+pub(super) async fn run(
+    plan: &Plan,
+    source: &mut Source,
+    chosen: &Locale,
+    target: &mut Session,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let order = TargetOrder::find(source, chosen).await?;
+    let session = &mut source.session;
     session.query("SAVEPOINT suspects").await?;
     for table in source.tables.iter().filter(|table| plan.creates(&table.oid) && !table.hides_rows) {
-        let found = match find(session, table, sorts_by_bytes).await {
+        let found = match find(session, table, &order, findings).await {
             Err(Error::Statement { report, .. }) => {
                 session.query("ROLLBACK TO suspects").await?;
                 findings.warnings.push(format!("the rows of {} were not checked: {}", table.name, describe(&report)));

@@ -3,6 +3,8 @@
 //! Each target transaction has one or more whole source transactions, and records the position behind them. The source
 //! is told a position only after that has been committed. After any failure all connections are dropped, and the
 //! stream starts again at the recorded position, which also settles a commit whose outcome was unknown.
+//!
+//! The changes of a stale table are dropped, because `recopy` replaces its rows.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,6 +15,7 @@ use quorate_replication::{Lsn, Malformed};
 
 use super::Migration;
 use super::batch::Batch;
+use super::catalog::Catalog;
 use super::publisher::Publisher;
 use super::state::{self, State};
 use super::stream::Changes;
@@ -32,7 +35,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
-    Never,
+    /// At the end of a source transaction, once a connection has worked for this long.
+    After(Duration),
     /// Once exactly the transactions that commit before this position are applied.
     At(Lsn),
 }
@@ -50,7 +54,10 @@ struct Stream {
     changes: Changes,
     publisher: Publisher,
     target: Session,
-    batches: BTreeMap<u32, Batch>,
+    /// The target's tables.
+    tables: Catalog,
+    /// `None` for a table whose changes are dropped.
+    batches: BTreeMap<u32, Option<Batch>>,
     batch_bytes: usize,
     is_in_source_transaction: bool,
     /// The start of the target's transaction.
@@ -61,13 +68,6 @@ struct Stream {
     /// The commit time of the last transaction since the last report, and their number.
     progress: Option<(i64, u64)>,
     reported: Instant,
-}
-
-/// Whether the same attempt may succeed later.
-fn is_temporary(error: &Error) -> bool {
-    let is_temporary_code =
-        |code: &str| matches!(&code[..code.len().min(2)], "08" | "40" | "57" | "58") || code == "55006";
-    matches!(error, Error::Unreachable(_) | Error::Connection { .. }) || error.code().is_some_and(is_temporary_code)
 }
 
 impl<'a> Applier<'a> {
@@ -99,7 +99,7 @@ impl<'a> Applier<'a> {
                 }
                 Err(error) => error,
             };
-            if !is_temporary(&error) || failing_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
+            if !error.is_temporary() || failing_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
                 return Err(error);
             }
             if shown != error.to_string() {
@@ -119,17 +119,16 @@ impl<'a> Applier<'a> {
 
     async fn connect(&self) -> Result<Stream, Error> {
         let ((from, side), mut target) = (self.migration.publisher(), self.migration.connect_to_apply().await?);
-        // The source has already run triggers and referential actions, and their effects are in the stream.
-        target
-            .query("SET session_replication_role = replica; SET default_transaction_isolation = 'read committed'")
-            .await?;
         let position = state::position(&mut target, &self.run).await?;
+        let tables = Catalog::read(&mut target).await?;
+        target.use_default_search_path().await?;
         let mut publisher = Publisher::open(from, side, self.state.slot.clone()).await?;
         let changes = Changes::open((from, side), &mut publisher, position).await?;
         Ok(Stream {
             changes,
             publisher,
             target,
+            tables,
             batches: BTreeMap::new(),
             batch_bytes: 0,
             is_in_source_transaction: false,
@@ -145,9 +144,10 @@ impl<'a> Applier<'a> {
 impl Stream {
     async fn run(&mut self, stop: Stop, state: &State, run: &str) -> Result<(), Error> {
         let is_beyond = |position| matches!(stop, Stop::At(stop) if position >= stop);
+        let started = Instant::now();
         loop {
             if !self.is_in_source_transaction {
-                if is_beyond(self.received) {
+                if is_beyond(self.received) || matches!(stop, Stop::After(time) if started.elapsed() >= time) {
                     return self.commit(run).await;
                 }
                 let is_report_due = self.reported.elapsed() >= REPORT_INTERVAL;
@@ -189,14 +189,17 @@ impl Stream {
                 self.progress = Some((time, self.progress.map_or(1, |(_, count)| count + 1)));
             }
             Message::Relation(relation) => {
-                state.require_same_relation(&relation)?;
+                let is_followed = state.is_followed(&relation.oid.to_string());
+                let batch = is_followed.then(|| batch_for(&relation, state, &self.tables)).transpose()?;
                 // The replica identity may have changed.
-                if let Some(mut earlier) = self.batches.insert(relation.oid, batch_for(&relation, state)) {
+                if let Some(mut earlier) = self.batches.insert(relation.oid, batch).flatten() {
                     earlier.flush(&mut self.target).await?;
                 }
             }
             Message::Change { relation, change, .. } => {
-                self.batches.get_mut(&relation).ok_or(Malformed)?.add(change)?;
+                if let Some(batch) = self.batches.get_mut(&relation).ok_or(Malformed)? {
+                    batch.add(change)?;
+                }
                 if self.batch_bytes >= BATCH_BYTES {
                     self.flush().await?;
                 }
@@ -216,7 +219,7 @@ impl Stream {
     }
 
     async fn flush(&mut self) -> Result<(), Error> {
-        for batch in self.batches.values_mut() {
+        for batch in self.batches.values_mut().flatten() {
             batch.flush(&mut self.target).await?;
         }
         self.batch_bytes = 0;
@@ -225,8 +228,11 @@ impl Stream {
 
     async fn truncate(&mut self, oids: &[u32]) -> Result<(), Error> {
         self.flush().await?;
-        let name = |oid| self.batches.get(oid).map(|batch| format!("ONLY {}", batch.table())).ok_or(Malformed);
-        let tables = oids.iter().map(name).collect::<Result<Vec<_>, _>>()?;
+        let batches = oids.iter().map(|oid| self.batches.get(oid).ok_or(Malformed)).collect::<Result<Vec<_>, _>>()?;
+        let tables = Vec::from_iter(batches.into_iter().flatten().map(|batch| format!("ONLY {}", batch.table())));
+        if tables.is_empty() {
+            return Ok(());
+        }
         match self.target.query(&format!("SAVEPOINT truncating; TRUNCATE {}", tables.join(", "))).await {
             // The stream names only partitions, so a partitioned table with a foreign key is missing from the list.
             // Deferred checks of the table are an obstacle too.
@@ -266,15 +272,12 @@ impl Stream {
     }
 }
 
-fn batch_for(relation: &Relation, state: &State) -> Batch {
-    let (columns, primary_key) = (&relation.columns, state.primary_key(relation.oid));
-    let is_key = |at: &usize| match relation.has_full_identity() {
-        true => primary_key.contains(&columns[*at].name),
-        false => columns[*at].is_identity,
-    };
-    let key = Vec::from_iter((0..columns.len()).filter(is_key));
-    // A generated column of the primary key is not sent.
-    let is_unique = !key.is_empty() && (!relation.has_full_identity() || key.len() == primary_key.len());
-    let table = format!("{}.{}", identifier(&relation.schema), identifier(&relation.name));
-    Batch::new(table, columns.iter().map(|column| identifier(&column.name)).collect(), is_unique.then_some(key))
+fn batch_for(relation: &Relation, state: &State, tables: &Catalog) -> Result<Batch, Error> {
+    let table = tables.get(&relation.schema, &relation.name);
+    let columns = Vec::from_iter(relation.columns.iter().map(|column| column.name.as_str()));
+    let identity = Vec::from_iter(relation.columns.iter().filter(|it| it.is_identity).map(|it| it.name.as_str()));
+    let identity = (!relation.has_full_identity()).then_some(&identity[..]);
+    let batch = table.filter(|_| state.has_same_columns(relation)).and_then(|it| Batch::new(it, &columns, identity));
+    let name = || format!("{}.{}", identifier(&relation.schema), identifier(&relation.name));
+    batch.ok_or_else(|| Error::TableAltered(table.map_or_else(name, |table| table.name.clone())))
 }

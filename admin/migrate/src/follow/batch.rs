@@ -8,8 +8,10 @@ use std::collections::HashMap;
 use quorate_replication::Malformed;
 use quorate_replication::pgoutput::{Cell, Change};
 
+use super::catalog::StoredTable;
 use crate::error::Error;
-use crate::session::{Session, literal};
+use crate::rows::{refused_row, shortened};
+use crate::session::{Session, identifier, literal};
 
 /// The keys in one DELETE.
 const KEYS_PER_DELETE: usize = 1000;
@@ -24,12 +26,20 @@ struct NewRow {
     origin: Option<Key>,
 }
 
+/// A column of a unique key.
+struct KeyColumn {
+    position: usize,
+    /// The type to which its texts are cast.
+    base_type: String,
+    equality: String,
+}
+
 pub(super) struct Batch {
     /// Qualified and quoted, like the columns.
     table: String,
     columns: Vec<String>,
-    /// The positions of the columns of a unique key. Without one, a row is identified by all its values.
-    unique_key: Option<Vec<usize>>,
+    /// Without a unique key, a row is identified by all its values.
+    unique_key: Vec<KeyColumn>,
     /// The stored rows to delete: the values of a key, and the number of rows with it.
     deleted: HashMap<Key, (Vec<Cell>, usize)>,
     inserted: HashMap<Key, Vec<NewRow>>,
@@ -59,8 +69,13 @@ fn fields(line: &[u8]) -> Vec<&[u8]> {
     line.strip_suffix(b"\n").unwrap_or(line).split(|byte| *byte == b'\t').collect()
 }
 
-fn literal_of(cell: &Cell) -> String {
-    if let Cell::Text(text) = cell { literal(&String::from_utf8_lossy(text)) } else { "NULL".to_owned() }
+/// An array of texts as a literal.
+fn array_of<'a>(cells: impl Iterator<Item = &'a Cell>) -> String {
+    let element = |cell: &Cell| match cell {
+        Cell::Text(text) => format!("\"{}\"", String::from_utf8_lossy(text).replace('\\', r"\\").replace('"', "\\\"")),
+        _ => "NULL".to_owned(),
+    };
+    format!("{}::pg_catalog.text[]", literal(&format!("{{{}}}", Vec::from_iter(cells.map(element)).join(","))))
 }
 
 /// Replaces unchanged values by those of an earlier version of the row, where that has them.
@@ -74,8 +89,24 @@ fn fill(cells: &mut [Cell], earlier: &[Cell]) {
 }
 
 impl Batch {
-    pub(super) fn new(table: String, columns: Vec<String>, unique_key: Option<Vec<usize>>) -> Batch {
-        Batch { table, columns, unique_key, deleted: HashMap::new(), inserted: HashMap::new() }
+    /// For changes with these `columns`. `identity` is the source's replica identity, or `None` for the whole row.
+    /// Returns `None` if the target's `table` lacks a column.
+    pub(super) fn new(table: &StoredTable, columns: &[&str], identity: Option<&[&str]>) -> Option<Batch> {
+        let stored = columns.iter().map(|name| table.column(name)).collect::<Option<Vec<_>>>()?;
+        let key = identity.map_or_else(|| table.primary_key(), <[_]>::to_vec);
+        let key_column = |name: &&str| {
+            let position = columns.iter().position(|column| column == name)?;
+            let column = stored[position];
+            Some(KeyColumn { position, base_type: column.base_type.clone(), equality: column.equality.clone() })
+        };
+        Some(Batch {
+            table: table.name.clone(),
+            columns: columns.iter().map(|name| identifier(name)).collect(),
+            // A generated column of the primary key is not sent.
+            unique_key: key.iter().map(key_column).collect::<Option<_>>().unwrap_or_default(),
+            deleted: HashMap::new(),
+            inserted: HashMap::new(),
+        })
     }
 
     pub(super) fn table(&self) -> &str {
@@ -86,8 +117,10 @@ impl Batch {
         if row.len() != self.columns.len() {
             return Err(Malformed);
         }
-        let key = self.unique_key.as_ref();
-        let cells = key.map_or_else(|| row.to_vec(), |key| key.iter().map(|at| row[*at].clone()).collect());
+        let cells = match self.unique_key.is_empty() {
+            true => row.to_vec(),
+            false => self.unique_key.iter().map(|column| row[column.position].clone()).collect(),
+        };
         if cells.contains(&Cell::Unchanged) { Err(Malformed) } else { Ok(cells) }
     }
 
@@ -117,56 +150,97 @@ impl Batch {
         Ok(())
     }
 
-    /// Writes the batch in the target's open transaction, and empties it.
+    /// Writes the batch in the target's open transaction, and empties it. The session has the default search path.
     pub(super) async fn flush(&mut self, target: &mut Session) -> Result<(), Error> {
         let rows = Vec::from_iter(std::mem::take(&mut self.inserted).into_values().flatten());
-        let stored = match self.unique_key.clone() {
-            _ if self.deleted.is_empty() => HashMap::new(),
-            Some(key) => self.delete_by_key(&key, &rows, target).await?,
-            None => self.delete_by_values(target).await.map(|()| HashMap::new())?,
+        let stored = if self.deleted.is_empty() {
+            Ok(HashMap::new())
+        } else if self.unique_key.is_empty() {
+            self.delete_by_values(target).await.map(|()| HashMap::new())
+        } else {
+            self.delete_by_key(&rows, target).await
         };
+        let stored = stored.map_err(|error| self.refused(error, &[]))?;
         if let Some((key, _)) = self.deleted.drain().find(|(_, (_, missing))| *missing > 0) {
-            let key = crate::rows::shortened(&key).replace('\t', ", ");
-            return Err(Error::Diverged(format!(
-                "table {}: the row ({key}) was changed in the source, but the copy lacks it. Nobody else may write to \
-                 the copy",
-                self.table
-            )));
+            let key = shortened(&key).replace('\t', ", ");
+            let cause = format!(
+                "the row ({key}) was changed in the source, but the copy lacks it. No other client may write to \
+                 the copy"
+            );
+            return Err(Error::TableDiffers { table: self.table.clone(), cause });
         }
-        if !rows.is_empty() {
-            let columns =
-                if self.columns.is_empty() { String::new() } else { format!("({})", self.columns.join(", ")) };
-            let copy = format!("COPY {} {columns} FROM STDIN", self.table);
-            target.execute(&copy, Some(&copy_data(&rows, &stored)?)).await?;
+        if rows.is_empty() { Ok(()) } else { self.insert(&copy_data(&rows, &stored)?, target).await }
+    }
+
+    /// Runs the statements of an update, in a transaction that the caller rolls back. `row` is a stored row, if any.
+    pub(super) async fn try_update(mut self, row: Option<Vec<Cell>>, target: &mut Session) -> Result<(), Error> {
+        match row {
+            // Deleting it would scan the table.
+            Some(new) if self.unique_key.is_empty() => self.add(Change::Insert { new })?,
+            Some(new) => self.add(Change::Update { old: None, new })?,
+            None => {
+                if !self.unique_key.is_empty() {
+                    self.remove(&vec![Cell::Null; self.columns.len()])?;
+                    self.delete_by_key(&[], target).await?;
+                }
+                return self.insert(&[], target).await;
+            }
         }
-        Ok(())
+        self.flush(target).await
+    }
+
+    async fn insert(&self, data: &[u8], target: &mut Session) -> Result<(), Error> {
+        let columns = if self.columns.is_empty() { String::new() } else { format!("({})", self.columns.join(", ")) };
+        let copy = format!("COPY {} {columns} FROM STDIN", self.table);
+        target.execute(&copy, Some(data)).await.map(drop).map_err(|error| self.refused(error, data))
+    }
+
+    /// Adds the table to a lasting error, and the row if the error names one in the `data` of a COPY.
+    fn refused(&self, error: Error, data: &[u8]) -> Error {
+        if error.is_temporary() {
+            return error;
+        }
+        let describe = |row: &[u8]| {
+            let fields = fields(row);
+            let key = self.unique_key.iter().filter_map(|column| fields.get(column.position));
+            let values = match self.unique_key.is_empty() {
+                true => shortened(row).replace('\t', ", "),
+                false => Vec::from_iter(key.map(|value| shortened(value))).join(", "),
+            };
+            format!(", row ({values})")
+        };
+        let row = refused_row(&error, data).map(describe).unwrap_or_default();
+        Error::ChangeRefused { table: self.table.clone(), row, cause: Box::new(error) }
     }
 
     /// Returns the deleted rows, with only those values that `rows` lack.
-    async fn delete_by_key(
-        &mut self,
-        key: &[usize],
-        rows: &[NewRow],
-        target: &mut Session,
-    ) -> Result<HashMap<Key, Vec<u8>>, Error> {
-        let is_wanted = |at: usize| key.contains(&at) || rows.iter().any(|row| row.cells[at] == Cell::Unchanged);
-        let returned = self.columns.iter().enumerate().map(|(at, name)| if is_wanted(at) { name } else { "NULL" });
-        let returned = Vec::from_iter(returned).join(", ");
-        let names = Vec::from_iter(key.iter().map(|at| self.columns[*at].as_str())).join(", ");
-        let tuple =
-            |(cells, _): &(Vec<Cell>, usize)| format!("({})", Vec::from_iter(cells.iter().map(literal_of)).join(", "));
-        let (tuples, mut stored) = (Vec::from_iter(self.deleted.values().map(tuple)), HashMap::new());
-        for chunk in tuples.chunks(KEYS_PER_DELETE) {
-            let (table, tuples) = (&self.table, chunk.join(", "));
-            let delete = format!("DELETE FROM ONLY {table} WHERE ({names}) IN ({tuples}) RETURNING {returned}");
+    ///
+    /// A join with arrays is one lookup for each key on both servers, however many columns the key has.
+    async fn delete_by_key(&mut self, rows: &[NewRow], target: &mut Session) -> Result<HashMap<Key, Vec<u8>>, Error> {
+        let is_wanted = |at: usize| rows.iter().any(|row| row.cells[at] == Cell::Unchanged);
+        let returned = |(at, name)| if is_wanted(at) { format!("stored.{name}, ") } else { "NULL, ".to_owned() };
+        let returned = String::from_iter(self.columns.iter().enumerate().map(returned));
+        let condition = |(at, KeyColumn { position, base_type, equality }): (usize, &KeyColumn)| {
+            format!("stored.{} {equality} wanted.key{at}::{base_type}", self.columns[*position])
+        };
+        let condition = Vec::from_iter(self.unique_key.iter().enumerate().map(condition)).join(" AND ");
+        let names = String::from_iter((0..self.unique_key.len()).map(|at| format!(", key{at}")));
+        let mut stored = HashMap::new();
+        for chunk in Vec::from_iter(&mut self.deleted).chunks_mut(KEYS_PER_DELETE) {
+            let numbers = Vec::from_iter((0..chunk.len()).map(|number| number.to_string())).join(",");
+            let array = |at: usize| array_of(chunk.iter().map(|(_, (cells, _))| &cells[at]));
+            let arrays = Vec::from_iter((0..self.unique_key.len()).map(array)).join(", ");
+            let delete = format!(
+                "DELETE FROM ONLY {} AS stored USING unnest('{{{numbers}}}'::int[], {arrays}) \
+                 AS wanted (number{names}) WHERE {condition} RETURNING {returned}wanted.number",
+                self.table
+            );
             target.send(&format!("COPY ({delete}) TO STDOUT")).await?;
             while let Some(line) = target.next_copy_row().await? {
-                let fields = fields(&line);
-                let found = Vec::from_iter(key.iter().filter_map(|at| fields.get(*at).copied())).join(&b'\t');
-                if let Some((_, missing @ 1..)) = self.deleted.get_mut(&found) {
-                    *missing -= 1;
-                }
-                stored.insert(found, line.to_vec());
+                let number = fields(&line).pop().and_then(|field| str::from_utf8(field).ok()?.parse::<usize>().ok());
+                let (key, (_, missing)) = number.and_then(|number| chunk.get_mut(number)).ok_or(Malformed)?;
+                *missing = missing.saturating_sub(1);
+                stored.insert((*key).clone(), line.to_vec());
             }
         }
         Ok(stored)
@@ -175,6 +249,7 @@ impl Batch {
     /// Scans the table, and compares values as text: some types have no equality, and in others it ignores details.
     async fn delete_by_values(&mut self, target: &mut Session) -> Result<(), Error> {
         let (columns, mut addresses) = (String::from_iter(self.columns.iter().map(|it| format!(", {it}"))), Vec::new());
+        target.use_empty_search_path().await?;
         target.send(&format!("COPY (SELECT ctid{columns} FROM ONLY {}) TO STDOUT", self.table)).await?;
         while let Some(line) = target.next_copy_row().await? {
             let fields = fields(&line);
@@ -183,6 +258,7 @@ impl Batch {
                 addresses.push(literal(&String::from_utf8_lossy(fields[0])));
             }
         }
+        target.use_default_search_path().await?;
         for chunk in addresses.chunks(KEYS_PER_DELETE) {
             target.query(&format!("DELETE FROM ONLY {} WHERE ctid IN ({})", self.table, chunk.join(", "))).await?;
         }
@@ -220,6 +296,16 @@ mod tests {
         Cell::Text(text.to_string().into())
     }
 
+    fn batch_with_key() -> Batch {
+        Batch {
+            table: "t".to_owned(),
+            columns: vec![String::new(); 2],
+            unique_key: vec![KeyColumn { position: 0, base_type: String::new(), equality: String::new() }],
+            deleted: HashMap::new(),
+            inserted: HashMap::new(),
+        }
+    }
+
     #[test]
     fn special_characters_are_escaped_as_copy_does() {
         assert_eq!(line_of(&[text("a\\\t\n\x0B"), Cell::Null, text("")]), b"a\\\\\\t\\n\\v\t\\N\t");
@@ -233,7 +319,7 @@ mod tests {
         };
         let mut table = BTreeMap::new();
         for _ in 0..500 {
-            let (stored, mut batch) = (lines(&table), Batch::new("t".into(), vec![String::new(); 2], Some(vec![0])));
+            let (stored, mut batch) = (lines(&table), batch_with_key());
             for _ in 0..random.random_range(0..12) {
                 let (id, other, n) = (random.random_range(0..6), random.random_range(0..6), random.random());
                 let old = vec![text(id), Cell::Null];

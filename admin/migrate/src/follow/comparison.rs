@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::catalog::is_same_unquoted;
 use super::publisher::Publisher;
 use super::state::State;
 use crate::error::Error;
@@ -76,8 +77,11 @@ impl Versions {
     }
 }
 
-fn unquoted(name: &str) -> impl Iterator<Item = u8> {
-    name.bytes().filter(|byte| *byte != b'"')
+/// Removes a table from PostgreSQL's, by its name on either server.
+pub(super) fn take_table(in_postgres: &mut Vec<Table>, name: &str) -> Result<Table, Error> {
+    let missing = || Error::Invalid(format!("the table {name} was dropped or renamed in PostgreSQL; undo that"));
+    let position = in_postgres.iter().position(|table| is_same_unquoted(&table.name, name));
+    Ok(in_postgres.swap_remove(position.ok_or_else(missing)?))
 }
 
 /// Tables that had the same rows on both servers.
@@ -98,12 +102,11 @@ impl Comparison {
         versions.require_published_since(&versions)?;
         let (mut tables, mut row_count) = (Vec::new(), 0);
         for name in versions.tables.keys() {
-            let missing = || Error::Diverged(format!("the table {name} was dropped or renamed in PostgreSQL"));
-            // Whether a name is quoted depends on the keywords of the server's version.
-            let is_same = |table: &Table| unquoted(&table.name).eq(unquoted(name));
-            let table = in_postgres.swap_remove(in_postgres.iter().position(is_same).ok_or_else(missing)?);
-            let rows = rows::verify(&table, source, target).await;
-            row_count += rows.map_err(|error| error.for_object(&format!("table {name}")))?;
+            let table = take_table(&mut in_postgres, name)?;
+            row_count += rows::verify(&table, source, target).await.map_err(|error| match error {
+                Error::TableDiffers { .. } => error,
+                error => error.for_object(&format!("table {name}")),
+            })?;
             tables.push((name.clone(), table));
         }
         print_line(&format!("Tables: {}. Rows: {row_count}. All counts and checksums match.", tables.len()));
@@ -122,9 +125,10 @@ impl Comparison {
             if before != after {
                 print_line(&format!("Comparing {name} again, because it was altered meanwhile"));
                 rows::verify(table, source, target).await.map_err(|error| match error {
-                    Error::Invalid(difference) => Error::Diverged(format!(
-                        "the table {name} was rewritten, which logical replication does not carry, and {difference}"
-                    )),
+                    Error::TableDiffers { table, cause } => Error::TableDiffers {
+                        table,
+                        cause: format!("it was rewritten, which logical replication does not carry, and {cause}"),
+                    },
                     error => error,
                 })?;
             }

@@ -14,22 +14,23 @@ use std::time::{Duration, Instant};
 
 use quorate_shell::wire::Target;
 
-use super::Migration;
 use super::apply::{Applier, Stop};
 use super::comparison::{Comparison, Versions};
 use super::pause::{self, ClosedSource, PAUSE_MAX, VerifiedSource, within_pause};
 use super::publisher::{self, Publisher};
 use super::reverse::{self, ReverseReplication};
 use super::schema::{self, Schema};
+use super::schema_changes::SchemaChanges;
 use super::state::{self, State};
 use super::stream::Changes;
+use super::{Migration, dumped, readers, requirements};
 use crate::error::Error;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
-use crate::source::{SIDE, Sequence, read_sequences, set_sequences};
+use crate::source::{SIDE, Sequence, read_sequences, set_sequences, slot_warning};
 use crate::staging::Staging;
 use crate::terminal::{interruptible, print_line};
-use crate::{Args, copy, dump};
+use crate::{Args, copy};
 
 /// The pause begins once a round of catching up takes no longer than this.
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -37,23 +38,25 @@ const LAG_MAX: Duration = Duration::from_secs(2);
 /// `guard` holds the migration's lock. It stays free to reopen the source, when no new session could connect.
 pub(super) async fn run(
     migration: &Migration<'_>,
-    state: &State,
-    mut applier: Applier<'_>,
+    mut state: State,
+    run: &str,
     mut guard: Publisher,
 ) -> Result<(), Error> {
     let Migration { from, staging, database, .. } = migration;
-    let options = &state.options(migration.args);
-    let comparison = interruptible(verify(migration, state, &mut applier)).await?;
+    let (changes, refreshes) = interruptible(begin(migration, &mut state, run)).await?;
+    let (state, options) = (&state, &state.options(migration.args));
+    let mut applier = Applier::new(migration, state, run.to_owned());
+    let comparison = interruptible(verify(migration, state, &refreshes, &mut applier)).await?;
 
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     let mut target = staging.connect_to_write(database).await?;
     let reopen_sql = publisher.reopen_sql().await?;
     let mut reverse_replication = match migration.args.reverse {
-        true => Some(interruptible(ReverseReplication::prepare(migration, state, &reopen_sql)).await?),
+        true => Some(interruptible(ReverseReplication::prepare(migration, state, &refreshes, &reopen_sql)).await?),
         false => None,
     };
     let (schema, sequences) =
-        interruptible(prepare(migration, state, &mut applier, &mut publisher, &mut target)).await?;
+        interruptible(prepare(migration, state, &changes, &mut applier, &mut publisher, &mut target)).await?;
     Versions::read(state, &mut publisher).await?.require_published_since(&comparison.versions)?;
     // This also shows that the session is alive, and so still has the lock.
     guard.require_terminable_sessions().await?;
@@ -76,6 +79,8 @@ pub(super) async fn run(
         if let Some(reverse_replication) = &mut reverse_replication {
             reverse_replication.record(&mut publisher.session).await?;
         }
+        readers::restore_access_mode(migration, state, &mut target).await?;
+        readers::terminate(&mut target).await?;
         closed.require_no_write(&mut publisher).await.map(|()| closed)
     });
     let applied = applied.await;
@@ -115,6 +120,7 @@ async fn reopen_after(error: Error, migration: &Migration<'_>, mut guard: Publis
     // If the record stays, the next run reopens the source once more, which does no harm.
     if let Ok(mut target) = migration.staging.connect_to_write(&migration.database).await {
         drop(state::set_reopen_sql(&mut target, "").await);
+        drop(readers::set_read_only(migration, &mut target, "on").await);
     }
     error
 }
@@ -132,8 +138,27 @@ pub(super) fn still_closed(error: &Error, reopen_sql: &str) -> Error {
     ))
 }
 
+/// Makes the checks that are better made before a long comparison, and copies the stale tables again. Also returns the
+/// statements that refresh the materialized views.
+async fn begin(migration: &Migration<'_>, state: &mut State, run: &str) -> Result<(SchemaChanges, Vec<String>), Error> {
+    let mut changes = SchemaChanges::read(migration, state).await?;
+    changes.require_in_target(migration, state)?;
+    let entries = dumped::read(migration, state).await?;
+    dumped::require_comparable(migration, state, &entries)?;
+    if migration.args.reverse {
+        requirements::try_way_back(migration).await?;
+    }
+    changes.adopt(migration, state, run).await?;
+    Ok((changes, dumped::refreshes(migration, state, &entries).await?))
+}
+
 /// Brings the copy to a new snapshot of the source, and compares them.
-async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<'_>) -> Result<Comparison, Error> {
+async fn verify(
+    migration: &Migration<'_>,
+    state: &State,
+    refreshes: &[String],
+    applier: &mut Applier<'_>,
+) -> Result<Comparison, Error> {
     let Migration { from, staging, database, .. } = migration;
     print_line("Comparing the copy with a snapshot of the source, which stays in use. A temporary slot waits for it.");
     // The snapshot holds back the source's vacuum, so it is taken only once the copy is current.
@@ -148,8 +173,8 @@ async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<
     let mut target = staging.connect_to_write(database).await?;
     let comparison = Comparison::run(versions, source.tables, &mut source.session, &mut target).await?;
     source.session.close().await;
-    for refresh in state.refreshes() {
-        target.run_ddl(&refresh, false).await?;
+    for refresh in refreshes {
+        target.run_ddl_on_rows(refresh, false).await?;
     }
     tokio::join!(target.close(), publisher.close());
     Ok(comparison)
@@ -159,6 +184,7 @@ async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<
 async fn prepare(
     migration: &Migration<'_>,
     state: &State,
+    changes: &SchemaChanges,
     applier: &mut Applier<'_>,
     publisher: &mut Publisher,
     target: &mut Session,
@@ -167,12 +193,14 @@ async fn prepare(
     catch_up(applier, publisher).await?;
     let args = state.options(migration.args);
     // Read before the dump, so that every change is either in the dump or a difference in the pause.
-    let schema = Schema::read(&mut publisher.session, &args).await?;
-    let source = copy::open_source(&args, migration.from, None).await?;
-    state.require_same_schema(&dump::read(&args, migration.from, &source).await?)?;
-    source.session.close().await;
+    let schema = changes.confirm(migration, state).await?;
+    let accepted = dumped::require_comparable(migration, state, &dumped::read(migration, state).await?)?;
+    for warning in accepted.into_iter().chain(slot_warning(&mut publisher.session).await?) {
+        print_line(&format!("Warning: {warning}"));
+    }
     schema::warn_of_roles(&mut publisher.session, target, &args).await?;
     migration.staging.prepare(false).await?;
+    readers::disconnect(target).await?;
     catch_up(applier, publisher).await.map(|()| (schema, sequences))
 }
 

@@ -73,7 +73,7 @@ impl<'a> VerifiedSource<'a> {
         let mut closed = ClosedSource { state, options, changes, checksum: Some(checksum) };
         if let Err(error) = comparison.recompare_altered(&versions, &mut publisher.session, target).await {
             // A late write explains a difference too, and the next run can apply it.
-            if matches!(error, Error::Diverged(_)) {
+            if matches!(error, Error::TableDiffers { .. }) {
                 closed.require_no_write(publisher).await?;
             }
             return Err(error);

@@ -1,4 +1,4 @@
-//! The source as a publisher: its requirements, its publication and slot, and the closing of its database at cutover.
+//! The source as a publisher: its publication and slot, and the closing of its database at cutover.
 //!
 //! All statements that change the source are in this file. After a cutover with `--reverse`, the grid is the source.
 
@@ -8,95 +8,20 @@ use quorate_replication::Lsn;
 use quorate_shell::wire::Target;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::check::Findings;
 use crate::dump::OWN_OBJECT_PREFIX;
 use crate::error::Error;
-use crate::plan::Plan;
 use crate::session::{Session, identifier, literal};
-use crate::source::{RELATIONS, SIDE, Source};
+use crate::source::SIDE;
 use crate::staging;
 
-/// The first version that publishes TRUNCATE and lets a session set `wal_sender_timeout`.
-const OLDEST_VERSION: u32 = 12;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STARTUP_TIME: Duration = Duration::from_millis(200);
 const LOCK_ATTEMPTS: u32 = 150;
-/// The migration's own slot, and a temporary one for the snapshot that a cutover verifies.
-const SLOTS_NEEDED: u32 = 2;
 
 /// The name of a new migration's slot and publication.
 pub(super) fn slot_name(from: &Target, to: &Target) -> String {
     let servers = String::from_iter(to.servers.iter().map(|server| format!("{server} ")));
     format!("{OWN_OBJECT_PREFIX}{:016x}", xxh3_64(format!("{servers}{} {}", to.database, from.database).as_bytes()))
-}
-
-/// Adds the reasons why the source cannot be followed. Changes nothing.
-pub(crate) async fn check(plan: &Plan, source: &mut Source, findings: &mut Findings) -> Result<(), Error> {
-    let mut refuse = |object: &str, reason: &str, remedy: &str| {
-        findings.refuse(format!("Following {object}"), reason.to_owned(), remedy.to_owned());
-    };
-    if source.major_version < OLDEST_VERSION {
-        refuse("the source", &format!("it needs PostgreSQL {OLDEST_VERSION} or later"), "migrate without --follow");
-        return Ok(());
-    }
-    let server = format!(
-        "SELECT current_setting('wal_level') = 'logical' AND NOT pg_is_in_recovery(),
-            current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots
-                WHERE NOT starts_with(slot_name, '{OWN_OBJECT_PREFIX}')) >= {SLOTS_NEEDED},
-            pg_has_role(datdba, 'USAGE') FROM pg_database WHERE datname = current_database()"
-    );
-    let [is_logical, has_slots, owns_database] = source.session.row(&server).await?;
-    if is_logical != "t" {
-        let remedy = "connect to the primary; run ALTER SYSTEM SET wal_level = logical there, and restart it";
-        refuse("the source", "it is no primary with wal_level = logical", remedy);
-    }
-    if has_slots != "t" {
-        refuse("with a slot", "two free replication slots are needed", "raise max_replication_slots, and restart");
-    }
-    if owns_database != "t" {
-        refuse("to a cutover", "only the owner can close the database", "connect as its owner, or as a superuser");
-    }
-    let tables = format!(
-        "SELECT c.oid, name, relpersistence = 'u', is_full_usable, relreplident = 'f' AND is_full_usable
-            OR EXISTS (SELECT FROM pg_index
-                WHERE indrelid = c.oid AND indimmediate AND indisvalid
-                AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
-                AND NOT EXISTS (SELECT FROM pg_attribute
-                    WHERE attrelid = c.oid AND attnum = ANY (indkey) AND attgenerated <> '')),
-            pg_has_role(relowner, 'USAGE')
-        FROM {RELATIONS} JOIN pg_class r ON r.oid = c.oid,
-            LATERAL (SELECT {} OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''))
-                AS identity (is_full_usable)
-        WHERE c.relkind = 'r' ORDER BY 2",
-        // From version 18 on, an identity must not contain a generated column that is not published.
-        source.major_version < 18
-    );
-    for [oid, name, is_unlogged, is_full_usable, has_identity, is_owned] in source.session.rows(&tables).await? {
-        if !plan.creates(&oid) {
-            continue;
-        }
-        if is_unlogged == "t" {
-            let remedy = format!("run ALTER TABLE {name} SET LOGGED, or leave the table out with --skip");
-            refuse(&name, "the changes of an unlogged table are not in the WAL", &remedy);
-        } else if has_identity != "t" {
-            let reason =
-                "it has no usable replica identity, so its updates and deletes would fail once it is published";
-            let remedy = match is_full_usable.as_str() {
-                "t" => format!("add a primary key, or run ALTER TABLE {name} REPLICA IDENTITY FULL"),
-                _ => "give it a primary key without generated columns, and REPLICA IDENTITY DEFAULT".to_owned(),
-            };
-            refuse(&name, reason, &remedy);
-        } else if is_owned != "t" {
-            refuse(&name, "only its owner can publish it", "connect as its owner, or as a superuser");
-        }
-    }
-    for step in plan.steps.iter().filter(|step| step.kind == "TRIGGER" && step.sql.starts_with("ALTER TABLE ")) {
-        if step.sql.contains(" ENABLE ALWAYS TRIGGER ") || step.sql.contains(" ENABLE REPLICA TRIGGER ") {
-            let remedy = format!("pass --skip {}, and enable it after the cutover", literal(&step.label));
-            refuse(&step.label, "the trigger would fire for the changes that are applied", &remedy);
-        }
-    }
-    Ok(())
 }
 
 /// A session in the source's database, or in the maintenance database if that is closed.
@@ -206,6 +131,19 @@ impl Publisher {
         let tables =
             if tables.is_empty() { String::new() } else { format!("FOR TABLE ONLY {}", tables.join(", ONLY ")) };
         self.session.query(&format!("CREATE PUBLICATION {} {tables}", identifier(&self.slot))).await.map(drop)
+    }
+
+    /// Adds a table to the publication, unless it is there.
+    pub(super) async fn add_table(&mut self, oid: &str, name: &str) -> Result<(), Error> {
+        let query = format!(
+            "SELECT count(*) FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
+            WHERE pubname = {} AND prrelid = {oid}",
+            literal(&self.slot)
+        );
+        if self.session.value_with_retries(&query).await? == "0" {
+            self.session.query(&format!("ALTER PUBLICATION {} ADD TABLE ONLY {name}", identifier(&self.slot))).await?;
+        }
+        Ok(())
     }
 
     /// Ends the session that streams from the slot: that of another run, or of a broken connection.

@@ -16,13 +16,14 @@ use super::cutover::{self, catch_up, copy_sequences, still_closed};
 use super::pause::{self, VerifiedSource, within_pause};
 use super::publisher::{self, Publisher};
 use super::schema::{self, Schema};
+use super::schema_changes::SchemaChanges;
 use super::state::{self, State};
-use super::{Migration, follow};
+use super::{Migration, dumped, follower, recopy};
 use crate::Args;
 use crate::dump::OWN_OBJECT_PREFIX;
 use crate::error::Error;
 use crate::session::{Session, literal};
-use crate::source::{self, RELATIONS, Source, read_tables};
+use crate::source::{self, RELATIONS, Source, read_tables, slot_warning};
 use crate::staging::{SIDE, Staging};
 use crate::terminal::{interruptible, print_line};
 
@@ -62,14 +63,10 @@ impl ReverseReplication {
     pub(super) async fn prepare(
         migration: &Migration<'_>,
         forward: &State,
+        refreshes: &[String],
         reopen_sql: &str,
     ) -> Result<ReverseReplication, Error> {
         let mut source = connect(migration.from).await?;
-        if source.row("SHOW is_superuser").await? != ["on"] {
-            return Err(Error::Invalid(
-                "--reverse writes to the closed source; connect there as a superuser".to_owned(),
-            ));
-        }
         let postgres = Schema::read(&mut source, &forward.options(migration.args)).await?;
         source.close().await;
         print_line(&format!("Creating the publication and the replication slot {} in the grid", slot_name()));
@@ -79,7 +76,8 @@ impl ReverseReplication {
         grid.session
             .query(&format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput')", literal(&grid.slot)))
             .await?;
-        Ok(ReverseReplication { state: forward.reversed(migration.args, &mut grid, postgres, reopen_sql).await?, grid })
+        let state = forward.reversed(migration.args, &mut grid, postgres, refreshes, reopen_sql).await?;
+        Ok(ReverseReplication { grid, state })
     }
 
     /// Stores the record in PostgreSQL, whose last change the grid has committed.
@@ -119,8 +117,8 @@ pub(super) async fn run(args: &Args, from: &Target, staging: &Staging) -> Result
         Err(error @ Error::ChangedAfterCutback(_)) => Err(error),
         Err(error) => {
             print_line(
-                "A replication slot of this migration may retain changes in the grid. Go on with --reverse or --cutback, \
-                 or give up with --reverse --abort.",
+                "A replication slot of this migration may retain changes in the grid. Correct the error below and go \
+                 on, or give up with --reverse --abort.",
             );
             Err(error)
         }
@@ -149,22 +147,25 @@ async fn run_command(migration: &Migration<'_>) -> Result<(), Error> {
         let message = "there is no way back: the cutover was made without --reverse, or a cutback has already finished";
         return Err(Error::Invalid(message.to_owned()));
     };
-    let state = State::load(&mut target).await?;
-    let applier = Applier::new(migration, &state, run);
-    if migration.args.cutback {
-        return cut_back(migration, &state, applier, guard, target).await;
+    let mut state = State::load(&mut target).await?;
+    // With a cutover, the option names tables to copy into the grid.
+    if !migration.args.cutover {
+        interruptible(recopy::mark(migration, &mut state, &migration.args.recopy)).await?;
     }
-    tokio::join!(guard.close(), target.close());
-    print_line(
-        "Applying the grid's changes to PostgreSQL. Return there with --cutback, or give up with --reverse --abort.",
-    );
-    follow(applier).await
+    if migration.args.cutback {
+        return Box::pin(cut_back(migration, state, &run, guard, target)).await;
+    }
+    target.close().await;
+    let message =
+        "Applying the grid's changes to PostgreSQL. Return there with --cutback, or give up with --reverse --abort.";
+    Box::pin(follower::run(migration, state, &run, guard, message)).await
 }
 
 /// Brings PostgreSQL to a new snapshot of the grid, and compares them.
 async fn verify(
     migration: &Migration<'_>,
     state: &State,
+    refreshes: &[String],
     applier: &mut Applier<'_>,
     grid: &mut Publisher,
     target: &mut Session,
@@ -178,8 +179,6 @@ async fn verify(
     state.require_same_tables(&mut source).await?;
     applier.run(Stop::At(snapshot.position)).await?;
     let options = state.options(migration.args);
-    // A change of the schema is better found before a long comparison.
-    verify_schema(state, &options, &mut grid.session, target).await?;
     let mut tables = read_tables(target).await?;
     if options.accept_recomputed {
         tables.iter_mut().for_each(|table| table.generated_columns.clear());
@@ -188,39 +187,37 @@ async fn verify(
     source.close().await;
     // The statements change the settings of their session.
     let mut refresher = connect(migration.from).await?;
-    for refresh in state.refreshes() {
-        refresher.query(&refresh).await?;
+    for refresh in refreshes {
+        refresher.run_ddl_on_rows(refresh, false).await?;
     }
     refresher.close().await;
     catch_up(applier, grid).await.map(|()| comparison)
 }
 
-/// Reads the grid's schema, and fails if PostgreSQL lacks a change to it. Also returns the warnings.
-async fn verify_schema(
-    state: &State,
-    options: &Args,
-    grid: &mut Session,
-    target: &mut Session,
-) -> Result<(Schema, Vec<String>), Error> {
-    let (schema, in_postgres) = tokio::try_join!(Schema::read(grid, options), Schema::read(target, options))?;
-    let warnings = schema.require_changes_in(&in_postgres, &state.schemas(), &options.accept_difference)?;
-    Ok((schema, warnings))
-}
-
 /// `guard` holds the migration's lock in the grid.
 async fn cut_back(
     migration: &Migration<'_>,
-    state: &State,
-    mut applier: Applier<'_>,
+    mut state: State,
+    run: &str,
     mut guard: Publisher,
     mut target: Session,
 ) -> Result<(), Error> {
+    // A change of the schema is better found before a long comparison.
+    let mut changes = interruptible(SchemaChanges::read(migration, &state)).await?;
+    changes.require_in_target(migration, &state)?;
+    interruptible(changes.adopt(migration, &mut state, run)).await?;
+    let (state, mut applier) = (&state, Applier::new(migration, &state, run.to_owned()));
     let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
     let options = &state.options(migration.args);
-    let comparison = interruptible(verify(migration, state, &mut applier, &mut grid, &mut target)).await?;
+    let at_cutover = state.schemas().grid;
+    let refreshes = match at_cutover.0.is_empty() || at_cutover.has_same_materialized_views(changes.source()) {
+        true => state.refreshes(),
+        false => dumped::refreshes(migration, state, &interruptible(dumped::read(migration, state)).await?).await?,
+    };
+    let comparison = interruptible(verify(migration, state, &refreshes, &mut applier, &mut grid, &mut target)).await?;
     let sequences = copy_sequences(state, &BTreeSet::new(), &mut grid, &mut target).await?;
-    let (schema, warnings) = verify_schema(state, options, &mut grid.session, &mut target).await?;
-    for warning in warnings {
+    let schema = changes.confirm(migration, state).await?;
+    if let Some(warning) = slot_warning(&mut grid.session).await? {
         print_line(&format!("Warning: {warning}"));
     }
     schema::warn_of_roles(&mut target, &mut grid.session, options).await?;

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::state::{DDL_NOT_REPLICATED, first_difference};
+use super::state::first_difference;
 use crate::Args;
-use crate::error::Error;
+use crate::error::{DDL_NOT_REPLICATED, Error};
 use crate::session::Session;
-use crate::terminal::print_line;
+use crate::terminal::{option, print_line};
 
 const DEFINITION: &str = "definition";
 const PRINTED: &str = "printed definition";
@@ -33,6 +33,7 @@ const ROLE_PRIVILEGES: &str = "SELECT rolname, privilege, rolname FROM pg_roles,
     FROM pg_auth_members WHERE pg_get_userbyid(member) !~ '^pg_'";
 
 /// A checksum for each aspect of each object, by [`key`].
+#[derive(PartialEq, Eq)]
 pub(super) struct Schema(pub(super) BTreeMap<String, String>);
 
 /// The record of both servers at the cutover. Both are empty if release 0.4 has made that.
@@ -62,10 +63,13 @@ fn all_listed(names: &BTreeSet<&str>) -> String {
     Vec::from_iter(names.iter().copied()).join("; the ")
 }
 
-/// The error for the keys in `lacking`, with options that can be pasted into a shell.
+/// The keys in `lacking` for an error, and the options that accept them.
+pub(super) fn names_and_options(lacking: &BTreeSet<&str>) -> (String, String) {
+    (all_listed(lacking), Vec::from_iter(lacking.iter().map(|name| option("--accept-difference", name))).join(" "))
+}
+
 fn refusal(lacking: &BTreeSet<&str>, is_recorded: bool) -> Error {
-    let option = |name: &&str| format!("--accept-difference '{}'", name.replace('\'', r"'\''"));
-    let (names, options) = (all_listed(lacking), Vec::from_iter(lacking.iter().map(option)).join(" "));
+    let (names, options) = names_and_options(lacking);
     if is_recorded { Error::ChangedInGrid { names, options } } else { Error::DiffersFromGrid { names, options } }
 }
 
@@ -91,7 +95,8 @@ impl Schema {
     pub(super) fn require_same(&self, later: &Schema) -> Result<(), Error> {
         match first_difference(&self.0, &later.0) {
             Some((key, _)) => Err(Error::Invalid(format!(
-                "the {key} changed during this run. {DDL_NOT_REPLICATED}; undo the change, and try again"
+                "the {key} changed during this run. {DDL_NOT_REPLICATED}; undo the change or make it on both servers, \
+                 and try again"
             ))),
             None => Ok(()),
         }
@@ -101,6 +106,53 @@ impl Schema {
     pub(super) fn into_printed(mut self) -> Schema {
         self.0.retain(|name, _| aspect_and_object(name).0 == PRINTED);
         self
+    }
+
+    pub(super) fn has_same_materialized_views(&self, other: &Schema) -> bool {
+        let is_view = |(name, _): &(&String, &String)| aspect_and_object(name).1.starts_with("MATERIALIZED VIEW ");
+        self.0.iter().filter(is_view).eq(other.0.iter().filter(is_view))
+    }
+
+    fn has_maintain(&self) -> bool {
+        self.0.keys().any(|name| aspect_and_object(name).0 == MAINTAIN)
+    }
+
+    /// Fails if this schema of the source has changed since the `baseline`, unless the copy is equal in that aspect or
+    /// its key is `accepted`. Returns warnings that cover the other differences that have arisen since.
+    pub(super) fn require_changes_in_copy(
+        &self,
+        copy: &Schema,
+        [source_before, copy_before]: &[Schema; 2],
+        accepted: &[String],
+    ) -> Result<Vec<String>, Error> {
+        let has_maintain = self.has_maintain();
+        let [mut lacking, mut waived, mut only_in_copy] = [const { BTreeSet::new() }; 3];
+        for name in self.0.keys().chain(copy.0.keys()) {
+            let ((aspect, object), in_source, in_copy) = (aspect_and_object(name), self.0.get(name), copy.0.get(name));
+            if in_source == in_copy || (aspect == MAINTAIN && !has_maintain) {
+                continue;
+            }
+            // An object that only one server has is one difference.
+            let shown = match [self, copy].map(|schema| schema.0.get_key_value(&key(DEFINITION, object))) {
+                [Some((definition, _)), None] | [None, Some((definition, _))] => definition,
+                _ => name,
+            };
+            if in_source != source_before.0.get(name) {
+                if accepted.contains(shown) { &mut waived } else { &mut lacking }.insert(shown.as_str());
+            } else if in_copy != copy_before.0.get(name) {
+                only_in_copy.insert(shown.as_str());
+            }
+        }
+        if !lacking.is_empty() {
+            let (names, options) = names_and_options(&lacking);
+            return Err(Error::ChangedInSource { names, options });
+        }
+        let warnings = [
+            (waived, "these differences are accepted, and the copy keeps its own version of each"),
+            (only_in_copy, "these have changed only in the copy"),
+        ];
+        let warnings = warnings.iter().filter(|(names, _)| !names.is_empty());
+        Ok(warnings.map(|(names, text)| format!("{text}: the {}", all_listed(names))).collect())
     }
 
     /// Fails if this schema of the grid has changed since the cutover, unless PostgreSQL has the same change or its key
@@ -116,7 +168,7 @@ impl Schema {
     ) -> Result<Vec<String>, Error> {
         let is_recorded = !at_cutover.grid.0.is_empty();
         let earlier = if is_recorded { &at_cutover.grid } else { postgres };
-        let has_maintain = postgres.0.keys().any(|name| aspect_and_object(name).0 == MAINTAIN);
+        let has_maintain = postgres.has_maintain();
         let [mut lacking, mut waived, mut changed_in_both, mut unsupported, mut uncertain] =
             [const { BTreeSet::new() }; 5];
         for name in self.0.keys().chain(earlier.0.keys()) {
@@ -213,6 +265,24 @@ mod tests {
 
     fn cutback(grid: &str, postgres: &str, at_cutover: &str) -> Result<String, Error> {
         cutback_accepting(grid, postgres, at_cutover, &[])
+    }
+
+    #[test]
+    fn a_change_in_the_source_is_accepted_only_if_the_copy_is_equal() {
+        let before = ["definition/t=1 printed/t=1 definition/skipped=1", "definition/t=1 printed/t=2"];
+        let cutover = |source: &str, copy: &str, accepted: &str| {
+            let (baseline, accepted) = (before.map(schema), [accepted.to_owned()]);
+            schema(source).require_changes_in_copy(&schema(copy), &baseline, &accepted).map(|all| all.concat())
+        };
+        let added = |side: usize| format!("{} definition/u=1 printed/u=1 owner/u=1", before[side]);
+        assert_eq!(cutover(before[0], before[1], "").unwrap(), "");
+        assert_eq!(cutover(&added(0), &(added(1) + " maintain/u=1"), "").unwrap(), "");
+        let error = cutover(&added(0), before[1], "").unwrap_err().to_string();
+        assert!(error.ends_with("options --accept-difference 'definition of u'"), "{error}");
+        assert!(cutover(&added(0), before[1], "definition of u").unwrap().ends_with("each: the definition of u"));
+        assert!(cutover(before[0], &added(1), "").unwrap().ends_with("only in the copy: the definition of u"));
+        assert!(cutover("definition/t=1 printed/t=3", "definition/t=1 printed/t=4", "").is_err());
+        assert!(cutover("", before[1], "").is_err());
     }
 
     #[test]

@@ -63,12 +63,16 @@ WITH namespace AS (
     UNION ALL SELECT label, attname::text || ' ' || col_description(attrelid, attnum) FROM attribute
     UNION ALL SELECT label, obj_description(indexrelid, 'pg_class') FROM table_index
     UNION ALL SELECT label, obj_description(oid, 'pg_constraint') FROM user_constraint
+    UNION ALL SELECT format('TRIGGER %I of %s', tgname, label), obj_description(t.oid, 'pg_trigger')
+        FROM pg_trigger t JOIN relation r ON r.oid = tgrelid
+    UNION ALL SELECT format('POLICY %I of %s', polname, label), obj_description(p.oid, 'pg_policy')
+        FROM pg_policy p JOIN relation r ON r.oid = polrelid
     UNION ALL SELECT label, obj_description(oid, 'pg_proc') FROM routine
     UNION ALL SELECT label, obj_description(oid, 'pg_type') FROM user_type
 ), object (label, exact, printed) AS (
     SELECT 'the database', '', ''
     UNION ALL SELECT format('SCHEMA %I', nspname), '', '' FROM namespace
-    UNION ALL SELECT format('EXTENSION %I', extname), '', '' FROM pg_extension
+    UNION ALL SELECT format('EXTENSION %I', extname), '', extnamespace::regnamespace::text FROM pg_extension
     UNION ALL SELECT label, concat_ws(' ', relkind, relrowsecurity, relforcerowsecurity),
             concat_ws(' ', bound, CASE relkind WHEN 'r' THEN relreplident::text
                 WHEN 'p' THEN pg_get_partkeydef(oid) WHEN 'm' THEN pg_get_viewdef(oid)
@@ -126,6 +130,9 @@ SELECT aspect, label, text
 FROM object, LATERAL (VALUES ('definition', exact), ('printed definition', printed)) AS part (aspect, text)
 UNION ALL SELECT 'comment', label, text FROM object_comment WHERE text IS NOT NULL
 UNION ALL SELECT 'options', label, item FROM relation, unnest(reloptions) AS item WHERE relkind = 'v'
+UNION ALL SELECT 'owning column', r.label, a.label || ' ' || attname::text
+    FROM pg_depend JOIN relation r ON r.oid = objid JOIN attribute a ON attrelid = refobjid AND attnum = refobjsubid
+    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype = 'a' AND relkind = 'S'
 UNION ALL SELECT 'owner', label, pg_get_userbyid(owner)::text FROM owned
 UNION ALL SELECT CASE privilege_type WHEN 'MAINTAIN' THEN 'MAINTAIN privileges' ELSE 'privileges' END, label,
         format('%s %s %s %s', part, privilege_type, is_grantable,

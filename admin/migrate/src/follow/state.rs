@@ -2,9 +2,9 @@
 //!
 //! `progress` has one row. Its position changes in the same transaction as the rows that it describes, and only for the
 //! run that it names, so no change is applied twice and a second follower stops the first. `fact` describes the
-//! start of the migration. Only the checksum of a pause is added to it later.
+//! start of the migration, and the relations that belong to it now. Only a run with the migration's lock changes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_replication::Lsn;
 use quorate_replication::pgoutput::Relation;
@@ -14,17 +14,16 @@ use super::publisher::Publisher;
 use super::schema::{CutoverSchemas, Schema};
 use crate::Args;
 use crate::dump::Entry;
-use crate::error::Error;
+use crate::error::{DDL_NOT_REPLICATED, Error};
 use crate::plan::{LARGE_OBJECTS, Phase, Plan};
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Source};
 
-pub(super) const DDL_NOT_REPLICATED: &str = "Logical replication does not carry schema changes";
 pub(super) const ERASE: &str = "DROP SCHEMA IF EXISTS quorate_migrate CASCADE";
 /// The facts in one INSERT.
 const FACTS_PER_INSERT: usize = 500;
 
-/// The source at the start of the migration.
+/// The facts of a migration.
 #[derive(Default)]
 pub(super) struct State {
     /// The name of the replication slot and of the publication.
@@ -33,8 +32,62 @@ pub(super) struct State {
     facts: BTreeMap<(String, String), String>,
 }
 
+/// Changes to the facts: new values by kind and name, and `None` for the facts to remove.
+#[derive(Clone, Default)]
+pub(super) struct Update(BTreeMap<(String, String), Option<String>>);
+
+impl Update {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn set(&mut self, kind: &str, name: &str, value: Option<&str>) {
+        self.0.insert((kind.to_owned(), name.to_owned()), value.map(str::to_owned));
+    }
+
+    /// Makes a table or sequence with this definition part of the migration.
+    pub(super) fn adopt(&mut self, oid: &str, definition: &str) {
+        self.set("copied", oid, Some(""));
+        self.set("definition", oid, Some(definition));
+    }
+
+    pub(super) fn forget(&mut self, oid: &str) {
+        for kind in ["copied", "definition", "stale"] {
+            self.set(kind, oid, None);
+        }
+    }
+
+    /// A stale table has to be copied again, and its changes are dropped until then.
+    pub(super) fn set_stale(&mut self, oid: &str, is_stale: bool) {
+        self.set("stale", oid, is_stale.then_some(""));
+    }
+
+    /// Records the schemas with which later ones are compared.
+    pub(super) fn set_baseline(&mut self, source: &Schema, target: &Schema) {
+        for (kind, schema) in [("schema", source), ("target schema", target)] {
+            schema.0.iter().for_each(|(name, sum)| self.set(kind, name, Some(sum)));
+        }
+    }
+
+    /// Records the copy's own `default_transaction_read_only`, which is empty if it has none.
+    pub(super) fn set_read_only_setting(&mut self, value: &str) {
+        self.set("target", "read only", Some(value));
+    }
+}
+
+fn upserts<'a>(facts: impl Iterator<Item = (&'a (String, String), &'a String)>) -> Vec<String> {
+    let rows = facts.map(|((kind, name), value)| format!("({}, {}, {})", literal(kind), literal(name), literal(value)));
+    let upsert = |rows: &[String]| {
+        format!(
+            "INSERT INTO quorate_migrate.fact VALUES {} ON CONFLICT (kind, name) DO UPDATE SET value = excluded.value",
+            rows.join(", ")
+        )
+    };
+    Vec::from_iter(rows).chunks(FACTS_PER_INSERT).map(upsert).collect()
+}
+
 /// The OID of each table and sequence, with its name and columns in the form of [`definition_of`].
-async fn read_definitions(source: &mut Session) -> Result<Vec<[String; 2]>, Error> {
+pub(super) async fn read_definitions(source: &mut Session) -> Result<BTreeMap<String, String>, Error> {
     let query = format!(
         "SELECT c.oid, (SELECT nspname || '.' || relname FROM pg_class r JOIN pg_namespace n ON n.oid = relnamespace
                 WHERE r.oid = c.oid)
@@ -42,7 +95,7 @@ async fn read_definitions(source: &mut Session) -> Result<Vec<[String; 2]>, Erro
                 FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = ''), '')
         FROM {RELATIONS} WHERE relkind IN ('r', 'S') AND NOT starts_with(name, 'quorate_migrate.')"
     );
-    source.rows(&query).await
+    Ok(source.rows::<2>(&query).await?.into_iter().map(Into::into).collect())
 }
 
 fn definition_of(relation: &Relation) -> String {
@@ -83,13 +136,12 @@ impl State {
             .filter(|(_, is_set)| *is_set)
             .for_each(|(name, _)| state.add("option", name, String::new()));
         checksums(entries).into_iter().for_each(|(label, sum)| state.add("object", &label, sum));
-        for [oid, definition] in read_definitions(&mut source.session).await? {
+        for (oid, definition) in read_definitions(&mut source.session).await? {
             if plan.creates(&oid) {
                 state.add("copied", &oid, String::new());
             }
             state.add("definition", &oid, definition);
         }
-        state.read_keys(&mut source.session).await?;
         let refreshes =
             plan.steps.iter().filter(|it| it.phase == Phase::Settings || it.kind == "MATERIALIZED VIEW DATA");
         refreshes.enumerate().for_each(|(n, step)| state.add("refresh", &format!("{n:09}"), step.sql.clone()));
@@ -102,16 +154,16 @@ impl State {
         args: &Args,
         grid: &mut Publisher,
         postgres: Schema,
+        refreshes: &[String],
         reopen_sql: &str,
     ) -> Result<State, Error> {
         let mut state = State { slot: grid.slot.clone(), ..State::default() };
         state.add("source", "slot", grid.slot.clone());
         state.add("target", "reopening", reopen_sql.to_owned());
         state.add("option", "no_large_objects", String::new());
-        for kind in ["option", "refresh"] {
-            self.all(kind).into_iter().for_each(|(name, value)| state.add(kind, &name, value));
-        }
-        for [oid, definition] in read_definitions(&mut grid.session).await? {
+        self.all("option").into_iter().for_each(|(name, value)| state.add("option", &name, value));
+        refreshes.iter().enumerate().for_each(|(n, sql)| state.add("refresh", &format!("{n:09}"), sql.clone()));
+        for (oid, definition) in read_definitions(&mut grid.session).await? {
             state.add("copied", &oid, String::new());
             state.add("definition", &oid, definition);
         }
@@ -121,19 +173,7 @@ impl State {
         for (name, sum) in postgres.into_printed().0 {
             state.add("target schema", &name, sum);
         }
-        state.read_keys(&mut grid.session).await.map(|()| state)
-    }
-
-    async fn read_keys(&mut self, source: &mut Session) -> Result<(), Error> {
-        let keys = format!(
-            "SELECT conrelid, attnum, attname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid
-            AND attnum = ANY (conkey) WHERE contype = 'p' AND NOT condeferrable
-            AND conrelid IN (SELECT oid FROM {RELATIONS})"
-        );
-        for [oid, number, name] in source.rows(&keys).await? {
-            self.add(&format!("key {oid}"), &number, name);
-        }
-        Ok(())
+        Ok(state)
     }
 
     /// In the opposite direction, the statements that reopen PostgreSQL's database.
@@ -144,6 +184,20 @@ impl State {
     /// In the opposite direction, the schemas at the cutover.
     pub(super) fn schemas(&self) -> CutoverSchemas {
         CutoverSchemas { grid: Schema(self.all("schema")), postgres: Schema(self.all("target schema")) }
+    }
+
+    /// The schemas of the source and of the copy when that was made. Release 0.4 recorded none.
+    pub(super) fn baseline(&self) -> [Schema; 2] {
+        ["schema", "target schema"].map(|kind| Schema(self.all(kind)))
+    }
+
+    /// The result of [`Update::set_read_only_setting`].
+    pub(super) fn read_only_setting(&self) -> Option<&String> {
+        self.get("target", "read only")
+    }
+
+    pub(super) fn definition(&self, oid: &str) -> Option<&String> {
+        self.get("definition", oid)
     }
 
     /// The result of [`set_pause_checksum`].
@@ -178,12 +232,24 @@ impl State {
             INSERT INTO quorate_migrate.progress VALUES (1, '{position}', 0, '')"
         );
         target.run_ddl(&schema, false).await?;
-        let row = |((kind, name), value): (&(String, String), &String)| {
-            format!("({}, {}, {})", literal(kind), literal(name), literal(value))
-        };
-        for rows in Vec::from_iter(self.facts.iter().map(row)).chunks(FACTS_PER_INSERT) {
-            let insert = format!("INSERT INTO quorate_migrate.fact VALUES {} ON CONFLICT DO NOTHING", rows.join(", "));
+        for insert in upserts(self.facts.iter()) {
             target.run_ddl(&insert, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes facts here and in the record, in one transaction. The caller holds the migration's lock.
+    pub(super) async fn update(&mut self, target: &mut Session, changes: Update) -> Result<(), Error> {
+        let removed = changes.0.iter().filter(|(_, value)| value.is_none()).map(|((kind, name), _)| {
+            format!("DELETE FROM quorate_migrate.fact WHERE kind = {} AND name = {}", literal(kind), literal(name))
+        });
+        let added = upserts(changes.0.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))));
+        target.run_ddl(&Vec::from_iter(removed.chain(added)).join("; "), false).await?;
+        for (key, value) in changes.0 {
+            match value {
+                Some(value) => self.facts.insert(key, value),
+                None => self.facts.remove(&key),
+            };
         }
         Ok(())
     }
@@ -219,12 +285,22 @@ impl State {
         self.get("copied", oid).is_some()
     }
 
-    /// The names of the columns of a table's primary key, unless that is deferrable.
-    pub(super) fn primary_key(&self, oid: u32) -> Vec<String> {
-        self.all(&format!("key {oid}")).into_values().collect()
+    /// Whether the changes of a table are applied.
+    pub(super) fn is_followed(&self, oid: &str) -> bool {
+        self.is_copied(oid) && self.get("stale", oid).is_none()
     }
 
-    /// The statements that refresh all materialized views.
+    /// The OIDs of the tables and sequences that are part of the migration.
+    pub(super) fn copied(&self) -> Vec<String> {
+        self.all("copied").into_keys().collect()
+    }
+
+    /// The OIDs of the tables that have to be copied again.
+    pub(super) fn stale(&self) -> Vec<String> {
+        self.all("stale").into_keys().collect()
+    }
+
+    /// The statements that refresh the materialized views of the start, after some that change settings.
     pub(super) fn refreshes(&self) -> Vec<String> {
         self.all("refresh").into_values().collect()
     }
@@ -240,27 +316,24 @@ impl State {
         )))
     }
 
-    pub(super) fn require_same_relation(&self, relation: &Relation) -> Result<(), Error> {
-        if self.get("definition", &relation.oid.to_string()) == Some(&definition_of(relation)) {
-            return Ok(());
-        }
-        Err(Error::Diverged(format!(
-            "the table {}.{} was altered. {DDL_NOT_REPLICATED}",
-            relation.schema, relation.name
-        )))
+    /// Whether a table of the stream has its recorded name and columns.
+    pub(super) fn has_same_columns(&self, relation: &Relation) -> bool {
+        self.definition(&relation.oid.to_string()) == Some(&definition_of(relation))
     }
 
-    pub(super) fn require_same_schema(&self, entries: &[Entry]) -> Result<(), Error> {
-        match first_difference(&self.all("object"), &checksums(entries)) {
-            Some((label, _)) => {
-                Err(Error::Diverged(format!("{label} was created, altered or dropped. {DDL_NOT_REPLICATED}")))
-            }
-            None => Ok(()),
-        }
+    /// The labels of the objects in which a dump differs from that of the copy's snapshot.
+    pub(super) fn changed_objects(&self, entries: &[Entry]) -> BTreeSet<String> {
+        let (before, now) = (self.all("object"), checksums(entries));
+        before.keys().chain(now.keys()).filter(|label| before.get(*label) != now.get(*label)).cloned().collect()
     }
 
-    /// A quick part of [`State::require_same_schema`], which also notices large objects and replaced tables.
-    pub(super) async fn require_same_tables(&self, source: &mut Session) -> Result<(), Error> {
+    /// Whether the dump of the copy's snapshot has an object.
+    pub(super) fn had_object(&self, label: &str) -> bool {
+        self.get("object", label).is_some()
+    }
+
+    /// Fails if the source has large objects that it may not leave behind.
+    pub(super) async fn require_no_large_objects(&self, source: &mut Session) -> Result<(), Error> {
         if self.get("option", "no_large_objects").is_none()
             && source.row("SELECT EXISTS (SELECT FROM pg_largeobject_metadata)").await? == ["t"]
         {
@@ -269,16 +342,26 @@ impl State {
                  with --skip '{LARGE_OBJECTS}'"
             )));
         }
-        let found = read_definitions(source).await?.into_iter().map(Into::into).collect();
-        match first_difference(&self.all("definition"), &found) {
-            Some((_, definition)) => {
-                let name = definition.split(' ').next().unwrap_or_default();
-                Err(Error::Diverged(format!(
-                    "the relation {name} was created, altered or dropped. {DDL_NOT_REPLICATED}"
-                )))
-            }
+        Ok(())
+    }
+
+    /// Fails unless the tables and sequences with these OIDs still have their recorded names and columns.
+    pub(super) async fn require_same_relations(&self, oids: &[String], source: &mut Session) -> Result<(), Error> {
+        let found = read_definitions(source).await?;
+        match oids.iter().find(|oid| found.get(*oid) != self.definition(oid)) {
+            Some(oid) => Err(Error::Invalid(format!(
+                "the relation {} was altered or dropped during this run. {DDL_NOT_REPLICATED}; make the same change on \
+                 both servers, and try again",
+                self.table_name(oid)
+            ))),
             None => Ok(()),
         }
+    }
+
+    /// Notices what a [`Schema`] does not show: large objects, and relations that were replaced by equal ones.
+    pub(super) async fn require_same_tables(&self, source: &mut Session) -> Result<(), Error> {
+        self.require_no_large_objects(source).await?;
+        self.require_same_relations(&self.copied(), source).await
     }
 }
 

@@ -26,6 +26,23 @@ async fn a_cutover_that_the_release_began_is_completed() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries and PostgreSQL"]
+async fn a_copy_that_the_release_made_takes_a_schema_change() {
+    let (released, mut migration) = (Released::unpack(RELEASE_LEVEL_4), Migration::new().await);
+    migration.program = released.server();
+    migration.copy().await;
+
+    migration.program = program("quorate");
+    let change = "ALTER TABLE t ADD more int; CREATE OR REPLACE FUNCTION fee() RETURNS int LANGUAGE sql AS 'SELECT 2'";
+    migration.write(Side::Postgres, &format!("{change}; INSERT INTO t VALUES (3, 3, 3)")).await;
+    migration.run("--cutover", 1, &["the copy lacks the source's change to the definition of ROUTINE"]).await;
+    migration.write(Side::Grid, change).await;
+    migration.run("--cutover", 0, &["Database moved is ready"]).await;
+    assert_eq!(migration.values(Side::Grid).await, "1 2 3");
+    migration.grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries and PostgreSQL"]
 async fn a_cutback_that_the_release_prepared_is_completed() {
     let (released, mut migration) = (Released::unpack(RELEASE_LEVEL_4), Migration::new().await);
     let mut session = migration.session(Side::Postgres).await;
