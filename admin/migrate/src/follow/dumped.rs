@@ -13,11 +13,12 @@ use crate::session::literal;
 use crate::terminal::print_line;
 
 /// The first words of the kinds of entries that `schema.sql` describes, with their comments.
-const COMPARABLE_KINDS: [&str; 20] = [
+const COMPARABLE_KINDS: [&str; 21] = [
     "ACL",
     "CHECK",
     "COLUMN",
     "CONSTRAINT",
+    "DATABASE",
     "DEFAULT",
     "DOMAIN",
     "EXTENSION",
@@ -60,13 +61,27 @@ fn is_comparable(label: &str) -> bool {
     }
 }
 
+/// The labels of the privileges on built-in objects and on members of extensions, which a [`Schema`] lacks. A dump has
+/// no entry for the objects themselves.
+fn foreign_privileges(entries: &[Entry]) -> BTreeSet<String> {
+    let objects = entries.iter().filter(|entry| !matches!(entry.kind.as_str(), "SCHEMA" | "EXTENSION"));
+    let objects = BTreeSet::from_iter(objects.map(|entry| entry.id));
+    let is_foreign = |entry: &&Entry| {
+        entry.kind == "ACL"
+            && !["SCHEMA ", "DATABASE "].iter().any(|kind| entry.name.starts_with(kind))
+            && !entry.dependencies.iter().any(|id| objects.contains(id))
+    };
+    entries.iter().filter(is_foreign).map(|entry| format!("ACL {}", entry.name)).collect()
+}
+
 /// Fails at a change that a [`Schema`] does not show, unless it is accepted. Returns a warning of the accepted ones.
 pub(super) fn require_comparable(
     migration: &Migration<'_>,
     state: &State,
     entries: &[Entry],
 ) -> Result<Option<String>, Error> {
-    let changed = state.changed_objects(entries).into_iter().filter(|label| !is_comparable(label));
+    let foreign = foreign_privileges(entries);
+    let changed = state.changed_objects(entries).into_iter().filter(|it| !is_comparable(it) || foreign.contains(it));
     let changed = Vec::from_iter(changed.map(|label| format!("definition of {label}")));
     let lacking = changed.iter().filter(|name| !migration.args.accept_difference.contains(name));
     let lacking = BTreeSet::from_iter(lacking.map(String::as_str));

@@ -91,7 +91,7 @@ async fn a_migration_goes_on_after_schema_changes_and_a_refused_row() {
     // The running follower reports these, and takes the new partition in once the copy has it.
     let changes = [
         "CREATE TABLE late PARTITION OF event FOR VALUES FROM (5) TO (9)",
-        "CREATE INDEX ON t (v); COMMENT ON TABLE t IS 'values'; DROP TABLE gone",
+        "CREATE INDEX ON t (v); GRANT SELECT ON note TO guest; COMMENT ON TABLE t IS 'values'; DROP TABLE gone",
         "CREATE MATERIALIZED VIEW days AS SELECT day FROM event",
     ];
     migration.write(Side::Postgres, &format!("INSERT INTO gone VALUES (1); {}", changes.join("; "))).await;
@@ -120,10 +120,15 @@ async fn a_migration_goes_on_after_schema_changes_and_a_refused_row() {
     killed.kill().await.unwrap();
     drop(held);
     migration.write(Side::Grid, column).await;
-    let changes = "UPDATE t SET v = v + 1; CREATE STATISTICS pairs ON id, v FROM t; CREATE TABLE scratch (id int)";
+    let changes = "UPDATE t SET v = v + 1; CREATE STATISTICS pairs ON id, v FROM t; CREATE TABLE scratch (id int);
+        REVOKE EXECUTE ON FUNCTION pg_sleep FROM PUBLIC";
     migration.write(Side::Postgres, &format!("{column}; {changes}")).await;
     let (mut cutover, mut accepted) = (migration.command("--cutover"), Vec::new());
-    for name in ["definition of TABLE public.scratch", "definition of STATISTICS public.pairs"] {
+    for name in [
+        "definition of TABLE public.scratch",
+        "definition of ACL pg_catalog.FUNCTION pg_sleep(double precision)",
+        "definition of STATISTICS public.pairs",
+    ] {
         expect_run(&mut cutover, 1, &[&format!("--accept-difference '{name}'")]).await;
         cutover.args(["--accept-difference", name]);
         accepted.push(name);
