@@ -8,6 +8,7 @@ use crate::error::Error;
 /// The first ones fix the text of values, and the others are those that a dump expects. JIT compilation would add
 /// seconds to the catalog queries in a cutover's pause.
 const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET IntervalStyle = postgres; \
+    SET lc_monetary = 'C'; \
     SET bytea_output = hex; SET extra_float_digits = 3; SET standard_conforming_strings = on; \
     SET check_function_bodies = off; SET row_security = off; SET client_min_messages = warning; \
     SELECT pg_catalog.set_config('search_path', '', false); \

@@ -123,7 +123,7 @@ async fn one_check_names_every_refused_object_and_row() {
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut demo = source.gateways().only(0);
     demo.batch("CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en'").await.unwrap();
-    let schema = "CREATE TABLE doc (id serial PRIMARY KEY, body xml, n int, raw text CHECK (xml_is_well_formed(raw)));
+    let schema = "CREATE TABLE doc (id serial PRIMARY KEY, body box, n int, raw text CHECK (isopen(raw::path)));
         CREATE INDEX doc_n ON doc (n); CREATE RULE keep AS ON DELETE TO doc DO INSTEAD NOTHING;
         CREATE TABLE pair (id int PRIMARY KEY, a text, b text, CONSTRAINT ordered CHECK (a < b));
         INSERT INTO pair VALUES (1, 'a', 'b'), (2, 'ann', 'Bob');
@@ -136,7 +136,7 @@ async fn one_check_names_every_refused_object_and_row() {
             BEGIN PERFORM table_to_xmlschema('pair', true, true, ''), lower('a') FROM pair; END $$";
     Gateways { database: "shop".to_owned(), ..source.gateways() }.only(0).batch(schema).await.unwrap();
     let expected = [
-        "In:     body xml",
+        "In:     body box",
         "In:     CONSTRAINT doc_raw_check",
         "because of this: SEQUENCE OWNED BY public.doc_id_seq",
         "because of this: INDEX public.doc_n",
