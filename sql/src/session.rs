@@ -372,6 +372,8 @@ impl Session {
                 parsed: compiled.parsed.clone(),
                 source: prepare.unwrap_or(&compiled.parsed.source).clone(),
                 parameters: statement.parameters.clone(),
+                domains: compiled.last_plan().map(|plan| plan.domains_of_parameters()).unwrap_or_default(),
+                literal_format: compiled.literal_format.clone(),
                 time: self.now(),
                 is_from_sql: prepare.is_some(),
             }

@@ -89,6 +89,8 @@ INSERT INTO rotas VALUES ('{[1,2),[8,9)}'), ('{[3,4)}'), ('{[5,6)}')
 INSERT INTO rotas VALUES ('{[8,10)}')
 
 -- intarray
+SELECT xml_is_well_formed('<a b="1"c="2"/>'), xml_is_well_formed('<a b="''" c=''"''/>'), xml_is_well_formed('&#+65;'), xml_is_well_formed('<?xml version="1.0" standalone="x"?><a/>')
+SELECT ARRAY[1, 2] - 1
 CREATE EXTENSION intarray
 SELECT icount('{1,2}'), sort('{3,1,2}'), sort('{3,1,2}', 'DESC'), sort_desc('{}'), uniq('{1,1,2,1}'), idx('{5,6}', 6), intset(4)
 SELECT subarray('{1,2,3,4}', 2), subarray('{1,2,3,4}', -2), subarray('{1,2,3,4}', 2, 2), subarray('{1,2,3,4}', 1, -1), subarray('{1,2}', 5), subarray('{1,2,3}', -9, 8), subarray('{1,2,3}', 0, 2)

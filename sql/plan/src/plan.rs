@@ -99,6 +99,11 @@ impl Plan {
         declared_types(self.parameters.iter().cloned().map(Some), &self.parameter_domains)
     }
 
+    /// For each parameter, the domain that it was declared with.
+    pub fn domains_of_parameters(&self) -> Vec<Option<u32>> {
+        (0..self.parameters.len()).map(|at| self.parameter_domains.get(&at).copied()).collect()
+    }
+
     /// Whether the plan is valid under `catalog` and `path`: its names mean the same objects, and those are unchanged.
     pub fn is_valid_for(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let is_unchanged = || {

@@ -1,9 +1,10 @@
-//! The arguments of EXECUTE, which a client or a routine may run.
+//! What a client and a routine share when they run EXECUTE.
 
 use super::context::StatementContext;
 use super::query::evaluate;
 use crate::bind::binder::Binder;
 use crate::error::{Error, SqlState};
+use crate::format::FormatSettings;
 use crate::parse::{Positions, Statement};
 use crate::types::Type;
 use crate::value::Value;
@@ -29,4 +30,9 @@ pub(crate) async fn argument_values(
         values.push(evaluate::without_transaction(&expr, context).await?);
     }
     Ok(values)
+}
+
+/// Whether literals of dates and times mean the same under both settings.
+pub(crate) fn reads_dates_alike(a: &FormatSettings, b: &FormatSettings) -> bool {
+    (&a.time_zone, a.date_order, a.interval_style) == (&b.time_zone, b.date_order, b.interval_style)
 }

@@ -17,6 +17,7 @@ use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
+use crate::exec::prepared::reads_dates_alike;
 use crate::format::FormatSettings;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::physical::statement::Body;
@@ -49,7 +50,7 @@ pub(super) struct CompiledStatement {
     /// Set for a cursor's query. Each result row then ends with the keys of the stored rows that the query locks.
     pub(super) with_row_keys: bool,
     /// The session's settings at PREPARE, which determine how the statement's literals are parsed.
-    literal_format: Option<FormatSettings>,
+    pub(super) literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
     times_planned: AtomicU64,
     /// Set for a simple query that may run the plan of its shape. `parsed` then has the syntax tree of the shape.
@@ -73,9 +74,11 @@ impl CompiledStatement {
         }
     }
 
-    /// A nested statement, such as the query of DECLARE, with the same parameter types.
+    /// A nested statement, such as the query of DECLARE, with the same parameter types and reading of literals.
     pub(super) fn for_inner(&self, statement: Arc<Statement>) -> CompiledStatement {
-        CompiledStatement::new(Parsed::inner(statement, self.parsed.positions.clone()), &self.explicit_types)
+        let parsed = Parsed::inner(statement, self.parsed.positions.clone());
+        let literal_format = self.literal_format.clone();
+        CompiledStatement { literal_format, ..CompiledStatement::new(parsed, &self.explicit_types) }
     }
 
     /// Fixes the parameter types and result columns as `plan` has resolved them. Later plans must keep them.
@@ -91,10 +94,7 @@ impl CompiledStatement {
 
     /// The settings at PREPARE, if they read dates and times differently from the `present` ones.
     fn format_if_changed(&self, present: &FormatSettings) -> Option<&FormatSettings> {
-        self.literal_format.as_ref().filter(|earlier| {
-            (&earlier.time_zone, earlier.date_order, earlier.interval_style)
-                != (&present.time_zone, present.date_order, present.interval_style)
-        })
+        self.literal_format.as_ref().filter(|earlier| !reads_dates_alike(earlier, present))
     }
 
     /// Checks that a plan returns the columns that were described to the client, if any.

@@ -32,6 +32,10 @@ pub struct PreparedStatement {
     pub source: Arc<crate::parse::Source>,
     /// The types of its parameters.
     pub parameters: Vec<crate::types::Type>,
+    /// The domain of each parameter that has one.
+    pub domains: Vec<Option<u32>>,
+    /// The settings under which its literals were written.
+    pub literal_format: Option<crate::format::FormatSettings>,
     /// When it was prepared, as a `timestamptz`.
     pub time: i64,
     /// It comes from PREPARE, and not from a protocol message.

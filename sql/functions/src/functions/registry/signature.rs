@@ -189,6 +189,11 @@ impl Procedure {
         self.feature_level > 3 && self.extension().is_none() && !self.name.starts_with("pg_")
     }
 
+    /// Whether it came later than its extension. A database may have its own version in the extension's schema.
+    pub fn is_newer_than_extension(&self) -> bool {
+        self.feature_level > 4 && self.extension() == Some("pgcrypto")
+    }
+
     /// Whether it is a scalar or set-returning function.
     pub fn is_function(&self) -> bool {
         matches!(self.definition.implementation, Implementation::Function(_) | Implementation::Typed(_))

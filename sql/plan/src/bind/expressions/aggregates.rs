@@ -153,6 +153,10 @@ impl Binder<'_> {
         let types: Vec<Type> = bound.iter().map(|argument| argument.ty.clone()).collect();
         let ResolvedAggregate { aggregate: function, finalizer, direct_arguments } =
             resolve_aggregate_call(name, &types)?;
+        self.require_open_level_to_store(
+            finalizer.as_ref().map_or(0, |it| it.feature_level),
+            format_args!("{name}()"),
+        )?;
         match (direct_arguments, call.within_group.is_empty()) {
             (None, false) => {
                 return Err(wrong_kind(format!(

@@ -231,6 +231,7 @@ impl Binder<'_> {
                 }
                 resolved => resolved?,
             };
+        self.require_open_level_to_store(function.feature_level, format_args!("{name}()"))?;
         let is_stored = matches!(self.level.scope.clause, Clause::Index | Clause::Generation);
         let function = if is_stored { function.with_iso_dates() } else { function };
         // No overload is a better match for an untyped literal than text, the preferred string type.

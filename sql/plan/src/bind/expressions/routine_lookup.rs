@@ -343,7 +343,8 @@ impl Binder<'_> {
         let lists_built_ins =
             name.schema.is_some() || (self.mode.pinned.is_none() && self.tracked_search_path()?.lists_built_ins());
         let built_in_rank = |found: &Procedure| {
-            let is_candidate = self.is_installed(found) && (lists_built_ins || !found.yields_to_routines());
+            let yields = found.is_newer_than_extension() || (!lists_built_ins && found.yields_to_routines());
+            let is_candidate = self.is_installed(found) && !yields;
             (is_candidate && !name.excludes_built_ins).then(|| rank("pg_catalog"))
         };
         let reworded = |error| if kind == RoutineKind::Procedure { reword_for_procedure(error) } else { error };

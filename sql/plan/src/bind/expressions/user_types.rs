@@ -28,6 +28,7 @@ impl<'a> Binder<'a> {
     /// As [`Binder::type_named`], with the id of the domain if it names one.
     pub(crate) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
         let named = type_or_reference(written)?;
+        self.require_open_level_to_store(named.feature_level(), format_args!("the type {named}"))?;
         let found = self.catalog_type(&named)?;
         if let (Some(found), Some((None, _))) = (found, name_of(&named))
             && !matches!(found.object, Object::Extension(_))
@@ -148,11 +149,16 @@ impl<'a> Binder<'a> {
     /// Resolves an operator, unless it belongs to `pg_trgm` and that is not installed.
     pub(crate) fn installed_operator(&mut self, op: BinaryOp, left: &Type, right: &Type) -> Result<BinaryFn, Error> {
         let function = resolve_binary(op, left, right)?;
-        if trigram::provides(&function) && !self.mode.binds_stored_text {
-            let extension = self.catalog.extension(trigram::PG_TRGM).ok_or_else(|| {
+        // Other extensions' operators need one of their types, which cannot be named without them.
+        let provider = match function.feature_level {
+            ..5 => trigram::provides(&function).then_some(trigram::PG_TRGM),
+            _ => crate::functions::operator_extension(op, left, right),
+        };
+        if let Some(provider) = provider.filter(|_| !self.mode.binds_stored_text) {
+            let extension = self.catalog.extension(provider).ok_or_else(|| {
                 let call = format!("{} {} {}", left.plain_name(), op.symbol(), right.plain_name());
                 Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {call}"))
-                    .with_hint("Run CREATE EXTENSION pg_trgm to compare texts with this operator.")
+                    .with_hint(format!("Run CREATE EXTENSION {provider} to use this operator."))
             })?;
             self.depend_on_rows(Some(extension.id));
         }

@@ -90,6 +90,7 @@ impl Binder<'_> {
                 name,
                 alias,
                 args: Some(ast::TableFunctionArgs { args, .. }),
+                sample: None,
                 with_ordinality,
                 ..
             }

@@ -54,10 +54,12 @@ impl Binder<'_> {
             let is_hashed = |column: &crate::catalog::Column| {
                 table.primary_key.as_ref().is_none_or(|key| key.columns.contains(&column.id))
             };
-            let hashed = table.columns.iter().enumerate().filter(|(_, column)| is_hashed(column));
-            let values = hashed.map(|(ordinal, column)| TypedExpr::new(Expr::Column(ordinal), column.ty.clone()));
             // A function takes at most 100 arguments, and a variadic parameter at least one.
-            arguments.extend(values.take(90).chain([TypedExpr::new(Expr::boolean(true), Type::Bool)]));
+            let hashed = Vec::from_iter((0..table.columns.len()).filter(|at| is_hashed(&table.columns[*at])).take(90));
+            // Samples with many seeds would reveal the values.
+            self.require_column_privilege(table, crate::parse::privileges::Privileges::SELECT, &hashed);
+            let values = hashed.iter().map(|at| TypedExpr::new(Expr::Column(*at), table.columns[*at].ty.clone()));
+            arguments.extend(values.chain([TypedExpr::new(Expr::boolean(true), Type::Bool)]));
         }
         scan.policies.push(self.call("quorate_in_sample", arguments)?.expr);
         Ok(())

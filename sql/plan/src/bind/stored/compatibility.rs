@@ -68,6 +68,12 @@ impl Binder<'_> {
         self.mode.records_literals && self.mode.variables.is_none()
     }
 
+    /// As [`Binder::require_level_to_store`], for a function, an operator or a type. Those of released levels have been
+    /// allowed in views at every level.
+    pub(crate) fn require_open_level_to_store(&self, level: u32, written: impl std::fmt::Display) -> Result<(), Error> {
+        if level > 4 { self.require_level_to_store(level, written) } else { Ok(()) }
+    }
+
     /// Refuses a text that is about to be stored, if other gateways of the grid may be unable to parse it.
     pub(crate) fn require_known_syntax(&self, text: &str) -> Result<(), Error> {
         let clause = crate::parse::query_clauses::expanded_clause(text);

@@ -15,7 +15,7 @@ use crate::bind::variables::Variables;
 use crate::catalog::Routine;
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
-use crate::exec::prepared::argument_values;
+use crate::exec::prepared::{argument_values, reads_dates_alike};
 use crate::exec::routines::{Executed, NestedRows, NestedStatement};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
 use crate::parse::{Parsed, Statement, parse_in};
@@ -252,13 +252,16 @@ impl Interpreter<'_, '_> {
             let message = format!("prepared statement \"{name}\" does not exist");
             return Err(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, message));
         };
+        if prepared.literal_format.is_some_and(|earlier| !reads_dates_alike(&earlier, &context.format)) {
+            let feature = "EXECUTE in a routine after a change of TimeZone, DateStyle or IntervalStyle";
+            return Err(Error::unsupported(feature, "Prepare the statement again."));
+        }
         let values = argument_values(&execute.statement, &prepared.parameters, &execute.positions, context).await?;
         let mut typed = Vec::with_capacity(values.len());
-        for (mut value, ty) in values.into_iter().zip(prepared.parameters) {
-            if matches!((ty.element().unwrap_or(&ty), &value), (Type::User(_), Value::Text(_))) {
-                value = self.convert(value, &Type::Unknown, &DeclaredType::plain(ty.clone())).await?;
-            }
-            typed.push((value, ty));
+        for (at, (value, ty)) in values.into_iter().zip(prepared.parameters).enumerate() {
+            let is_literal = matches!((ty.element().unwrap_or(&ty), &value), (Type::User(_), Value::Text(_)));
+            let declared = DeclaredType { ty: ty.clone(), domain: prepared.domains.get(at).copied().flatten() };
+            typed.push((self.convert(value, if is_literal { &Type::Unknown } else { &ty }, &declared).await?, ty));
         }
         let mut parsed = prepared.parsed;
         if let Some(table) = into {

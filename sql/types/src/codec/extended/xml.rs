@@ -39,13 +39,32 @@ fn is_character(character: char) -> bool {
 
 /// Whether the text between `&` and `;` is valid. A document type may define any name.
 fn is_reference(name: &[u8], has_document_type: bool) -> bool {
-    let character = |digits, radix| char::from_u32(u32::from_str_radix(std::str::from_utf8(digits).ok()?, radix).ok()?);
+    let character = |digits: &[u8], radix| {
+        let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
+        char::from_u32(u32::from_str_radix(digits, radix).ok()?)
+    };
     match name {
         b"lt" | b"gt" | b"amp" | b"apos" | b"quot" => true,
         [b'#', b'x', digits @ ..] => character(digits, 16).is_some_and(is_character),
         [b'#', digits @ ..] => character(digits, 10).is_some_and(is_character),
         _ => has_document_type && is_name(name),
     }
+}
+
+/// The reader accepts an attribute directly after the closing quote of another.
+fn are_attributes_separated(tag: &[u8]) -> bool {
+    let mut quote = None;
+    tag.windows(2).all(|pair| match (quote, pair[0]) {
+        (Some(open), byte) if open == byte => {
+            quote = None;
+            pair[1].is_ascii_whitespace()
+        }
+        (None, byte @ (b'"' | b'\'')) => {
+            quote = Some(byte);
+            true
+        }
+        _ => true,
+    })
 }
 
 /// The number of attributes is not limited, so duplicates are found by sorting.
@@ -63,7 +82,7 @@ fn is_tag(tag: &BytesStart<'_>, has_document_type: bool) -> bool {
         names.push(attribute.key.0);
     }
     names.sort_unstable();
-    is_name(tag.name().0) && names.windows(2).all(|pair| pair[0] != pair[1])
+    is_name(tag.name().0) && are_attributes_separated(tag) && names.windows(2).all(|pair| pair[0] != pair[1])
 }
 
 /// Checks that a text is well-formed. The error describes the first fault.
@@ -97,7 +116,11 @@ pub fn form_of(text: &str) -> Result<Form, Error> {
                 has_outer_text |= is_outside;
                 !matches!(&event, Event::GeneralRef(name) if !is_reference(name, has_document_type))
             }
-            Event::Decl(declaration) => start == 0 && declaration.version().is_ok(),
+            Event::Decl(declaration) => {
+                let is_standalone_valid =
+                    declaration.standalone().is_none_or(|it| it.is_ok_and(|it| matches!(&*it, b"yes" | b"no")));
+                start == 0 && declaration.version().is_ok() && is_standalone_valid
+            }
             Event::DocType(_) => !std::mem::replace(&mut has_document_type, true) && roots == 0 && !has_outer_text,
             Event::PI(instruction) => {
                 is_name(instruction.target()) && !instruction.target().eq_ignore_ascii_case(b"xml")
