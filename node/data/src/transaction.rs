@@ -267,8 +267,11 @@ impl Transaction for SessionTransaction {
         if keys.first().is_some_and(|(_, key)| SystemRow::is_gate(key)) {
             self.tables.log.keys.extend(keys.iter().map(|(_, key)| key.clone()));
         }
-        if mode == ReadMode::UniqueCheck || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
-            self.will_write(keys).await?;
+        match mode {
+            ReadMode::Lock(how) if self.is_row_share(how) => self.will_share(keys).await?,
+            ReadMode::Lock(how) if !how.is_shared() => self.will_write(keys).await?,
+            ReadMode::UniqueCheck => self.will_write(keys).await?,
+            _ => {}
         }
         self.get_keys(keys, mode).await
     }

@@ -2,7 +2,6 @@
 //! no data, and refuses all table access.
 
 use std::any::Any;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use quorate_async_trait::async_trait;
 
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::Error;
+use crate::parse::TableLock;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
     Backfill, CatalogAccess, Declarations, DetachedReadView, LockStrength, NoBackfill, NoTableLocks, Placement,
@@ -226,7 +226,7 @@ impl RowLocks for NoTables {
         Ok(None)
     }
 
-    async fn lock_range(&mut self, _: Placement, _: Range<Bytes>, _: bool) -> Result<(), Error> {
+    async fn lock_all_rows(&mut self, _: Placement, _: Bytes, _: TableLock, _: bool) -> Result<(), Error> {
         Err(table_access())
     }
 

@@ -149,7 +149,7 @@ async fn lock_table(
     }
     if mode >= TableLock::Share {
         let placement = table.home.map_or(Placement::AllSlots, Placement::Slot);
-        transaction.row_locks().lock_range(placement, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
+        transaction.row_locks().lock_all_rows(placement, Bytes::copy_from_slice(&rows), mode, waits).await?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use quorate_async_trait::async_trait;
 
 use super::MemoryTransaction;
 use crate::error::{Error, SqlState};
+use crate::parse::TableLock;
 use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, RowLocks, Transaction as _};
 
 pub(super) struct LockRequest {
@@ -164,7 +165,8 @@ impl RowLocks for MemoryTransaction {
         Ok(None)
     }
 
-    async fn lock_range(&mut self, _: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+    async fn lock_all_rows(&mut self, _: Placement, prefix: Bytes, _: TableLock, wait: bool) -> Result<(), Error> {
+        let range = crate::key::prefix_range(prefix);
         let if_locked = if wait { IfLocked::Wait } else { IfLocked::Fail };
         self.lock(range, RowLock { if_locked, ..RowLock::of_rows(LockStrength::Share) }).await.map(drop)
     }

@@ -3,7 +3,6 @@
 //! Keys are routed by their storage id. No temporary key, id or descriptor reaches the inner transaction, so the
 //! wrapper implements every part of [`Transaction`] that receives one.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use crate::catalog::temporary::IDS;
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
+use crate::parse::TableLock;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
     Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowFate, RowLocks,
@@ -358,11 +358,17 @@ impl RowLocks for TemporaryTransaction {
         if has_temporary(keys) { Ok(None) } else { self.inner.row_locks().wait_for_deletes(keys).await }
     }
 
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
-        if is_temporary(&range.start) {
+    async fn lock_all_rows(
+        &mut self,
+        placement: Placement,
+        prefix: Bytes,
+        mode: TableLock,
+        wait: bool,
+    ) -> Result<(), Error> {
+        if is_temporary(&prefix) {
             Ok(())
         } else {
-            self.inner.row_locks().lock_range(placement, range, wait).await
+            self.inner.row_locks().lock_all_rows(placement, prefix, mode, wait).await
         }
     }
 
@@ -426,7 +432,7 @@ impl TableLocks for TemporaryTransaction {
         self.inner.table_locks().acquire_tables(&stored, access).await
     }
 
-    async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {
+    async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
         if table.is_temporary() { Ok(()) } else { self.inner.table_locks().lock_table(table, mode, wait).await }
     }
 

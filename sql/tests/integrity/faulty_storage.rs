@@ -1,7 +1,6 @@
 //! A gateway that yields before every step, loses responses to commits, and can have a fault injected.
 
 use std::any::Any;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
@@ -12,6 +11,7 @@ use quorate_async_trait::async_trait;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::parse::TableLock;
 use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::{
     AsOfTarget, Backfill, CatalogAccess, Database, Declarations, DetachedReadView, Durability, Epoch, Gateways,
@@ -417,8 +417,14 @@ impl RowLocks for FaultyTransaction {
         Ok(None)
     }
 
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
-        self.inner.row_locks().lock_range(placement, range, wait).await
+    async fn lock_all_rows(
+        &mut self,
+        placement: Placement,
+        prefix: Bytes,
+        mode: TableLock,
+        wait: bool,
+    ) -> Result<(), Error> {
+        self.inner.row_locks().lock_all_rows(placement, prefix, mode, wait).await
     }
 
     async fn release_row_locks(&mut self) -> Result<bool, Error> {

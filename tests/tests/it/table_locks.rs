@@ -173,6 +173,27 @@ async fn exclusive_ddl_and_readers_wait_for_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn share_mode_admits_for_update_but_no_write() {
+    const LOCK_ROW: &str = "SELECT FROM shared WHERE id = 1 FOR UPDATE";
+    let table = "CREATE TABLE shared (id int PRIMARY KEY, n int); INSERT INTO shared VALUES (1, 0), (2, 0)";
+    let grid = start(Options::slow_elections(), table).await;
+    let (mut sharer, mut locker) = (grid.session(1), connect(&grid, 2).await);
+    must(&mut locker.0, &format!("BEGIN; {LOCK_ROW}")).await;
+    must(&mut sharer, "BEGIN; LOCK shared IN SHARE MODE NOWAIT").await;
+    grid.admin().must("dbSwitch demo localhost.instance3").await;
+    must(&mut locker.0, "SELECT FROM shared FOR UPDATE NOWAIT").await;
+    after_wait(&grid, &mut locker, "UPDATE shared SET n = 1; COMMIT", must(&mut sharer, "COMMIT")).await.unwrap();
+
+    must(&mut sharer, "BEGIN; LOCK shared IN SHARE ROW EXCLUSIVE MODE").await;
+    let serializable = "BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE shared SET n = 2 WHERE id = 1; COMMIT";
+    after_wait(&grid, &mut locker, serializable, must(&mut sharer, "COMMIT")).await.unwrap();
+
+    must(&mut sharer, "BEGIN; LOCK shared IN EXCLUSIVE MODE").await;
+    after_wait(&grid, &mut locker, LOCK_ROW, must(&mut sharer, "COMMIT")).await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_routine_that_has_committed_waits_for_an_advisory_lock() {
     let grid = start(Options { instances: 1, managers: Some(1), k: 1, ..Options::default() }, "").await;
     let (mut holder, mut runner) = (grid.session(1), connect(&grid, 1).await);

@@ -162,4 +162,6 @@ features! {
     KeyHistory = 5,
     /// LOCK TABLE in EXCLUSIVE mode keeps out shared row locks. Older binaries do not know that DDL lock.
     ExclusiveTableLocks = 5,
+    /// LOCK TABLE in SHARE mode admits FOR UPDATE. Older binaries do not know that mode of the leaders' locks.
+    TableShares = 5,
 }

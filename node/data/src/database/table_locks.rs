@@ -47,11 +47,11 @@ pub(crate) enum Usage {
     Read,
     /// The transaction only locks rows, and accepts the DDL that affects only writes.
     SharedRows,
-    /// The same, with exclusive row locks.
+    /// The same, with exclusive row locks. From feature level 5 on, [`Usage::RowShare`] takes its place.
     ExclusiveRows,
     /// Its commit relies on the definition.
     Definition,
-    /// The transaction also changes rows, or locks them exclusively.
+    /// The transaction also changes rows. Below feature level 5, locking them exclusively counts too.
     Write,
     /// PostgreSQL's ROW SHARE, for a locking clause or a foreign key check. It comes with one of the other usages, and
     /// only from feature level 5 on.

@@ -1,14 +1,15 @@
 //! The special ways to lock rows. `keys` and `foreign_keys` send the requests.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
+use quorate_levels::Feature;
 use quorate_sql::error::Error;
+use quorate_sql::parse::TableLock;
 use quorate_sql::storage::{LockStrength, Placement, RowFate, RowLocks, SeenAt, SeenIn};
 use quorate_txn::coordinator::LockWaitLimit;
-use quorate_txn::protocol::Span;
+use quorate_txn::protocol::{LockMode, Span};
 
 use super::SessionTransaction;
 
@@ -50,14 +51,24 @@ impl RowLocks for SessionTransaction {
         self.probe_keys(keys).await
     }
 
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+    async fn lock_all_rows(
+        &mut self,
+        placement: Placement,
+        prefix: Bytes,
+        mode: TableLock,
+        wait: bool,
+    ) -> Result<(), Error> {
         self.relies_on_map().await?;
         if !wait {
             self.txn.set_lock_wait_limit(LockWaitLimit::Fixed(Duration::ZERO));
         }
+        let admits_lockers =
+            mode < TableLock::Exclusive && self.database.feature_level() >= Feature::TableShares.level();
+        let mode = if admits_lockers { LockMode::TableShare } else { LockMode::Shared };
+        let span = Span::prefix(prefix);
         for set in self.sets(placement).await? {
-            self.tables.log.ranges.push((set, Span::range(range.start.clone(), range.end.clone())));
-            self.txn.lock_range_explicitly(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
+            self.tables.log.ranges.push((set, span.clone()));
+            self.txn.lock_range_explicitly(set, span.clone(), mode).await.map_err(self.fail())?;
             self.note_write_in(set);
         }
         Ok(())

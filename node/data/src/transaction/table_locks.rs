@@ -22,7 +22,7 @@ use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{ExcludedReaders, Placement, StatementOptions, TableAccess, TableLocks};
+use quorate_sql::storage::{ExcludedReaders, Placement, RowLock, StatementOptions, TableAccess, TableLocks};
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
@@ -148,7 +148,7 @@ impl TableLockState {
         true
     }
 
-    /// Notes the key of a parent row that is about to be checked.
+    /// Notes the key of a row that is about to be locked, and not written.
     fn note_share(&mut self, key: &[u8]) {
         if let Some(table) = storage_id(key).and_then(|id| self.unwritten.get(&id).copied())
             && self.wanted.last() != Some(&(table, Usage::RowShare))
@@ -302,7 +302,12 @@ impl SessionTransaction {
         self.database.feature_level() >= Feature::ExclusiveTableLocks.level()
     }
 
-    /// Before a foreign key check locks parent rows.
+    /// Whether the lock is that of a locking clause, for which [`Usage::RowShare`] is enough.
+    pub(super) fn is_row_share(&self, lock: RowLock) -> bool {
+        lock.is_explicit && lock.only_existing_rows && self.database.feature_level() >= Feature::TableShares.level()
+    }
+
+    /// Before a foreign key check or a locking clause locks rows.
     pub(super) async fn will_share(&mut self, keys: &[(Placement, Bytes)]) -> Result<(), Error> {
         if self.tables.is_enabled && self.weak.is_some() && self.has_exclusive_mode() {
             self.relies_on_map().await?;

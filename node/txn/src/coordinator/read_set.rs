@@ -105,6 +105,13 @@ impl ReadSet {
         }
     }
 
+    pub(crate) fn add_span(&mut self, Span { start, end }: Span) {
+        match end {
+            Some(end) => self.add_range(start, end),
+            None => self.add_key(start),
+        }
+    }
+
     pub(crate) fn add_locked_key(&mut self, key: Bytes) {
         self.add(is_system_key(&key), Entry::Locked(key));
     }

@@ -33,6 +33,10 @@ impl ReplicaSet {
 
     /// See [`crate::protocol::Operation::LockRows`].
     pub(super) async fn lock_rows(&self, request: &LockRequest) -> Result<Reply, Failure> {
+        if request.mode == LockMode::TableShare {
+            let spans = Vec::from_iter(request.keys.iter().cloned().map(Span::prefix));
+            return Box::pin(self.lock_spans(&request.wait_policy, &spans, request.mode)).await;
+        }
         let (safe, rows) = self.lock_and_read(request, false, &AbsentRows::new()).await?;
         let system_index = self.system_index(&self.state.lock());
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
@@ -122,7 +126,9 @@ impl ReplicaSet {
     /// the keys without a row. Without contention no row is read here, so that none is read twice.
     fn precheck_keys(&self, txn: TxnId, request: &LockRequest) -> Result<(Vec<bool>, AbsentRows), Failure> {
         let (held, candidates): (Vec<bool>, Vec<&Bytes>) = {
-            let state = self.lock_leader_state()?;
+            let mut state = self.lock_leader_state()?;
+            check_may_lock(&mut state, txn, self.now())?;
+            leader(&mut state).locks.pass_table_shares(txn);
             let leader = state.leader.as_ref().expect("checked by lock_leader_state");
             let is_contended = |key: &Bytes| {
                 leader.locks.first_blocker(txn, key, request.mode).is_some()
@@ -419,8 +425,13 @@ impl ReplicaSet {
         Ok(row)
     }
 
-    /// See [`crate::protocol::Operation::LockShared`].
-    pub(super) async fn lock_spans(&self, wait_policy: &WaitPolicy, spans: &[Span]) -> Result<Reply, Failure> {
+    /// See [`crate::protocol::Operation::LockShared`] and [`LockMode::TableShare`].
+    pub(super) async fn lock_spans(
+        &self,
+        wait_policy: &WaitPolicy,
+        spans: &[Span],
+        mode: LockMode,
+    ) -> Result<Reply, Failure> {
         let (txn, since) = (owner(wait_policy)?, self.now());
         let mut sorted: Vec<&Span> = spans.iter().collect();
         sorted.sort_unstable();
@@ -432,7 +443,11 @@ impl ReplicaSet {
             let acquired = {
                 let mut state = self.lock_leader_state()?;
                 check_may_lock(&mut state, txn, self.now())?;
-                leader(&mut state).locks.lock_shared(self.now(), txn, &span_policy, span)
+                let locks = &mut leader(&mut state).locks;
+                match mode {
+                    LockMode::TableShare => locks.lock_key(self.now(), txn, &span_policy, &span.start, mode),
+                    _ => locks.lock_shared(self.now(), txn, &span_policy, span),
+                }
             };
             self.await_grant(acquired, &span.start, &span_policy).await?;
             span_policy.holds_locks = true;

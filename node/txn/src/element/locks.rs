@@ -5,6 +5,9 @@
 //! commit that writes into another transaction's span is refused. A request bypasses the waiters that are blocked by
 //! its own transaction.
 //!
+//! A span in [`LockMode::TableShare`] and the key locks of a transaction that *passes table shares* do not block each
+//! other. Such a transaction waits for table locks at its gateway before it writes.
+//!
 //! Deadlocks end in one of two ways:
 //!
 //! - A waiter with `holds_locks` gives up if it is younger than the holder or an earlier waiter, and its queue has not
@@ -99,6 +102,8 @@ struct SpanLock {
     txn: TxnId,
     age: u64,
     arrival: u64,
+    /// The span is held in [`LockMode::TableShare`].
+    is_table_share: bool,
     /// `None` once granted.
     waiting: Option<Waiter>,
 }
@@ -132,6 +137,7 @@ struct Owner {
     lock_session: Option<LockSessionId>,
     /// The sequence number of the last partial release that was executed. See [`LockTable::release_once`].
     last_release: u64,
+    passes_table_shares: bool,
 }
 
 impl LockTable {
@@ -146,6 +152,7 @@ impl LockTable {
     ) -> Acquisition {
         match mode {
             LockMode::Shared => return self.lock_shared(now, txn, wait_policy, &Span::key(key.clone())),
+            LockMode::TableShare => return self.lock_span(now, txn, wait_policy, &Span::prefix(key.clone()), true),
             LockMode::Unlocked => return Acquisition::Granted,
             LockMode::Guard => {
                 self.guard(txn, key);
@@ -255,12 +262,34 @@ impl LockTable {
         wait_policy: &WaitPolicy,
         span: &Span,
     ) -> Acquisition {
-        if self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span == *span) {
+        self.lock_span(now, txn, wait_policy, span, false)
+    }
+
+    /// From now on, the transaction's key locks and [`LockMode::TableShare`] do not block each other.
+    pub(crate) fn pass_table_shares(&mut self, txn: TxnId) {
+        self.owners.entry(txn).or_default().passes_table_shares = true;
+    }
+
+    fn admits(&self, lock: &SpanLock, txn: TxnId) -> bool {
+        lock.is_table_share && self.owners.get(&txn).is_some_and(|owner| owner.passes_table_shares)
+    }
+
+    fn lock_span(
+        &mut self,
+        now: Duration,
+        txn: TxnId,
+        wait_policy: &WaitPolicy,
+        span: &Span,
+        is_table_share: bool,
+    ) -> Acquisition {
+        let is_enough = |lock: &SpanLock| lock.span == *span && (is_table_share || !lock.is_table_share);
+        if self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && is_enough(lock)) {
             return Acquisition::Granted;
         }
         self.arrivals += 1;
         let arrival = self.arrivals;
-        let mut lock = SpanLock { span: span.clone(), txn, age: wait_policy.age, arrival, waiting: None };
+        let mut lock =
+            SpanLock { span: span.clone(), txn, age: wait_policy.age, arrival, is_table_share, waiting: None };
         self.owners.entry(txn).or_default();
         if self.can_grant_span(&lock) {
             self.spans.push(lock);
@@ -403,8 +432,7 @@ impl LockTable {
         }
         for lock in &self.spans {
             let Some(waiter) = &lock.waiting else { continue };
-            let holders = self.span_blockers(&lock.span, lock.txn, lock.arrival);
-            holders.for_each(|holder| add_edge(waiter, holder, &lock.span.start));
+            self.blockers_of(lock).for_each(|holder| add_edge(waiter, holder, &lock.span.start));
         }
         waits.sort_unstable();
         waits.dedup();
@@ -533,12 +561,16 @@ impl LockTable {
                 && holders_in(&self.keys, &self.bulk_locks, &lock.span).any(|(holder, _)| holder == txn)
         };
         let containing = self.spans.iter().filter(move |lock| lock.blocks(txn, arrival) && lock.span.contains(key));
-        containing.filter(move |lock| !waits_for_txn(lock)).map(|lock| lock.txn)
+        containing.filter(move |lock| !self.admits(lock, txn) && !waits_for_txn(lock)).map(|lock| lock.txn)
     }
 
     /// Whether no other transaction holds a key of the span, or has queued for one earlier.
     fn can_grant_span(&self, lock: &SpanLock) -> bool {
-        self.span_blockers(&lock.span, lock.txn, lock.arrival).next().is_none()
+        self.blockers_of(lock).next().is_none()
+    }
+
+    fn blockers_of<'a>(&'a self, lock: &'a SpanLock) -> impl Iterator<Item = TxnId> + 'a {
+        self.span_blockers(&lock.span, lock.txn, lock.arrival).filter(move |other| !self.admits(lock, *other))
     }
 
     /// The transactions that hold a key of the span, or queued for one before `arrival` and are not blocked by `txn`.

@@ -482,7 +482,9 @@ impl ReplicaSet {
             Operation::ReleaseLocks(txn, release) => self.release_locks(txn, &release),
             Operation::WaitGraph => Ok(Reply::WaitGraph(self.wait_graph(&*self.lock_leader_state()?))),
             Operation::GatewaySilence { instance } => self.gateway_silence(instance).map(Reply::GatewaySilence),
-            Operation::LockShared { wait_policy, spans } => Box::pin(self.lock_spans(&wait_policy, &spans)).await,
+            Operation::LockShared { wait_policy, spans } => {
+                Box::pin(self.lock_spans(&wait_policy, &spans, LockMode::Shared)).await
+            }
             Operation::Unlock { txn } => self.unlock(txn).await,
             Operation::UnlockKeys { txn, keys } => self.unlock_keys(txn, &keys),
             commit @ (Operation::Commit { .. } | Operation::Prepare { .. }) => {

@@ -47,6 +47,13 @@ impl Span {
         Span { start, end: Some(end) }
     }
 
+    /// The span of all keys that begin with `prefix`; an empty one if all its bytes are 0xFF.
+    pub fn prefix(prefix: Bytes) -> Self {
+        let last = prefix.iter().rposition(|byte| *byte != 0xFF);
+        let end = last.map_or_else(|| prefix.clone(), |last| [&prefix[..last], &[prefix[last] + 1]].concat().into());
+        Span::range(prefix, end)
+    }
+
     /// The span from the first to the last of these ascending keys; `None` if there are none.
     pub fn covering(keys: &[Bytes]) -> Option<Self> {
         Some(Span::range(keys.first()?.clone(), next_key(keys.last()?)))

@@ -62,6 +62,10 @@ pub enum LockMode {
     /// While the guard is held, the leader refuses other transactions' commits that have read the key (rule 31,
     /// guards). The lock request waits only for such commits that are already in progress.
     Guard,
+    /// Like [`LockMode::Shared`] for all keys that begin with the given one, but without conflicts with the locks of
+    /// transactions that use [`LockOptions::existing_only`]. Their writes are still refused. For SQL's SHARE table
+    /// lock, from feature level 5 on. The response is `Reply::Done`.
+    TableShare,
 }
 
 impl LockMode {
@@ -79,7 +83,8 @@ impl LockMode {
 /// Options of a [`LockRequest`], from feature level 4 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockOptions {
-    /// Keys without a row are neither waited for nor kept locked.
+    /// Keys without a row are neither waited for nor kept locked. Only for transactions whose writes wait for table
+    /// locks at their gateway, because they pass [`LockMode::TableShare`].
     pub existing_only: bool,
     /// If not empty, these keys are read once the locks are held, and the response has their rows instead of those of
     /// the locked keys.

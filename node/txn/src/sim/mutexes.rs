@@ -10,7 +10,7 @@ use super::history::Key;
 use super::workload::{Session, locate};
 use super::world::{Feature, KEYS_PER_SET, World, writer_of};
 use crate::coordinator::{LockParams, LockResult, Options, TxnError};
-use crate::protocol::LockMode;
+use crate::protocol::{LockMode, Span};
 
 const MUTEX: Key = 1;
 /// The keys that the mutex protects: one in the mutex's replica set, for one-phase commits, and one in another set.
@@ -64,7 +64,8 @@ async fn read(session: &mut Session) -> Result<(), TxnError> {
         None => {
             let (set, key) = locate(MUTEX);
             // Like the range of a table lock, this range begins before the first row's key.
-            session.txn.lock_range_explicitly(set, key.slice(..2), crate::protocol::next_key(&key)).await?;
+            let span = Span::range(key.slice(..2), crate::protocol::next_key(&key));
+            session.txn.lock_range_explicitly(set, span, LockMode::Shared).await?;
             true
         }
     };

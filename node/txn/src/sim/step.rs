@@ -8,7 +8,7 @@ use goldenscript::Command;
 
 use crate::clock::Timestamp;
 use crate::coordinator::{IfHeld, KeyCheck, LockParams, LockResult, RangeMerge, ScanRange, Transaction, TxnError};
-use crate::protocol::{LockMode, SetId};
+use crate::protocol::{LockMode, SetId, Span};
 
 /// The result of a step. `txn` is `None` if the transaction has ended.
 pub(super) struct StepResult {
@@ -160,7 +160,7 @@ impl Step {
             }
             Step::LockRange(set) => {
                 let name = b'A' + set as u8 - 1;
-                txn.lock_range_explicitly(set, vec![name].into(), vec![name + 1].into()).await?;
+                txn.lock_range_explicitly(set, Span::prefix(vec![name].into()), LockMode::Shared).await?;
             }
             Step::Guard(key) => txn.guard(&[(set_of(&key), vec![key.into()])]).await?,
             Step::Unlock(number) => {

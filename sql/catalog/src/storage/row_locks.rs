@@ -1,7 +1,6 @@
 //! The special ways to lock rows. An ordinary lock is a read with [`super::ReadMode::Lock`].
 
 use std::any::Any;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use quorate_async_trait::async_trait;
 
 use super::{DetachedReadView, LockStrength, Placement};
 use crate::error::Error;
+use crate::parse::TableLock;
 
 /// A time at which a cursor saw its rows. Storage retains the later versions of rows while it exists. Only storage
 /// knows the type.
@@ -59,8 +59,15 @@ pub trait RowLocks: Send {
     /// At READ COMMITTED, waits for transactions that may be deleting these keys, and reads the newest values without
     /// locking or validating them. `None` if the transaction cannot do so.
     async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error>;
-    /// Locks all keys of a range, present or not, against writers. 55P03 if they are not free and it may not `wait`.
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
+    /// For LOCK TABLE in SHARE or a stronger `mode`: locks all keys with this prefix, present or not, against writers.
+    /// 55P03 if they are not free and it may not `wait`.
+    async fn lock_all_rows(
+        &mut self,
+        placement: Placement,
+        prefix: Bytes,
+        mode: TableLock,
+        wait: bool,
+    ) -> Result<(), Error>;
     /// Below SERIALIZABLE, releases the row locks that were first taken since the savepoint just rolled back to, if it
     /// can. Returns whether it does so.
     async fn release_row_locks(&mut self) -> Result<bool, Error>;

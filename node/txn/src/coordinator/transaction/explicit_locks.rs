@@ -5,24 +5,24 @@
 //! if, in every set, the session in which it took its first explicit lock is still current. A commit or prepare names
 //! that session. A transaction without writes instead asks each leader for the current session's id.
 
-use bytes::Bytes;
 use futures::future::try_join_all;
 
 use super::{LockParams, Transaction, TxnPart};
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LockMode, LockSessionId, Reply, SetId};
+use crate::protocol::{LockMode, LockSessionId, Reply, SetId, Span};
 
 impl Transaction {
-    /// [`Transaction::lock_range`] as an explicit lock.
-    pub async fn lock_range_explicitly(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
+    /// [`Transaction::lock_range`] as an explicit lock. `mode` is [`LockMode::Shared`], or [`LockMode::TableShare`]
+    /// with a [`Span::prefix`].
+    pub async fn lock_range_explicitly(&mut self, set: SetId, span: Span, mode: LockMode) -> Result<(), TxnError> {
         let part_id = self.part(set);
         if self.options.lock_sessions && self.parts[part_id].read_set.explicit_lock_session().is_none() {
             // The response for a range names no lock session, so first start one with the weakest lock on a key.
             let params = LockParams { mode: LockMode::KeyShare, is_explicit: true, ..LockParams::default() };
-            self.lock(set, std::slice::from_ref(&start), params).await?;
+            self.lock(set, std::slice::from_ref(&span.start), params).await?;
         }
-        self.lock_range(set, start, end).await
+        self.lock_span(set, span, mode).await
     }
 
     /// Makes the commit rely on the explicit locks that a response has granted.

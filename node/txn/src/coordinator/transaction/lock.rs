@@ -307,10 +307,18 @@ impl Transaction {
 
     /// Locks all keys of `[start, end)` against writers, and advances the snapshot to the present.
     pub async fn lock_range(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
+        self.lock_span(set, Span::range(start, end), LockMode::Shared).await
+    }
+
+    pub(super) async fn lock_span(&mut self, set: SetId, span: Span, mode: LockMode) -> Result<(), TxnError> {
         self.check_writable()?;
-        let part_id = self.part(set);
-        self.lock_spans_shared(part_id, vec![Span::range(start.clone(), end.clone())]).await?;
-        self.parts[part_id].read_set.add_range(start, end);
+        let (part_id, params) = (self.part(set), LockParams { mode, ..LockParams::default() });
+        let request = |wait_policy| match mode {
+            LockMode::TableShare => params.request(wait_policy, std::slice::from_ref(&span.start), None),
+            _ => Operation::LockShared { wait_policy, spans: vec![span.clone()] },
+        };
+        self.await_span_locks(part_id, request).await?;
+        self.parts[part_id].read_set.add_span(span);
         self.validated = false;
         Ok(())
     }
@@ -322,14 +330,16 @@ impl Transaction {
             ReadOp::Get { key } => Span::key(key.clone()),
             ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
         };
-        self.lock_spans_shared(part_id, reads.iter().map(span).collect()).await
+        let spans = Vec::from_iter(reads.iter().map(span));
+        self.await_span_locks(part_id, |wait_policy| Operation::LockShared { wait_policy, spans: spans.clone() }).await
     }
 
-    async fn lock_spans_shared(&mut self, part_id: usize, spans: Vec<Span>) -> Result<(), TxnError> {
-        match self
-            .wait_for_lock(part_id, |wait_policy| Operation::LockShared { wait_policy, spans: spans.clone() })
-            .await?
-        {
+    async fn await_span_locks(
+        &mut self,
+        part_id: usize,
+        request: impl Fn(WaitPolicy) -> Operation,
+    ) -> Result<(), TxnError> {
+        match self.wait_for_lock(part_id, request).await? {
             Reply::Done => self.advance_to_latest(self.parts[part_id].link.set).await,
             other => Err(unexpected("Done", &other)),
         }

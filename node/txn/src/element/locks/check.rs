@@ -31,7 +31,8 @@ impl LockTable {
         for lock in &self.spans {
             assert!(self.owners.contains_key(&lock.txn), "{:?} has a span lock and is not an owner", lock.txn);
             let is_free = holders_in(&self.keys, &self.bulk_locks, &lock.span).all(|(holder, _)| holder == lock.txn);
-            assert!(is_free || lock.waiting.is_some(), "{:?} is shared, and contains an exclusive lock", lock.span);
+            let may_have_holders = lock.waiting.is_some() || lock.is_table_share;
+            assert!(is_free || may_have_holders, "{:?} is shared, and contains an exclusive lock", lock.span);
         }
         self.bulk_locks.check(|txn| self.owners.contains_key(&txn));
     }

@@ -294,3 +294,23 @@ fn a_released_range_admits_its_waiters_and_another_range_stays() {
     locks.release_once(ms(1), TxnId(1), &release);
     assert_eq!(waiters.each_mut().map(poll_grant), [Some(Ok(())), None]);
 }
+
+#[test]
+fn a_table_share_conflicts_only_with_transactions_that_do_not_pass_it() {
+    let (mut locks, policy) = (LockTable::default(), wait_policy(1, false));
+    let (passing, sharer, writer) = (TxnId(1), TxnId(2), TxnId(3));
+    let [first, second, third] = ["k1", "k2", "k3"].map(Bytes::from);
+    locks.pass_table_shares(passing);
+    locks.lock(ms(0), passing, &policy, &first);
+    assert_eq!(poll_grant(&mut locks.lock_key(ms(0), sharer, &policy, &k(), LockMode::TableShare)), Some(Ok(())));
+    let mut moved = LockTable::default();
+    locks.export(|_| true).into_iter().for_each(|exported| moved.import(exported));
+    for locks in [&mut locks, &mut moved] {
+        locks.pass_table_shares(passing);
+        assert_eq!(poll_grant(&mut locks.lock(ms(0), passing, &policy, &second)), Some(Ok(())));
+        assert_eq!(locks.write_blocker(&second, passing), Some(sharer));
+        assert_eq!(poll_grant(&mut locks.lock(ms(0), writer, &policy, &third)), None);
+        assert_eq!(poll_grant(&mut locks.lock_shared(ms(0), sharer, &policy, &Span::prefix(k()))), None);
+        locks.check();
+    }
+}

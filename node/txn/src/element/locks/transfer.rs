@@ -52,13 +52,15 @@ impl LockTable {
         });
         let key_shares = owner.key_shares.iter().map(|key| (0, key.clone(), LockMode::KeyShare));
         let spans = self.spans.iter().filter(|lock| lock.txn == txn && lock.waiting.is_none());
+        let (table_shares, spans): (Vec<_>, Vec<_>) = spans.partition(|lock| lock.is_table_share);
+        let table_shares = table_shares.iter().map(|lock| (lock.age, lock.span.start.clone(), LockMode::TableShare));
         ExportedLocks {
             txn,
             lock_session: owner.lock_session,
             last_release: owner.last_release,
-            keys: exclusive.chain(key_shares).collect(),
+            keys: exclusive.chain(key_shares).chain(table_shares).collect(),
             bulk_locks: self.bulk_locks.held_by(txn).map(BulkLock::export).collect(),
-            spans: spans.map(|lock| (lock.age, lock.span.clone())).collect(),
+            spans: spans.iter().map(|lock| (lock.age, lock.span.clone())).collect(),
             guards: owner.guards.iter().cloned().collect(),
         }
     }
@@ -69,13 +71,18 @@ impl LockTable {
         ExportedLocks { txn, lock_session, last_release, keys, bulk_locks, spans, guards }: ExportedLocks,
     ) {
         self.owners.insert(txn, Owner { lock_session, last_release, ..Owner::default() });
+        let granted =
+            |age, span, is_table_share| SpanLock { span, txn, age, arrival: 0, is_table_share, waiting: None };
         for (age, key, mode) in keys {
-            self.grant(&key, (txn, age), mode);
+            match mode {
+                LockMode::TableShare => self.spans.push(granted(age, Span::prefix(key), true)),
+                _ => self.grant(&key, (txn, age), mode),
+            }
         }
         for (age, keys, excludes_key_shares) in bulk_locks {
             self.bulk_locks.add((txn, age), &keys, excludes_key_shares);
         }
-        self.spans.extend(spans.into_iter().map(|(age, span)| SpanLock { span, txn, age, arrival: 0, waiting: None }));
+        self.spans.extend(spans.into_iter().map(|(age, span)| granted(age, span, false)));
         guards.iter().for_each(|key| self.guard(txn, key));
     }
 }
