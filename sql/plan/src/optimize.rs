@@ -180,7 +180,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                     ordinal,
                 };
                 let (rows, tables) = (self.query(locks.rows, goal)?, locks.tables.into_iter().map(table).collect());
-                Source::Locked(Box::new(LockedRows { rows, tables, with_keys: false }))
+                Source::Locked(Box::new(LockedRows { rows, tables, recheck: locks.recheck, with_keys: false }))
             }
             BoundSource::Subquery(..) | BoundSource::Relational(_) => {
                 return Err(Error::internal("a query over another query was planned without a search"));

@@ -82,6 +82,19 @@ pub struct BoundScan {
 pub struct BoundLocks {
     pub rows: BoundQuery,
     pub tables: Vec<TableToLock>,
+    pub recheck: Option<Recheck>,
+}
+
+/// Recomputes a row of a locking query for newer versions of its locked rows, like PostgreSQL's EvalPlanQual. The rows
+/// of the other relations stay. All expressions and ordinals refer to the row with its hidden columns.
+#[derive(Clone, Debug, Default)]
+pub struct Recheck {
+    /// The conditions that use a locked row.
+    pub conditions: Vec<Expr>,
+    /// The visible columns that use a locked row, with their ordinals.
+    pub output: Vec<(usize, Expr)>,
+    /// The locked columns that must be unchanged, because something uses them that cannot be evaluated again.
+    pub fixed: Vec<usize>,
 }
 
 /// A table whose whole rows are part of those of a query.

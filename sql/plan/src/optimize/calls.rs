@@ -62,7 +62,7 @@ pub(super) fn lock_after_calls(plan: &mut BoundQuery) {
     inner.columns = plan.columns.iter().cloned().chain(whole).collect();
     inner.order_by.iter_mut().filter(|key| key.ordinal >= visible).for_each(|key: &mut SortKey| key.ordinal += width);
     let tables = vec![TableToLock { table: table.clone(), lock, ordinal: visible }];
-    let source = BoundSource::Locked(Box::new(BoundLocks { rows: inner, tables }));
+    let source = BoundSource::Locked(Box::new(BoundLocks { rows: inner, tables, recheck: None }));
     *plan = BoundQuery {
         output: (0..visible).map(Expr::Column).collect(),
         columns: plan.columns.clone(),

@@ -11,7 +11,7 @@ use super::estimate::Estimates;
 use super::operator::Operator;
 use crate::logical::cte::{CteHeader, CteScan};
 use crate::logical::expression::Expr;
-use crate::logical::query::{Grouping, SortKey};
+use crate::logical::query::{Grouping, Recheck, SortKey};
 use crate::logical::series::SeriesPlan;
 use crate::response::Column;
 use crate::storage::RowLock;
@@ -106,6 +106,8 @@ pub struct LockedRows {
     pub rows: SelectPlan,
     /// The tables to lock for each of its rows.
     pub tables: Vec<LockedTable>,
+    /// `None` if no row can be recomputed.
+    pub recheck: Option<Recheck>,
     /// Each row is followed by the key of each table's row, as `bytea`.
     pub with_keys: bool,
 }

@@ -7,6 +7,7 @@
 //! hidden columns, and the query with the clause locks those that remain. Only a subquery with a LIMIT, an OFFSET or a
 //! locking clause of its own locks rows itself.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sqlparser::ast;
@@ -18,8 +19,8 @@ use crate::bind::expressions::system_columns::{row_key, row_xmin};
 use crate::bind::level::{Relation, RelationColumn};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
-use crate::logical::query::{BoundLocks, BoundQuery, BoundSource, TableToLock};
-use crate::logical::relational::Node;
+use crate::logical::query::{BoundLocks, BoundQuery, BoundSource, Recheck, TableToLock};
+use crate::logical::relational::{JoinKind, Node};
 use crate::parse::privileges::Privileges;
 use crate::parse::{fold, split_lock_clause};
 use crate::response::Column;
@@ -51,6 +52,13 @@ pub(crate) struct PassedLock {
 
 fn combined(lock: RowLock, other: RowLock) -> RowLock {
     RowLock { strength: lock.strength.max(other.strength), if_locked: lock.if_locked.max(other.if_locked), ..lock }
+}
+
+/// Whether an expression can be evaluated again from a row alone.
+fn is_repeatable(expr: &Expr) -> bool {
+    let mut has_subquery = expr.is_relational();
+    expr.walk(&mut |part| has_subquery |= matches!(part, Expr::InitPlan(_)));
+    !(has_subquery || expr.is_volatile() || expr.must_await())
 }
 
 /// The locks of a query, each with the names after its OF.
@@ -212,6 +220,59 @@ impl Binder<'_> {
         Ok(tables)
     }
 
+    /// The recheck of a query that reads only tables. Adds the further columns that it needs to `output`.
+    pub(super) fn recheck(
+        &self,
+        locked: &[TableToLock],
+        sources: &[BoundSource],
+        tree: Option<&FromTree>,
+        filter: &[Expr],
+        output: &mut Output,
+    ) -> Option<Recheck> {
+        let is_plain = |source: &BoundSource| matches!(source, BoundSource::Table(scan) if scan.policies.is_empty());
+        if self.reads_xmin || !sources.iter().all(is_plain) {
+            return None;
+        }
+        // For each column of FROM that the row has, its ordinal there.
+        let mut ordinals = BTreeMap::new();
+        for ordinal in locked.iter().flat_map(|it| it.ordinal..it.ordinal + it.table.columns.len()) {
+            let Expr::Column(column) = output.exprs[ordinal] else { return None };
+            ordinals.insert(column, ordinal);
+        }
+        let (of_locked, mut recheck) = (ordinals.clone(), Recheck::default());
+        let (mut conditions, mut joins) = (filter.to_vec(), Vec::from_iter(tree));
+        let locked_columns =
+            |expr: &Expr| Vec::from_iter(expr.columns().iter().filter_map(|it| of_locked.get(it).copied()));
+        while let Some(join) = joins.pop() {
+            let FromTree::Join { left, right, kind, on } = join else { continue };
+            joins.extend([&**left, &**right]);
+            match kind {
+                JoinKind::Inner => conditions.extend(on.iter().cloned()),
+                _ => recheck.fixed.extend(on.iter().flat_map(locked_columns)),
+            }
+        }
+        let visible = Vec::from_iter(output.exprs[..output.columns.len()].iter().cloned().zip((0..).map(Some)));
+        for (mut expr, position) in conditions.into_iter().map(|condition| (condition, None)).chain(visible) {
+            let used = locked_columns(&expr);
+            if used.is_empty() || !is_repeatable(&expr) {
+                recheck.fixed.extend(used);
+                continue;
+            }
+            expr.map_columns(&mut |column| {
+                *ordinals.entry(column).or_insert_with(|| {
+                    output.exprs.push(Expr::Column(column));
+                    output.types.push(self.level.column_at(column).1.ty.clone());
+                    output.exprs.len() - 1
+                })
+            });
+            match position {
+                Some(position) => recheck.output.push((position, expr)),
+                None => recheck.conditions.push(expr),
+            }
+        }
+        Some(recheck)
+    }
+
     /// Adds the rows that a subquery passes on to a query's output.
     fn passed_rows(&mut self, relation: usize, in_order: bool, output: &mut Output) -> Vec<TableToLock> {
         let mut tables = self.level.relations[relation].tables_to_lock.clone().unwrap_or_default();
@@ -232,13 +293,18 @@ impl Binder<'_> {
 
 impl BoundQuery {
     /// The first `columns` of a tree's rows, once `tables` are locked.
-    pub(crate) fn locked(node: Node, tables: Vec<TableToLock>, columns: Vec<Column>) -> Result<BoundQuery, Error> {
+    pub(crate) fn locked(
+        node: Node,
+        tables: Vec<TableToLock>,
+        recheck: Option<Recheck>,
+        columns: Vec<Column>,
+    ) -> Result<BoundQuery, Error> {
         if node.has_outer_references() {
             let hint = "Lock the rows in the outer query, with FOR UPDATE OF.";
             return Err(Error::unsupported("FOR UPDATE in a correlated subquery", hint));
         }
         let all: Arc<[Column]> = node.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
-        let locked = BoundLocks { rows: BoundQuery::of_node(node, all), tables };
+        let locked = BoundLocks { rows: BoundQuery::of_node(node, all), tables, recheck };
         Ok(BoundQuery::of_source(BoundSource::Locked(Box::new(locked)), columns.into()))
     }
 }

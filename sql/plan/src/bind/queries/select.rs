@@ -219,6 +219,9 @@ impl Binder<'_> {
             || grouped_relationally
             || filter.iter().chain(&having).chain(&output.exprs).any(Expr::is_relational);
         let locked = if relational { self.rows_to_lock(&locks, &sources, &mut output)? } else { Vec::new() };
+        let recheck = (!locked.is_empty() && passed.is_none() && sets.is_empty())
+            .then(|| self.recheck(&locked, &sources, tree.as_ref(), &filter, &mut output))
+            .flatten();
         let lock = locks.first().map(|(_, lock)| *lock);
         let Output { exprs: output, mut types, columns, untyped, .. } = output;
         self.untyped = untyped;
@@ -251,7 +254,7 @@ impl Binder<'_> {
                 let (limit, offset, all) = (stages.limit.take(), stages.offset.take(), stages.output.len());
                 let node = self.stages(sources, tree, stages, all)?;
                 let Some(passed) = passed else {
-                    return Ok(BoundQuery { limit, offset, ..BoundQuery::locked(node, locked, columns)? });
+                    return Ok(BoundQuery { limit, offset, ..BoundQuery::locked(node, locked, recheck, columns)? });
                 };
                 passed.tables = locked;
                 let hidden = node.types().into_iter().skip(visible).map(|ty| Column::plain("", ty));
