@@ -9,8 +9,9 @@
 //! query is therefore spooled only before DDL, and otherwise stays suspended. The query itself reads as of a *write
 //! mark*, a point in the transaction's writes, so it does not see the later ones.
 //!
-//! A locking query stays suspended during small writes, because spooling would lock rows that the client may never
-//! fetch. It is spooled before other writes, and once its mark takes much memory, so that any amount can be written.
+//! A locking query stays suspended during small writes and those to other tables, because spooling would lock rows that
+//! the client may never fetch. It is spooled before other writes, and once its mark takes much memory, so that any
+//! amount can be written.
 //!
 //! For WHERE CURRENT OF, each row carries its storage keys after the visible columns until it is fetched. A FOR UPDATE
 //! or FOR SHARE cursor skips a row that the transaction has changed by then.
@@ -24,6 +25,7 @@ use super::streams::{Execution, RowStream};
 use super::transaction::Block;
 use crate::error::{Error, SqlState};
 use crate::exec::context::cursors::{DeclaredCursor, Position};
+use crate::exec::context::read_points::written_tables;
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::physical::statement::Body;
@@ -209,23 +211,28 @@ impl Session {
         read
     }
 
-    /// Whether a statement changes only the current row of a cursor, given rows, or few that it finds by equalities.
-    fn writes_little(&self, compiled: &CompiledStatement) -> bool {
+    /// The ids of the tables in which a statement may change many rows; `None` if they are unknown. There are none if
+    /// it changes only the current row of a cursor, given rows, or few that it finds by equalities.
+    fn large_writes(&self, compiled: &CompiledStatement) -> Option<Vec<u32>> {
         let context = self.internal_context();
         let catalog = self.open.as_ref().and_then(|open| open.catalog.as_ref()).unwrap_or(&context.catalog);
-        compiled.plan(catalog, &context, &[]).is_ok_and(|plan| {
-            let is_positioned = matches!(&plan.body, Body::Change(change) if change.cursor.is_some());
-            is_positioned || (plan.is_short() && plan.effects.writers <= 1 && !plan.effects.calls_volatile)
-        })
+        let plan = compiled.plan(catalog, &context, &[]).ok()?;
+        let is_positioned = matches!(&plan.body, Body::Change(change) if change.cursor.is_some());
+        if is_positioned || (plan.is_short() && plan.effects.writers <= 1 && !plan.effects.calls_volatile) {
+            return Some(Vec::new());
+        }
+        (!plan.effects.is_utility && !plan.effects.calls_volatile).then(|| written_tables(&plan, catalog))
     }
 
     async fn isolate_cursors(&mut self, compiled: &CompiledStatement) -> Result<(), Error> {
         let is_ddl = matches!(*compiled.parsed.statement, Statement::Ddl(_));
         let may_mark = self.open.as_mut().is_some_and(|open| !open.transaction.marks().are_costly())
             && self.cursors.values().any(|cursor| cursor.locks)
-            && (!is_ddl && self.writes_little(compiled));
-        let stays_suspended = |cursor: &Cursor| {
-            cursor.rows.calls_volatile() || (may_mark && cursor.locks && cursor.rows.may_lock_later())
+            && !is_ddl;
+        let large_writes = may_mark.then(|| self.large_writes(compiled)).flatten();
+        let stays_suspended = |Cursor { rows, locks, .. }: &Cursor| {
+            let hides_little = large_writes.as_ref().is_some_and(|tables| tables.is_empty() || !rows.may_read(tables));
+            rows.calls_volatile() || (*locks && hides_little && rows.may_lock_later())
         };
         self.spool_cursors(|cursor| is_ddl || !stays_suspended(cursor)).await?;
         if is_ddl {

@@ -19,7 +19,7 @@ use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::context::TopLevel;
 use crate::exec::context::cursors::CursorMove;
-use crate::exec::context::read_points::ReadPoint;
+use crate::exec::context::read_points::{ReadPoint, may_read};
 use crate::exec::dml::copy::{CopyInState, CopyLines, CopyOutState};
 use crate::exec::routines::Suspended;
 use crate::exec::spill::{Spool, SpoolReader};
@@ -284,12 +284,21 @@ impl RowStream {
         self.remaining.is_none()
     }
 
-    /// Whether the query can lock its remaining rows later: it has computed none of them, and reads each again under
-    /// its lock. A join would instead fail for a row that has changed meanwhile.
+    /// Whether the query can lock its remaining rows later: it has computed none of them, and does not fail for a row
+    /// that has changed meanwhile.
     pub(super) fn may_lock_later(&self) -> bool {
-        let reads_table = |body: &Body| matches!(body, Body::Select(query) if matches!(query.source, Source::Table(_)));
+        let rechecks = |source: &Source| match source {
+            Source::Locked(locked) => locked.recheck.as_ref().is_some_and(|recheck| recheck.fixed.is_empty()),
+            other => matches!(other, Source::Table(_)),
+        };
+        let rechecks_rows = |body: &Body| matches!(body, Body::Select(query) if rechecks(&query.source));
         (self.ready.len() == 0 && self.spooled.is_empty())
-            && self.remaining.as_ref().is_some_and(|query| reads_table(&query.0.plan.body))
+            && self.remaining.as_ref().is_some_and(|query| rechecks_rows(&query.0.plan.body))
+    }
+
+    /// Whether the query is in progress, and may read one of the tables with these ids.
+    pub(super) fn may_read(&self, tables: &[u32]) -> bool {
+        self.remaining.as_ref().is_some_and(|query| may_read(&query.0.plan, tables))
     }
 
     /// For a cursor that has returned no row yet: the storage ids that its rows' keys may have.

@@ -51,7 +51,7 @@ fn bodies(plan: &Plan) -> impl Iterator<Item = &Body> {
 }
 
 /// The ids of the tables that a plan changes, directly or by referential actions.
-fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
+pub(crate) fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
     let mut ids = Vec::from_iter(bodies(plan).filter_map(Body::target).map(|table| table.id));
     ids.extend(
         bodies(plan).filter_map(Body::target).flat_map(|table| catalog.descendants_of(table)).map(|table| table.id),
@@ -66,6 +66,11 @@ fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
         }
     }
     ids
+}
+
+/// Whether a plan may read one of the tables with these ids.
+pub(crate) fn may_read(plan: &Plan, tables: &[u32]) -> bool {
+    plan.effects.calls_stable || plan.tables.iter().any(|table| tables.contains(&table.id))
 }
 
 impl ReadPoint {
@@ -167,9 +172,7 @@ impl RoutineState {
         points.remove_finished(transaction);
         for point in &points.0 {
             let mut mark_state = point.mark_state.lock();
-            let sees_writes =
-                point.plan.effects.calls_stable || point.plan.tables.iter().any(|it| written.contains(&it.id));
-            if sees_writes && matches!(*mark_state, MarkState::Unmarked) {
+            if may_read(&point.plan, &written) && matches!(*mark_state, MarkState::Unmarked) {
                 *mark_state =
                     MarkState::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
             }

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::exec::profile::Meter;
 use crate::key;
 use crate::logical::expression::Expr;
+use crate::logical::query::Recheck;
 use crate::physical::access::Access;
 use crate::physical::select::LockedRows;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
@@ -42,11 +43,33 @@ pub(crate) fn row_to_compare(row: &[Value], columns: Range<usize>, xmin: Option<
     }
 }
 
-/// Locks whole rows that a query has read, and returns for each whether it still exists.
-///
-/// The query's result cannot be recomputed for a newer version of a row. So a changed row fails with 40001, and the
-/// statement is retried while the transaction keeps its locks. SKIP LOCKED skips a changed row instead, as it would
-/// have done while the row's writer held the lock.
+/// A locked row, compared with the version that the query has read.
+#[derive(Clone)]
+enum Version {
+    Same,
+    Newer(Row),
+    Gone,
+}
+
+impl Version {
+    /// Whether the query's row stays. A changed row fails with 40001, and the statement is retried while the
+    /// transaction keeps its locks. SKIP LOCKED skips it instead, as it would have done while its writer held the lock.
+    fn is_kept(&self, lock: RowLock) -> Result<bool, Error> {
+        match self {
+            Version::Newer(_) if lock.if_locked != IfLocked::Skip => {
+                Err(Error::serialization_failure("could not serialize access due to concurrent update"))
+            }
+            _ => Ok(matches!(self, Version::Same)),
+        }
+    }
+}
+
+/// SQL equality is too weak here: 1.0 equals 1.00, and a day equals 24 hours.
+fn is_same(row: &[Value], seen: &[Value]) -> bool {
+    row == seen && format!("{row:?}") == format!("{seen:?}")
+}
+
+/// Locks whole rows that a query has read, and returns [`Version::is_kept`] for each.
 pub(crate) async fn lock_read_rows(
     access: &Access,
     lock: RowLock,
@@ -55,6 +78,17 @@ pub(crate) async fn lock_read_rows(
     run: &Run,
     storage: &mut Reader<'_>,
 ) -> Result<Vec<bool>, Error> {
+    lock_and_compare(access, lock, keys, seen, run, storage).await?.iter().map(|it| it.is_kept(lock)).collect()
+}
+
+async fn lock_and_compare(
+    access: &Access,
+    lock: RowLock,
+    keys: &[Bytes],
+    seen: &[&[Value]],
+    run: &Run,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<Version>, Error> {
     let table = &access.table;
     if table.is_partitioned() {
         return Box::pin(lock_in_partitions(access, lock, keys, seen, run, storage)).await;
@@ -77,16 +111,41 @@ pub(crate) async fn lock_read_rows(
     let newest: HashMap<Bytes, Row> = locked.into_iter().map(keyed).collect();
     // At the other isolation levels, the transaction has already checked that the rows are unchanged.
     let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
-    // SQL equality is too weak here: 1.0 equals 1.00, and a day equals 24 hours.
-    let is_same = |row: &[Value], seen: &[Value]| row == seen && format!("{row:?}") == format!("{seen:?}");
-    let exists = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
-        Some(row) if !may_differ || is_same(row, seen) => Ok(true),
-        Some(_) if lock.if_locked != IfLocked::Skip => {
-            Err(Error::serialization_failure("could not serialize access due to concurrent update"))
-        }
-        _ => Ok(false),
+    let version = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
+        Some(row) if !may_differ || is_same(row, seen) => Version::Same,
+        Some(row) => Version::Newer(row.clone()),
+        None => Version::Gone,
     };
-    keys.iter().zip(seen).map(exists).collect()
+    Ok(keys.iter().zip(seen).map(version).collect())
+}
+
+/// Whether the `newer` version of the locked row at `ordinal` in a query's `row` has kept its fixed columns.
+fn may_recheck(recheck: &Recheck, row: &[Value], ordinal: usize, newer: &[Value]) -> bool {
+    let mut columns = newer.chunks(1).zip(row[ordinal..].chunks(1)).zip(ordinal..);
+    columns.all(|((new, old), at)| !recheck.fixed.contains(&at) || is_same(new, old))
+}
+
+/// Recomputes a query's row for newer versions of its locked rows, each with its ordinal. Returns whether the row still
+/// passes the conditions.
+fn recheck_row(
+    recheck: &Recheck,
+    row: &mut Row,
+    newer_rows: Vec<(usize, Row)>,
+    frame: &Frame<'_>,
+) -> Result<bool, Error> {
+    for (ordinal, newer) in newer_rows {
+        row[ordinal..].iter_mut().zip(newer).for_each(|(old, new)| *old = new);
+    }
+    let scope = frame.scope();
+    for condition in &recheck.conditions {
+        if !condition.holds(&scope, row)? {
+            return Ok(false);
+        }
+    }
+    for (at, expr) in &recheck.output {
+        row[*at] = expr.eval(&scope, row)?;
+    }
+    Ok(true)
 }
 
 /// Locks the rows with these keys for which `filter` holds, and returns the newest versions that still pass it.
@@ -184,6 +243,9 @@ impl RowLocker {
             self.unlocked = rows.into_iter();
         }
         let mut rows: Vec<Row> = self.unlocked.by_ref().take(wanted).collect();
+        // A retry is preferred, because it also finds the rows that match only now.
+        let recheck = plan.recheck.as_ref().filter(|_| frame.context.top_level.retries_nested_statements());
+        let mut changed = vec![Vec::new(); rows.len()];
         for table in &plan.tables {
             let (access, end) = (&table.access, table.ordinal + table.access.columns.len());
             let xmin = frame.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
@@ -191,17 +253,34 @@ impl RowLocker {
             let seen = Vec::from_iter(seen.iter().map(|row| &**row));
             let key = |row: &Row| storage_key_of(&access.table, &row[table.ordinal..end], row.get(end));
             let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-            let mut exists = lock_read_rows(access, table.lock, &keys, &seen, frame, storage).await?.into_iter();
-            if plan.with_keys {
-                rows.iter_mut().zip(&keys).for_each(|(row, key)| row.push(Value::Bytes(key[..].into())));
+            let versions = lock_and_compare(access, table.lock, &keys, &seen, frame, storage).await?;
+            let locked = std::mem::take(&mut rows).into_iter().zip(std::mem::take(&mut changed));
+            for ((mut row, mut newer_rows), (version, key)) in locked.zip(versions.into_iter().zip(keys)) {
+                match version {
+                    Version::Newer(newer) if recheck.is_some_and(|it| may_recheck(it, &row, table.ordinal, &newer)) => {
+                        newer_rows.push((table.ordinal, newer));
+                    }
+                    _ if version.is_kept(table.lock)? => {}
+                    _ => continue,
+                }
+                row.extend(plan.with_keys.then(|| Value::Bytes(key[..].into())));
+                rows.push(row);
+                changed.push(newer_rows);
             }
-            rows.retain(|_| exists.next() == Some(true));
         }
-        Ok(Some(rows))
+        let Some(recheck) = recheck else { return Ok(Some(rows)) };
+        let mut passed = Vec::with_capacity(rows.len());
+        for (mut row, newer_rows) in rows.into_iter().zip(changed) {
+            if newer_rows.is_empty() || recheck_row(recheck, &mut row, newer_rows, frame)? {
+                passed.push(row);
+            }
+        }
+        Ok(Some(passed))
     }
 }
 
-/// [`lock_read_rows`] for a partitioned table. A missing row fails with 40001: it may be in another partition now.
+/// [`lock_and_compare`] for a partitioned table. A missing row may be in another partition now, so it fails with 40001
+/// unless the lock itself would have failed for a moved row.
 async fn lock_in_partitions(
     access: &Access,
     lock: RowLock,
@@ -209,10 +288,14 @@ async fn lock_in_partitions(
     seen: &[&[Value]],
     run: &Run,
     storage: &mut Reader<'_>,
-) -> Result<Vec<bool>, Error> {
+) -> Result<Vec<Version>, Error> {
     let mut by_storage = BTreeMap::<_, Vec<usize>>::new();
     keys.iter().enumerate().for_each(|(index, key)| by_storage.entry(key::storage_id(key)).or_default().push(index));
-    let (leaves, mut row_exists) = (run.context.catalog.descendants_of(&access.table), vec![false; keys.len()]);
+    let (leaves, mut versions) = (run.context.catalog.descendants_of(&access.table), vec![Version::Gone; keys.len()]);
+    let notices_moves = lock.follows_moves
+        && run.context.settings.isolation() == Isolation::ReadCommitted
+        && run.context.database.feature_level() >= Feature::MoveTombstones.level();
+    let may_have_moved = lock.if_locked != IfLocked::Skip && !notices_moves;
     for (storage_id, rows) in by_storage {
         let leaf = leaves.iter().find(|leaf| Some(leaf.storage_id) == storage_id);
         let leaf =
@@ -220,15 +303,15 @@ async fn lock_in_partitions(
         let leaf_access = Access::all_rows(leaf.clone()).with_columns(leaf.positions_of(&access.table)?);
         let (leaf_keys, leaf_seen): (Vec<_>, Vec<_>) =
             rows.iter().map(|index| (keys[*index].clone(), seen[*index])).unzip();
-        let locked = Box::pin(lock_read_rows(&leaf_access, lock, &leaf_keys, &leaf_seen, run, storage)).await?;
-        for (index, exists) in rows.into_iter().zip(locked) {
-            if !exists && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[index])? {
+        let locked = Box::pin(lock_and_compare(&leaf_access, lock, &leaf_keys, &leaf_seen, run, storage)).await?;
+        for (index, version) in rows.into_iter().zip(locked) {
+            if matches!(version, Version::Gone) && may_have_moved && !is_own_change(storage, &keys[index])? {
                 return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
             }
-            row_exists[index] = exists;
+            versions[index] = version;
         }
     }
-    Ok(row_exists)
+    Ok(versions)
 }
 
 fn is_own_change(storage: &mut Reader<'_>, key: &Bytes) -> Result<bool, Error> {
