@@ -41,7 +41,11 @@ impl SessionTransaction {
             SeenIn::Locks => self.txn.now(),
         };
         let catalog_snapshot = self.catalog_snapshot.clone();
-        Some(Arc::new(RetainedHistory { view: self.txn.retain_history(at), catalog_snapshot }))
+        let catalog = catalog_snapshot.catalog.clone();
+        Some(SeenAt {
+            catalog,
+            history: Arc::new(RetainedHistory { view: self.txn.retain_history(at), catalog_snapshot }),
+        })
     }
 
     /// See [`quorate_sql::storage::RowLocks::lock_seen_row`].
@@ -51,7 +55,7 @@ impl SessionTransaction {
         strength: LockStrength,
         seen_at: &SeenAt,
     ) -> Result<RowFate, Error> {
-        let seen = seen_at.downcast_ref::<RetainedHistory>();
+        let seen = seen_at.history.downcast_ref::<RetainedHistory>();
         let seen = seen.and_then(|it| Some((it.view.snapshot()?, &it.catalog_snapshot.map)));
         let (since, map) = seen.ok_or_else(|| Error::internal("a cursor's time comes from other storage"))?;
         let lock = RowLock { follows_moves: false, ..RowLock::of_rows(strength) };

@@ -7,12 +7,18 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
 use super::{DetachedReadView, LockStrength, Placement};
+use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::parse::TableLock;
 
-/// A time at which a cursor saw its rows. Storage retains the later versions of rows while it exists. Only storage
-/// knows the type.
-pub type SeenAt = Arc<dyn Any + Send + Sync>;
+/// A time at which a cursor saw its rows.
+#[derive(Clone)]
+pub struct SeenAt {
+    /// The committed catalog at that time.
+    pub catalog: Arc<Catalog>,
+    /// Retains the later versions of rows. Only storage knows the type.
+    pub history: Arc<dyn Any + Send + Sync>,
+}
 
 /// The time for [`RowLocks::seen_at`].
 #[derive(Clone, Copy)]

@@ -219,6 +219,15 @@ impl RoutineState {
     /// The key of the row of `table`, or of one of its partitions or child tables, that a cursor is on. Errors: 34000,
     /// 24000, 54000.
     pub(crate) fn cursor_key(&self, name: &str, table: &Table, catalog: &Catalog) -> Result<Arc<[u8]>, Error> {
+        match self.cursor_row(name, table, catalog)? {
+            (key, false) => Ok(key),
+            (_, true) => Err(lost_row_error(name)),
+        }
+    }
+
+    /// As [`Self::cursor_key`], but also accepts a key that the transaction has given to another row without moving
+    /// the cursor's row away. Returns whether that is so.
+    pub(crate) fn cursor_row(&self, name: &str, table: &Table, catalog: &Catalog) -> Result<(Arc<[u8]>, bool), Error> {
         let invalid = |state: &str| Error::new(SqlState::new("24000"), format!("cursor \"{name}\" {state}"));
         let (position, opened) = self.state().cursors.position(name)?;
         let keys = match position {
@@ -232,9 +241,10 @@ impl RoutineState {
             Value::Bytes(key) if key::storage_id(&key).is_some_and(is_of_table) => Some(key),
             _ => None,
         });
+        let is_new = |key: &[u8]| self.state().new_keys.is_assigned_after(opened, key);
         match (keys.next(), keys.next()) {
-            (Some(key), None) if self.state().new_keys.is_assigned_after(opened, &key)? => Err(lost_row_error(name)),
-            (Some(key), None) => Ok(key),
+            (Some(key), None) if is_new(&key::move_tombstone(&key))? => Err(lost_row_error(name)),
+            (Some(key), None) => is_new(&key).map(|is_reused| (key, is_reused)),
             (Some(_), Some(_)) => {
                 Err(invalid(&format!("has multiple FOR UPDATE/SHARE references to table \"{}\"", table.name)))
             }
@@ -243,9 +253,27 @@ impl RoutineState {
         }
     }
 
-    /// The time at which a cursor saw its current row, unless it has kept the row locked. Errors: 34000.
-    pub(crate) fn cursor_seen_at(&self, name: &str) -> Result<Option<SeenAt>, Error> {
-        Ok(if let (Position::Row(_, seen_at), _) = self.state().cursors.position(name)? { seen_at } else { None })
+    /// Errors: 34000.
+    pub(crate) fn cursor_position(&self, name: &str) -> Result<Position, Error> {
+        Ok(self.state().cursors.position(name)?.0)
+    }
+
+    /// Replaces one of the keys of a cursor's current row by its key in the table's new storage. Errors: 34000.
+    pub(crate) fn replace_cursor_key(&self, name: &str, index: usize, key: &[u8]) -> Result<(), Error> {
+        let (state, value) = (&mut *self.state(), Value::Bytes(key.into()));
+        state.new_keys.watch(key::storage_id(key));
+        match state.cursors.declared(name) {
+            Some(declared) => {
+                if let Position::Row(keys, _) = &mut *declared.position.lock() {
+                    keys[index] = value;
+                }
+            }
+            None => {
+                let Cursor { columns, rows, position, .. } = state.cursors.find(name)?;
+                Arc::make_mut(rows)[*position - 1][columns.len() + index] = value;
+            }
+        }
+        Ok(())
     }
 
     /// Must precede a release of row locks that the routines' cursors outlive. `now` gives the present time.
@@ -256,8 +284,8 @@ impl RoutineState {
         }
     }
 
-    /// Records that the transaction is giving `key` to a row, or giving the row with `key` another one. Either way the
-    /// key no longer identifies the row that a cursor saw.
+    /// Records that the transaction is giving `key` to a row, or that a row leaves the key whose move tombstone it is.
+    /// Either way the key no longer identifies the row that a cursor saw.
     pub(crate) fn note_new_key(&self, key: &[u8]) {
         if let Some(mut state) = self.state_if_used()
             && (!state.cursors.open.is_empty() || state.cursors.has_declared())

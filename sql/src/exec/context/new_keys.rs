@@ -3,8 +3,8 @@
 //! WHERE CURRENT OF finds a row by its key. A key that was assigned after the cursor was opened belongs to another row
 //! than the one that the cursor shows, whether or not the cursor had reached that row by then.
 //!
-//! Time is the session's savepoint count. Only hashes are kept, so a collision refuses a statement, and never lets one
-//! pass.
+//! A key that a row has left is recorded as its [move tombstone](key::move_tombstone). Time is the session's savepoint
+//! count. Only hashes are kept, so a collision never makes a statement change a row.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};

@@ -510,11 +510,12 @@ impl RowWriter {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        context.session_state.routines.note_new_key(&old.key);
+        let tombstone = key::move_tombstone(&old.key);
+        context.session_state.routines.note_new_key(&tombstone);
         if self.target.table.is_temporary() || context.database.feature_level() < Feature::MoveTombstones.level() {
             return Ok(());
         }
-        transaction.put(old.placement, key::move_tombstone(&old.key), None, false).await
+        transaction.put(old.placement, tombstone, None, false).await
     }
 
     /// Locks and marks a row that moves to another partition like one whose primary key changes.
