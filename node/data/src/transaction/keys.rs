@@ -17,6 +17,9 @@ use crate::database::errors::lock_not_available;
 /// Fewer scanned rows are read again under their locks, which is cheap and cannot cost a second round trip.
 const SCANNED_ROWS_MIN: usize = 128;
 
+/// The savepoint of an attempt to lock rows. It is later than any of the session's, and earlier than the coordinator's.
+const ATTEMPT: u64 = u64::MAX - 1;
+
 /// The sets to ask, each with the positions of its keys.
 pub(super) type KeysBySet = Vec<(SetId, Vec<usize>)>;
 
@@ -37,7 +40,7 @@ impl SessionTransaction {
             mode = ReadMode::Validated;
         }
         match mode {
-            ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
+            ReadMode::Lock(how) => return Box::pin(self.lock_client_keys(keys, how)).await,
             // The statement has removed these unique keys. Another transaction's lock on one would only make it retry.
             ReadMode::UniqueCheck | ReadMode::UniqueRemoval
                 if self.is_retried_transparently() && self.has_deleted(keys) =>
@@ -140,6 +143,46 @@ impl SessionTransaction {
 
     fn has_move_tombstones(&self) -> bool {
         self.database.feature_level() >= Feature::MoveTombstones.level()
+    }
+
+    /// Locks keys for the client. Implements [`RowLock::is_unread`].
+    async fn lock_client_keys(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        how: RowLock,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let has_snapshot = self
+            .weak
+            .as_ref()
+            .is_some_and(|weak| weak.isolation == Isolation::RepeatableRead && weak.read_view.view.has_begun());
+        if !(has_snapshot && how.is_unread && self.locks.has_lock_modes) {
+            return self.lock_keys(keys, how, true).await;
+        }
+        // Reading the snapshot first would cost every statement a round trip on an instance without an element.
+        self.txn.savepoint(ATTEMPT);
+        let locked = Box::pin(self.lock_keys(keys, how, true)).await;
+        let has_newer_row = locked.as_ref().is_err_and(|error| error.spares_transaction);
+        let undone = async {
+            if has_newer_row {
+                self.txn.roll_back_to(ATTEMPT)?;
+                self.txn.unlock_since_savepoint().await?;
+            }
+            Ok(())
+        };
+        let undone = undone.await;
+        self.txn.release(ATTEMPT);
+        undone.map_err(self.fail())?;
+        if !has_newer_row {
+            return locked;
+        }
+        let seen = Box::pin(self.get_keys(keys, ReadMode::Client)).await?;
+        let visible =
+            Vec::from_iter(keys.iter().zip(&seen).filter(|(_, row)| row.is_some()).map(|(key, _)| key.clone()));
+        if visible.len() == keys.len() {
+            return locked;
+        }
+        let mut values = Box::pin(self.lock_keys(&visible, how, true)).await?.into_iter();
+        Ok(seen.into_iter().map(|row| row.and_then(|_| values.next().flatten())).collect())
     }
 
     /// Locks keys. `is_client_read` means that the client sees the rows, so at REPEATABLE READ they must not be newer

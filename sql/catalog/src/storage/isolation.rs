@@ -67,6 +67,9 @@ pub struct RowLock {
     /// At READ COMMITTED, a row that has got another key since the statement found it is error 40001, so that a retry
     /// finds it again. Needs `only_existing_rows`.
     pub follows_moves: bool,
+    /// The statement names the keys, and has not read their rows. At REPEATABLE READ, a row that the snapshot lacks is
+    /// then absent instead of a conflict. Needs `only_existing_rows`.
+    pub is_unread: bool,
 }
 
 impl RowLock {
@@ -78,6 +81,7 @@ impl RowLock {
         is_explicit: false,
         in_order: false,
         follows_moves: false,
+        is_unread: false,
     };
 
     /// For rows that a statement has named or found.

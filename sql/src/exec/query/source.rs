@@ -320,7 +320,7 @@ impl TableReader {
                 // Under a LIMIT most of the rows may not be needed, so they are locked later.
                 let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
                 // A row that leaves the only key no longer matches, so a retry would not find it either.
-                let lock = lock.map(|lock| RowLock { follows_moves: keys.len() > 1, ..lock });
+                let lock = lock.map(|lock| RowLock { follows_moves: keys.len() > 1, is_unread: true, ..lock });
                 Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
             }
             Path::Range(path) => Ok(match key_range(access, path, frame)? {
