@@ -230,10 +230,10 @@ impl SessionTransaction {
         let may_skip = skip && !by_set.iter().all(is_held);
         let needs_own_order =
             how.in_order && !skip && only_rows && self.statement.optimistic.is_none() && !is_usual_order(keys, &by_set);
-        let values = if needs_own_order {
-            Box::pin(self.lock_in_given_order(keys, by_set, locking)).await?
-        } else if may_skip && how.if_locked == IfLocked::Skip && only_rows && is_spread_over_sets(keys, &by_set) {
-            Box::pin(self.lock_free_rows(keys, by_set, locking)).await?
+        let skips_across_sets =
+            may_skip && how.if_locked == IfLocked::Skip && only_rows && is_spread_over_sets(keys, &by_set);
+        let values = if needs_own_order || skips_across_sets {
+            Box::pin(self.lock_across_sets(keys, by_set, LockParams { skip_locked: skip, ..locking })).await?
         } else if may_skip || (is_client_read && is_repeatable) {
             if is_client_read {
                 self.validate_before_locking().await?;
@@ -383,51 +383,34 @@ impl SessionTransaction {
         Ok(locked.values)
     }
 
-    /// Locks the client's rows in the order of `keys`.
-    async fn lock_in_given_order(
+    /// Locks the client's rows in the order of `keys`. With `skip_locked` it takes the free ones, in all sets at once.
+    async fn lock_across_sets(
         &mut self,
         keys: &[(Placement, Bytes)],
         by_set: KeysBySet,
         how: LockParams<'static>,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         self.validate_before_locking().await?;
-        let mut order = Vec::new();
-        for (set, positions) in by_set {
-            self.note_write_in(set);
-            order.extend(positions.into_iter().map(|at| (at, set)));
-        }
-        order.sort_unstable();
-        let wanted = Vec::from_iter(order.iter().map(|(at, set)| (*set, keys[*at].1.clone())));
+        by_set.iter().for_each(|(set, _)| self.note_write_in(*set));
+        let mut order =
+            Vec::from_iter(by_set.iter().flat_map(|(set, positions)| positions.iter().map(|at| (*at, *set))));
         let repeatable = self.weak.as_ref().filter(|weak| weak.isolation == Isolation::RepeatableRead);
         let locking = LockParams { read_view: repeatable.map(|weak| &weak.read_view.view), ..how };
-        let found = self.txn.lock_in_order(&wanted, locking).await.map_err(self.fail())?;
+        let found = if how.skip_locked {
+            let found = self.txn.try_lock_sets(&batch_of(keys, &by_set), locking).await.map_err(self.fail())?;
+            let value = |locked| if let LockResult::Value(value) = locked { value } else { None };
+            found.into_iter().flatten().map(value).collect()
+        } else {
+            order.sort_unstable();
+            let wanted = Vec::from_iter(order.iter().map(|(at, set)| (*set, keys[*at].1.clone())));
+            self.txn.lock_in_order(&wanted, locking).await.map_err(self.fail())?
+        };
         if let Some(weak) = &mut self.weak {
             weak.locked_in = order.last().map(|(_, set)| *set);
         }
         let mut values = vec![None; keys.len()];
         order.into_iter().zip(found).for_each(|((at, _), value)| values[at] = value);
         Ok(values)
-    }
-
-    /// Locks those of the client's rows that are free, in all sets at once.
-    async fn lock_free_rows(
-        &mut self,
-        keys: &[(Placement, Bytes)],
-        by_set: KeysBySet,
-        how: LockParams<'static>,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        self.validate_before_locking().await?;
-        let batch = batch_of(keys, &by_set);
-        batch.iter().for_each(|(set, _)| self.note_write_in(*set));
-        let repeatable = self.weak.as_ref().filter(|weak| weak.isolation == Isolation::RepeatableRead);
-        let locking = LockParams { read_view: repeatable.map(|weak| &weak.read_view.view), ..how };
-        let found = self.txn.try_lock_sets(&batch, locking).await.map_err(self.fail())?;
-        if let Some(weak) = &mut self.weak {
-            weak.locked_in = batch.last().map(|(set, _)| *set);
-        }
-        let value = |locked| if let LockResult::Value(value) = locked { value } else { None };
-        let found = found.into_iter().map(|of_set| of_set.into_iter().map(value).collect()).collect();
-        Ok(in_key_order(keys.len(), by_set, &batch, found))
     }
 
     /// Locks one set after the other, for locks that skip rows or that are checked against the view.
