@@ -99,6 +99,20 @@ async fn repeatable_read_locks_no_row_in_the_storage_that_its_table_has_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeatable_read_writer_and_ddl_on_a_table_that_it_has_only_read_do_not_conflict() {
+    let grid = start().await;
+    let (mut writer, mut other) = (grid.session(2), grid.session(3));
+    other.batch("CREATE TABLE summary (n int); SET lock_timeout = '10s'").await.unwrap();
+    writer.batch("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t").await.unwrap();
+    other.batch("ALTER TABLE t DISTRIBUTE BY HOME (7)").await.unwrap();
+    writer.batch("INSERT INTO summary VALUES (1)").await.unwrap();
+    other.batch("CREATE INDEX ON t (n)").await.unwrap();
+    assert_eq!(writer.number("SELECT count(*) FROM t").await.unwrap(), 2);
+    writer.batch("COMMIT").await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn copy_waits_for_the_deletion_of_its_key() {
     let grid = start().await;
     let (mut deleter, mut loader) = (grid.session(1), grid.session(2));

@@ -18,6 +18,7 @@ use quorate_txn::protocol::SetId;
 use super::id_set::IdSet;
 use super::{GlobalSnapshotAt, SessionTransaction};
 use crate::database::errors::map_changed_error;
+use crate::database::table_locks::Usage;
 use crate::store::catalog::{CatalogSnapshot, VersionRow, table_key};
 
 /// The state of a transaction below SERIALIZABLE.
@@ -131,6 +132,10 @@ impl SessionTransaction {
         if weak.isolation == Isolation::ReadCommitted && !is_first {
             weak.read_view = StatementView::new(&mut self.txn, snapshot_at);
             self.adopt(self.database.catalog_snapshot());
+        } else if self.tables.is_enabled {
+            // A later write must not rely on tables that were only read. A cursor that has yet to lock has a usage.
+            let holder = self.tables.holder.as_ref();
+            weak.read_view.used.retain(|id| holder.is_some_and(|holder| holder.has(*id, Usage::SharedRows)));
         }
     }
 
