@@ -353,10 +353,11 @@ async fn require_visible(rows: &[(Placement, Bytes)], transaction: &mut dyn Tran
     let visible = transaction.get(rows, ReadMode::Client).await;
     transaction.marks().read_as_of(mark);
     if visible? == transaction.get(rows, ReadMode::Validated).await? {
-        Ok(())
-    } else {
-        Err(Error::serialization_failure("could not serialize access due to concurrent update"))
+        return Ok(());
     }
+    let mut error = Error::serialization_failure("could not serialize access due to concurrent update");
+    error.spares_transaction = true;
+    Err(error)
 }
 
 fn keys_of(arbiters: &[Vec<Arbiter<'_>>]) -> Vec<(Placement, Bytes)> {
