@@ -223,6 +223,7 @@ impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
         self.read_mark = None;
+        self.txn.track_inserts(!options.single_statement);
         self.statement.has_table = false;
         self.statement.scope = StatementScope::new(options.single_statement || self.is_read_committed());
         if options.single_statement && options.is_retry {

@@ -397,12 +397,14 @@ impl CopyIn {
     pub fn finish(self, session: &mut Session) -> BoxFuture<'_, Result<CommandTag, Error>> {
         Box::pin(async move {
             let CopyIn { run, state, mut suspended } = self;
+            let commits = suspended.commits;
             let work = async |open: &mut OpenTransaction| {
                 let Body::CopyIn(plan) = &run.plan.body else {
                     return Err(Error::internal("data for what is no COPY"));
                 };
                 match state.finish(plan, &run, &mut *open.transaction).await {
-                    Ok(rows) => Ok(rows),
+                    Ok(rows) if commits => Ok(rows),
+                    Ok(rows) => open.transaction.catalog().validate_tables().await.map(|()| rows),
                     Err(error) => Err(validate_error(error, &mut *open.transaction).await),
                 }
             };

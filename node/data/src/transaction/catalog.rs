@@ -111,6 +111,8 @@ impl CatalogAccess for SessionTransaction {
     }
 
     async fn lock_objects(&mut self, objects: &[u32]) -> Result<(), Error> {
+        // DDL inserts only into new storage.
+        self.txn.track_inserts(false);
         self.begin_ddl(objects).await
     }
 
@@ -158,7 +160,7 @@ impl CatalogAccess for SessionTransaction {
 
     async fn validate_tables(&mut self) -> Result<(), Error> {
         // So that a duplicate among its rows is this statement's error.
-        self.txn.await_staging().await.map_err(self.fail())?;
+        self.txn.check_inserts().await.map_err(self.fail())?;
         // A writing transaction compares once, at the end, which saves a message per statement.
         if self.wrote_to.is_empty() { self.compare_pending().await } else { self.check_uncompared_rows().await }
     }

@@ -118,6 +118,11 @@ impl WriteBuffer {
         self.writes.get(key).map(|buffered| &buffered.value)
     }
 
+    /// Whether the leader will check that the key does not exist.
+    pub(crate) fn is_insert(&self, key: &[u8]) -> bool {
+        self.writes.get(key).is_some_and(|buffered| buffered.insert)
+    }
+
     /// Buffers a write. `savepoint` is the newest savepoint, if there is one.
     pub(crate) fn put(
         &mut self,

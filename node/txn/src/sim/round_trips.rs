@@ -382,3 +382,18 @@ fn only_grid_wide_reads_cost_more_with_more_sets() {
     assert_eq!(of(4), [(3, 6), (3, 24), (3, 96)], "a global read snapshot");
     assert_eq!(of(5), [(2, 2); 3], "a read snapshot of one set");
 }
+
+#[test]
+fn only_staged_deletions_make_a_new_key_count_as_reused() {
+    super::runtime().block_on(async {
+        let (grid, row) = (Grid::start(1, true).await, |number: u64| Bytes::from(format!("rows{number:03}")));
+        let mut txn = grid.coordinator.begin(Options { detects_deadlocks: true, ..Options::default() });
+        txn.put(1, row(0), None, false).await.unwrap();
+        for number in 1..20 {
+            txn.put(1, row(2 * number), Some(vec![0; 1 << 19].into()), true).await.unwrap();
+        }
+        txn.check_inserts().await.unwrap();
+        assert!(!txn.has_buffered_write(1, &row(4)), "the first rows are staged");
+        assert!(txn.may_have_deleted(1, &row(0)) && !txn.may_have_deleted(1, &row(3)));
+    });
+}

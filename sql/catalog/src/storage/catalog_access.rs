@@ -43,6 +43,7 @@ pub trait CatalogAccess: Send {
     fn expect_row(&mut self, key: Bytes, value: Option<Bytes>);
     /// Ends a statement whose result is sent before the commit. If it read no row, its tables may be checked now. A
     /// 40001 here allows a retry; at the commit, the client would already have a result from an outdated catalog.
+    /// Also reports a duplicate among the keys that it has inserted without a lookup (23505).
     async fn validate_tables(&mut self) -> Result<(), Error>;
 }
 

@@ -7,7 +7,7 @@
 //! In a transaction block, the keys of an INSERT are looked up before they are written, so that the statement that
 //! causes a duplicate also reports it. Below SERIALIZABLE the lookup also locks them. Only the first rows are looked
 //! up, and a statement that commits by itself first tries without any lookup. The leaders then refuse an existing key
-//! when the write reaches them, at the latest on commit ([`Transaction::put`]).
+//! when the write reaches them ([`Transaction::put`]). In a block, storage checks the rest when the statement ends.
 //!
 //! After an error, some of the statement's rows may have been written. The transaction must be rolled back, at least to
 //! a savepoint.

@@ -165,6 +165,8 @@ pub struct Transaction {
     shared_lock_count: usize,
     /// [`Transaction::lock_ahead`] has found a row that another transaction holds, so later calls lock nothing.
     is_lock_ahead_disabled: bool,
+    /// See [`Transaction::track_inserts`].
+    tracks_inserts: bool,
     rows_read: u64,
     round_trips: u64,
     parts: Vec<TxnPart>,
@@ -188,6 +190,10 @@ struct TxnPart {
     /// The number of batches staged in the set.
     staged: u32,
     staged_keys: Option<staged_ranges::StagedRanges>,
+    /// The ranges of those staged writes that are deletions.
+    staged_deletions: staged_ranges::StagedRanges,
+    /// The keys for [`Transaction::check_inserts`]. Some may have been rolled back.
+    unchecked_inserts: Vec<Bytes>,
     was_read: bool,
     /// A page that was read ahead, for the next read to use.
     prefetched: Option<Box<read_ahead::PrefetchedPage>>,
@@ -237,6 +243,7 @@ impl Transaction {
             lock_wait_limit: LockWaitLimit::Configured,
             shared_lock_count: 0,
             is_lock_ahead_disabled: false,
+            tracks_inserts: false,
             rows_read: 0,
             round_trips: 0,
             parts: Vec::new(),
@@ -347,6 +354,8 @@ impl Transaction {
             held_rows: lock_sets::HeldRows::default(),
             staged: 0,
             staged_keys: None,
+            staged_deletions: staged_ranges::StagedRanges::default(),
+            unchecked_inserts: Vec::new(),
             was_read: false,
             prefetched: None,
         });

@@ -86,11 +86,11 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction's last write of a key is a deletion, or may be one because it has been staged.
+    /// Whether the transaction's last write of a key is a deletion, or may be one that has been staged.
     pub fn may_have_deleted(&self, set: SetId, key: &Bytes) -> bool {
         self.parts.iter().filter(|part| part.link.set == set).any(|part| match part.writes.get(key) {
             Some(value) => value.is_none(),
-            None => part.staged_keys.as_ref().is_some_and(|staged| staged.contains(key)),
+            None => part.staged_deletions.contains(key),
         })
     }
 

@@ -18,7 +18,8 @@ pub(super) struct StagedRanges(Vec<(Bytes, Bytes)>);
 
 impl StagedRanges {
     /// Adds writes whose keys ascend.
-    pub(super) fn add(&mut self, writes: &[Write]) {
+    pub(super) fn add<'a>(&mut self, writes: impl IntoIterator<Item = &'a Write>) {
+        let writes = Vec::from_iter(writes);
         for group in writes.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key)) {
             let (first, last) = (&group[0].key, &group[group.len() - 1].key);
             let known = self.0.iter().position(|(low, _)| table_prefix(low) == table_prefix(first));

@@ -11,17 +11,19 @@ use quorate_budget::Charge;
 use tokio::task::JoinSet;
 
 use super::validate::Validation;
-use super::{Transaction, TxnPart};
+use super::{LockParams, Transaction, TxnPart};
 use crate::coordinator::RetryCause;
 use crate::coordinator::error::TxnError;
 use crate::coordinator::link::{LockRegistration, SetLink};
 use crate::coordinator::shared::{CoordinatorState, DeliveryResult};
 use crate::failpoint;
 use crate::protocol::stamped::is_unstamped;
-use crate::protocol::{Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write};
+use crate::protocol::{LockMode, Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write, is_system_key};
 
 /// Staging starts when the stageable writes fill this many batches for each set.
 const BATCHES_BUFFERED: usize = 4;
+/// The most keys in one request of [`Transaction::check_inserts`].
+const CHECKED_KEYS_MAX: usize = 4096;
 
 impl Transaction {
     /// Buffers a write to one set. `None` deletes. With `insert`, the key must be absent. A violation gives
@@ -40,7 +42,34 @@ impl Transaction {
         if self.parts[part_id].writes.put(key.clone(), value, insert, savepoint).is_err() {
             return Err(Box::pin(self.validate_before_error(TxnError::Duplicate { key })).await);
         }
+        if insert && self.tracks_inserts && !is_system_key(&key) {
+            self.parts[part_id].unchecked_inserts.push(key);
+        }
         self.stage_if_needed().await
+    }
+
+    /// Sets whether [`Transaction::check_inserts`] covers later inserts.
+    pub fn track_inserts(&mut self, tracks: bool) {
+        self.tracks_inserts = tracks && self.options.detects_deadlocks;
+    }
+
+    /// Fails with [`TxnError::Duplicate`] if a key that was inserted since the last call exists. The commit checks the
+    /// keys again, so they join the read set only together with a duplicate.
+    pub async fn check_inserts(&mut self) -> Result<(), TxnError> {
+        self.await_staging().await?;
+        let params = LockParams { mode: LockMode::Unlocked, ..LockParams::default() };
+        for part_id in 0..self.parts.len() {
+            let mut keys = std::mem::take(&mut self.parts[part_id].unchecked_inserts);
+            keys.retain(|key| self.parts[part_id].writes.is_insert(key));
+            for keys in keys.chunks(CHECKED_KEYS_MAX) {
+                let response = Box::pin(self.request_keys(part_id, keys, params)).await?;
+                let found = response.rows.iter().position(|row| row.as_ref().is_some_and(|row| row.value.is_some()));
+                let Some(key) = found.map(|position| keys[position].clone()) else { continue };
+                Box::pin(self.record_locked(part_id, keys, params, response, &mut Vec::new())).await?;
+                return Err(Box::pin(self.validate_before_error(TxnError::Duplicate { key })).await);
+            }
+        }
+        Ok(())
     }
 
     /// Validates the reads before a duplicate key error is returned. That error reveals data that may be newer than the
@@ -143,7 +172,11 @@ impl TxnPart {
         let (first, batches) = (self.staged, self.writes.take(batch_bytes, keep_buffered));
         let keys = || batches.iter().flatten().map(|write| &write.key);
         self.staged += batches.len() as u32;
-        batches.iter().for_each(|batch| self.staged_keys.get_or_insert_default().add(batch));
+        for batch in &batches {
+            self.staged_keys.get_or_insert_default().add(batch);
+            self.staged_deletions.add(batch.iter().filter(|write| write.value.is_none()));
+        }
+        self.unchecked_inserts.retain(|key| self.writes.is_insert(key));
         let reads = self.read_set.take_points(keys());
         self.staged_reads.add_keys(&reads);
         StagingTask { link: Arc::clone(&self.link), first, batches, reads }
