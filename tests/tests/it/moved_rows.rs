@@ -221,6 +221,105 @@ async fn current_of_leaves_a_row_alone_that_a_large_transaction_has_put_in_place
     grid.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn current_of_finds_its_row_after_the_table_has_moved() {
+    const DECLARE: &str = "BEGIN; DECLARE c CURSOR FOR SELECT * FROM t ORDER BY id; FETCH c";
+    const UPDATE: &str = "UPDATE t SET n = n + 1 WHERE CURRENT OF c";
+    let grid = start().await;
+    let (mut reader, mut other) = (grid.session(2), grid.session(3));
+    reader.batch(DECLARE).await.unwrap();
+    other.batch("UPDATE t SET n = 10").await.unwrap();
+    other.batch("ALTER TABLE t DISTRIBUTE BY HOME (7)").await.unwrap();
+    reader.batch(&format!("{UPDATE}; {UPDATE}; FETCH c; {UPDATE}; COMMIT")).await.unwrap();
+    assert_eq!(other.value("SELECT array_agg(n ORDER BY id) FROM t").await.unwrap(), "{12,11}");
+
+    const MOVE: &str = "ALTER TABLE t DISTRIBUTE BY HOME (8)";
+    const REPLACE: &str = "DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'x', 12)";
+    const SWAP: &str = "UPDATE t SET id = 3 - id";
+    const MOVE_BACK: &str = "ALTER TABLE t DISTRIBUTE BY HOME (7)";
+    for changes in [&[REPLACE, MOVE][..], &[MOVE_BACK, REPLACE], &[MOVE, SWAP, MOVE_BACK]] {
+        reader.batch(DECLARE).await.unwrap();
+        for change in changes {
+            other.batch(change).await.unwrap();
+        }
+        assert_eq!(reader.refused(UPDATE).await, "24000", "{changes:?}");
+        reader.batch("ROLLBACK").await.unwrap();
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeatable_read_ignores_a_named_row_that_its_snapshot_lacks() {
+    let grid = start().await;
+    let (mut reader, mut other) = (grid.session(2), grid.session(3));
+    other.batch("CREATE TABLE child (id int PRIMARY KEY REFERENCES t ON DELETE CASCADE)").await.unwrap();
+    reader.batch("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t").await.unwrap();
+    other.batch("INSERT INTO t VALUES (3, 'z', 0); INSERT INTO child VALUES (2)").await.unwrap();
+    assert_eq!(reader.value("UPDATE t SET n = 1 WHERE id IN (1, 3) RETURNING id").await.unwrap(), "1");
+    assert!(reader.rows("DELETE FROM t WHERE id = 3 RETURNING id").await.unwrap().is_empty());
+    other.batch("SELECT FROM t WHERE id = 3 FOR UPDATE NOWAIT").await.unwrap();
+    assert_eq!(other.refused("SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT").await, "55P03");
+    assert_eq!(reader.refused("DELETE FROM t WHERE id = 2").await, "40001", "a cascade must not miss a new child");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_on_a_locking_join_rechecks_changed_rows_and_locks_only_the_fetched_ones() {
+    const FREE_ROWS: &str = "SELECT count(*) FROM (SELECT FROM item FOR UPDATE SKIP LOCKED) free";
+    let grid = start().await;
+    let (mut reader, mut other) = (grid.session(2), grid.session(3));
+    for partitions in ["", "PARTITION BY RANGE (id); CREATE TABLE all_items PARTITION OF item DEFAULT"] {
+        let items = format!(
+            "CREATE TABLE item (id int PRIMARY KEY, t int, n int) {partitions};
+            INSERT INTO item SELECT generate_series(1, 6), 1, 0"
+        );
+        other.batch(&items).await.unwrap();
+        let declare = "BEGIN; DECLARE c CURSOR FOR SELECT item.id || name || item.n + t.n FROM item
+            JOIN t ON t.id = item.t WHERE item.n < 9 ORDER BY item.id FOR UPDATE OF item";
+        reader.batch(declare).await.unwrap();
+        assert_eq!(reader.value("FETCH c").await.unwrap(), "1x0");
+        reader.batch("UPDATE item SET n = 1 WHERE CURRENT OF c; UPDATE t SET n = n WHERE id = 2").await.unwrap();
+        assert_eq!(other.number(FREE_ROWS).await.unwrap(), 5);
+        let changes = "UPDATE item SET n = 5 WHERE id = 2; UPDATE item SET n = 9 WHERE id = 3;
+            UPDATE item SET t = 2 WHERE id = 4; DELETE FROM item WHERE id = 5";
+        other.batch(changes).await.unwrap();
+        let rest = Vec::from_iter(reader.rows("FETCH ALL c").await.unwrap().into_iter().flatten().flatten());
+        assert_eq!(rest, ["2x5", "6x0"]);
+        reader.batch("COMMIT; DROP TABLE item").await.unwrap();
+    }
+    reader.batch("CREATE TABLE unrelated (n int)").await.unwrap();
+    reader.batch("BEGIN; DECLARE c CURSOR FOR SELECT FROM t FOR UPDATE").await.unwrap();
+    reader.batch("DELETE FROM unrelated").await.unwrap();
+    other.batch("SELECT FROM t FOR UPDATE NOWAIT").await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_insert_locks_its_first_10000_keys_and_reports_any_duplicate_itself() {
+    const LOAD: &str = "INSERT INTO bulk SELECT generate_series(1, 10001)";
+    let grid = start().await;
+    let (mut loader, mut other) = (grid.session(1), grid.session(2));
+    other.batch("CREATE TABLE bulk (id int PRIMARY KEY); SET lock_timeout = '100ms'").await.unwrap();
+    loader.batch(&format!("BEGIN; {LOAD}")).await.unwrap();
+    assert_eq!(other.refused("BEGIN; INSERT INTO bulk VALUES (10000)").await, "55P03");
+    other.batch("ROLLBACK; BEGIN; INSERT INTO bulk VALUES (10001); ROLLBACK").await.unwrap();
+    loader.batch("ROLLBACK; INSERT INTO bulk VALUES (10001)").await.unwrap();
+    for level in ["READ COMMITTED", "SERIALIZABLE"] {
+        assert_eq!(loader.refused(&format!("BEGIN ISOLATION LEVEL {level}; {LOAD}")).await, "23505", "{level}");
+        loader.batch("ROLLBACK").await.unwrap();
+    }
+    for (before, error) in [("", Some("23505")), ("DELETE FROM bulk", None)] {
+        loader.batch(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {before}")).await.unwrap();
+        let rows = loader.client().await.unwrap().copy_in::<_, Bytes>("COPY bulk FROM STDIN").await.unwrap();
+        let mut rows = std::pin::pin!(rows);
+        rows.send(Bytes::from_static(b"1\n10001\n")).await.unwrap();
+        let failure = rows.finish().await.err();
+        assert_eq!(failure.as_ref().and_then(|it| it.code()).map(|code| code.code()), error);
+        loader.batch("COMMIT").await.unwrap();
+    }
+    grid.finish().await;
+}
+
 const LEDGER: &str = "CREATE TABLE account (id int PRIMARY KEY, balance int);
     INSERT INTO account SELECT generate_series(0, 599), 0;
     CREATE TABLE entry (id int PRIMARY KEY, account int REFERENCES account);
