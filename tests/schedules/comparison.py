@@ -6,8 +6,8 @@ from enum import Enum
 
 from .difference import Difference, agrees
 from .reference import Reference, Trace
-from .script import Schedule
-from .stage import Stage, Tick
+from .script import COMMITS, Schedule
+from .stage import WAITS, Stage, Tick
 
 
 class Verdict(Enum):
@@ -53,7 +53,28 @@ class Comparison:
                 if _starts_with(self._reference.replay_with_reversed_rows(schedule), actual):
                     return Verdict.ROW_ORDER
                 shown = replace(schedule, steps=schedule.steps[: len(actual)])
-                return Difference(shown, trace.ticks[: len(actual)], actual[-1], self._quorate.messages)
+                difference = Difference(shown, trace.ticks[: len(actual)], actual[-1], self._quorate.messages)
+                return replace(difference, ends_alike=difference.is_in_waits and self._ends_alike(difference, patience))
+
+    def _ends_alike(self, difference: Difference, patience: float) -> bool:
+        """Commits all sessions, and compares the results since the last tick and the final rows.
+
+        On PostgreSQL, the steps for which Quorate has waited start either in their places or after those waits.
+        """
+        schedule, last = difference.schedule, difference.last_tick
+        played = dict(enumerate(schedule.steps))
+        commits = dict(enumerate(COMMITS, len(played)))
+        reads = dict(enumerate(schedule.final_reads, len(played) + len(commits)))
+        ended = self._quorate.play_all(commits, patience)
+        actual = last | ended | self._quorate.play_all(reads, patience)
+        steps = played | commits
+        in_place = [*played, *(index for index in ended if index in commits)]
+        after_waits = [*(index for index in played if index not in ended), *ended]
+        for order in (in_place, after_waits):
+            expected = self._reference.play_from_start(schedule.setup, {it: steps[it] for it in order}, reads)
+            if all(state != WAITS and expected.get(index) == state for index, state in actual.items()):
+                return True
+        return False
 
     def _replay_with_delays(self, schedule: Schedule, delays: dict[int, int], trace: Trace) -> Trace:
         """Keeps the ticks of `trace` during each wait, in which other sessions meet the locks of the first attempt."""

@@ -61,6 +61,8 @@ class Difference:
     last_tick: Tick
     """Quorate's last tick. The earlier ones agree."""
     messages: Mapping[int, str]
+    ends_alike: bool = False
+    """Whether all results and the final rows agree after all, once every session has committed."""
 
     @property
     def _differing(self) -> list[int]:
@@ -77,6 +79,11 @@ class Difference:
         return _is_result(self.last_tick[self._main]) and _is_result(self.ticks[-1][self._main])
 
     @property
+    def is_in_waits(self) -> bool:
+        """Whether each step that differs still waits on one of the servers."""
+        return all(WAITS in (self.ticks[-1][index], self.last_tick[index]) for index in self._differing)
+
+    @property
     def may_be_stall(self) -> bool:
         """Whether a stalled machine could be the cause: it delays steps, and may cost a transaction its locks."""
         actual, expected = self.last_tick[self._main], self.ticks[-1][self._main]
@@ -86,7 +93,8 @@ class Difference:
     def kind(self) -> str:
         actual, expected = (_state_kind(tick[self._main]) for tick in (self.last_tick, self.ticks[-1]))
         outcome = "another result" if self.is_silent else f"{actual} instead of {expected}"
-        return f"{_statement_kind(self.schedule.steps[self._main])}: {outcome}"
+        ending = ", same results" if self.ends_alike else ""
+        return f"{_statement_kind(self.schedule.steps[self._main])}: {outcome}{ending}"
 
     @property
     def signature(self) -> str:

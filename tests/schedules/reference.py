@@ -1,14 +1,14 @@
 """Plays schedules on PostgreSQL, whose behavior is the expected one."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from psycopg import pq
 
 from harness.process import HarnessError
 
-from .script import GRID, PAUSE, SESSIONS, Schedule, Step
+from .script import COMMITS, GRID, PAUSE, Schedule, Step
 from .stage import HANGS, WAITS, Stage, Tick
 
 # The servers choose different victims, so a trace ends with its first deadlock.
@@ -52,11 +52,9 @@ class Reference:
     def _try_to_arrange(self, schedule: Schedule, steps: list[Step]) -> tuple[list[Step], Trace, int | None]:
         """Also returns the position in `steps` of the step to drop, if there is one."""
         self._stage.load(schedule.setup)
-        commits = [Step(session, "COMMIT") for session in SESSIONS]
-        reads = [Step(SESSIONS[0], f"TABLE {table}") for table in schedule.tables]
         played: list[Step] = []
         trace = Trace()
-        for phase in (steps + commits, reads):
+        for phase in (steps + COMMITS, schedule.final_reads):
             pending = dict(enumerate(phase))
             while not trace.has_deadlock and (position := self._next(pending, played)) is not None:
                 played.append(pending.pop(position))
@@ -157,6 +155,11 @@ class Reference:
                     held.remove(waiter)
                     trace.ticks[-1] = _without_victim(trace.ticks[-1] | self._run(waiter, steps[waiter]), index)
         return trace
+
+    def play_from_start(self, setup: Sequence[str], *phases: Mapping[int, Step]) -> Tick:
+        """`Stage.play_all` for each phase, on new tables."""
+        self._stage.load(setup)
+        return {index: state for phase in phases for index, state in self._stage.play_all(phase).items()}
 
     def replay_with_reversed_rows(self, schedule: Schedule) -> Trace:
         """Stores the initial rows in the opposite order, and scans them in that order."""

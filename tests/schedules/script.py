@@ -51,6 +51,9 @@ class Step:
         return move[1] if move and self.session == GRID else None
 
 
+COMMITS = [Step(session, "COMMIT") for session in SESSIONS]
+
+
 @dataclass(frozen=True)
 class Schedule:
     setup: tuple[str, ...]
@@ -59,6 +62,10 @@ class Schedule:
     @property
     def tables(self) -> list[str]:
         return re.findall(r"CREATE TABLE (\w+) \(", "\n".join(self.setup))
+
+    @property
+    def final_reads(self) -> list[Step]:
+        return [Step(SESSIONS[0], f"TABLE {table}") for table in self.tables]
 
 
 def without_distribution(sql: str) -> str:

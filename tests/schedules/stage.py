@@ -112,6 +112,20 @@ class Stage:
             self._running[step.session] = index
         return tick | self._settle(expected, patience)
 
+    def play_all(self, steps: Mapping[int, Step], patience: float | None = None) -> Tick:
+        """Postpones the steps of waiting sessions. Returns the last states, in the order in which they were reached.
+
+        With `patience`, every wait counts as unexpected.
+        """
+        pending, states = dict(steps), {}
+        while (index := next((it for it in pending if pending[it].session not in self.blockers), None)) is not None:
+            step = pending.pop(index)
+            tick = self.play(index, step) if patience is None else self.play(index, step, {}, patience)
+            for ended in (index, *sorted(set(tick) - {index})):
+                states.pop(ended, None)
+                states[ended] = tick[ended]
+        return states
+
     def _act_on_grid(self, action: str) -> None:
         if not self._move_leaders:
             return

@@ -37,7 +37,8 @@ class Sweep:
                 self.gone.append(seed)
             return
         is_known = self._is_known(seed, outcome)
-        self._counts["different, known" if is_known else "different, new"] += 1
+        extent = "different only in a wait" if outcome.ends_alike else "different"
+        self._counts[f"{extent}, {'known' if is_known else 'new'}"] += 1
         self._kinds[outcome.kind].append(seed)
         self.signatures[seed] = outcome.signature
         if not is_known:

@@ -82,9 +82,9 @@ class GeneratorTest(unittest.TestCase):
 class FakeServers:
     """Both servers for CONFLICT. The arguments are the results of B's statement."""
 
-    def __init__(self, *, postgres, after_wait, reversed_rows, quorate):
+    def __init__(self, *, postgres, after_wait, reversed_rows, quorate, at_end):
         self._postgres, self._after_wait, self._reversed_rows = postgres, after_wait, reversed_rows
-        self._quorate = conflict_ticks(quorate)
+        self._quorate, self._at_end = conflict_ticks(quorate), at_end
         self.messages = {}
 
     def arrange(self, schedule):
@@ -96,6 +96,13 @@ class FakeServers:
     def replay_with_reversed_rows(self, _schedule):
         return Trace(conflict_ticks(self._reversed_rows))
 
+    def play_from_start(self, _setup, steps, _reads):
+        result = self._after_wait if list(steps).index(1) > list(steps).index(2) else self._postgres
+        return dict.fromkeys(steps, "COMMIT") | {1: result}
+
+    def play_all(self, steps, _patience):
+        return dict.fromkeys(steps, "COMMIT") | ({1: self._at_end} if steps else {})
+
     def load(self, _setup):
         pass
 
@@ -104,8 +111,10 @@ class FakeServers:
 
 
 class ComparisonTest(unittest.TestCase):
-    def compare(self, quorate, reversed_rows="UPDATE 0"):
-        both = FakeServers(postgres="UPDATE 0", after_wait="UPDATE 1", reversed_rows=reversed_rows, quorate=quorate)
+    def compare(self, quorate, reversed_rows="UPDATE 0", at_end=WAITS):
+        both = FakeServers(
+            postgres="UPDATE 0", after_wait="UPDATE 1", reversed_rows=reversed_rows, quorate=quorate, at_end=at_end
+        )
         return Comparison(both, both).run(CONFLICT, 0)
 
     def test_a_statement_may_have_the_result_of_a_start_after_its_wait(self):
@@ -116,6 +125,10 @@ class ComparisonTest(unittest.TestCase):
         self.assertEqual(self.compare("UPDATE 2").kind, "UPDATE: another result")
         self.assertEqual(self.compare("40001").kind, "UPDATE: 40001 instead of success")
         self.assertEqual(self.compare(WAITS).kind, "UPDATE: a wait instead of success")
+
+    def test_another_wait_is_followed_to_its_result(self):
+        endings = [self.compare(WAITS, at_end=it).ends_alike for it in ("UPDATE 0", "UPDATE 1", "UPDATE 2", "40001")]
+        self.assertEqual(endings, [True, True, False, False])
 
     def test_a_statement_may_have_the_result_of_another_row_order_but_not_a_third(self):
         self.assertEqual(self.compare("UPDATE 3", reversed_rows="UPDATE 3"), Verdict.ROW_ORDER)
