@@ -223,6 +223,7 @@ impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
         self.read_mark = None;
+        self.txn.track_inserts(!options.single_statement);
         self.statement.has_table = false;
         self.statement.scope = StatementScope::new(options.single_statement || self.is_read_committed());
         if options.single_statement && options.is_retry {
@@ -267,8 +268,11 @@ impl Transaction for SessionTransaction {
         if keys.first().is_some_and(|(_, key)| SystemRow::is_gate(key)) {
             self.tables.log.keys.extend(keys.iter().map(|(_, key)| key.clone()));
         }
-        if mode == ReadMode::UniqueCheck || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
-            self.will_write(keys).await?;
+        match mode {
+            ReadMode::Lock(how) if self.is_row_share(how) => self.will_share(keys).await?,
+            ReadMode::Lock(how) if !how.is_shared() => self.will_write(keys).await?,
+            ReadMode::UniqueCheck => self.will_write(keys).await?,
+            _ => {}
         }
         self.get_keys(keys, mode).await
     }

@@ -166,4 +166,6 @@ features! {
     UserCollations = 5,
     /// `money`, `point`, `xml` and the multirange types. Older binaries cannot decode a descriptor that has one.
     MoreTypes = 5,
+    /// LOCK TABLE in SHARE mode admits FOR UPDATE. Older binaries do not know that mode of the leaders' locks.
+    TableShares = 5,
 }
