@@ -16,7 +16,6 @@
 
 mod build_progress;
 pub(crate) mod no_tables;
-pub(crate) mod prepared;
 mod profile;
 mod rows;
 mod stack;
@@ -28,6 +27,7 @@ pub(crate) mod context;
 pub(crate) mod query;
 
 pub(crate) mod dml;
+pub(crate) mod prepared;
 pub(crate) mod table_locks;
 
 pub(crate) mod maintenance;

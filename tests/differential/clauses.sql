@@ -15,7 +15,7 @@ SELECT n, r.* FROM nums, LATERAL ROWS FROM (generate_series(1, n), unnest(ARRAY[
 SELECT * FROM ROWS FROM (generate_series(1, 2), generate_series(1, 2)) AS (a int, b int)
 SELECT * FROM ROWS FROM (json_to_record('{"a":1}')) AS (a int)
 SELECT * FROM ROWS FROM (json_to_record('{"a":1}'))
-CREATE VIEW clauses AS SELECT r.a, count(*) FROM ROWS FROM (json_to_recordset('[{"a":1}]') AS (a int), generate_series(5, 6)) r JOIN nums ON n BETWEEN SYMMETRIC 2 AND r.a GROUP BY DISTINCT ROLLUP (r.a), ROLLUP (r.a)
+CREATE VIEW clauses AS SELECT r.a, count(*) FROM ROWS FROM (json_to_recordset('[{"a":1}]'::json) AS (a int), generate_series(5, 6)) r JOIN nums ON n BETWEEN SYMMETRIC 2 AND r.a GROUP BY DISTINCT ROLLUP (r.a), ROLLUP (r.a)
 SELECT * FROM clauses ORDER BY 1, 2
 SELECT pg_get_viewdef('clauses')
 SELECT count(*) FROM nums TABLESAMPLE BERNOULLI (100)
@@ -41,7 +41,7 @@ CREATE FUNCTION dflt(a int, OUT o int, b text DEFAULT 'x') LANGUAGE sql AS 'SELE
 SELECT n, pg_get_function_arg_default('dflt'::regproc, n) FROM generate_series(0, 4) n
 SELECT max(age(relfrozenxid)) >= 0, max(mxid_age(relminmxid)) >= 0 FROM pg_class
 SELECT age('2020-01-01', '2019-01-01'), age(NULL::timestamp)
-SELECT pg_lsn(4294967297), pg_walfile_name('1/5000001')
+SELECT pg_lsn(4294967297::numeric), pg_walfile_name('1/5000001')
 -- A join that begins with a lateral relation
 SELECT x.i, n.t FROM (SELECT ARRAY[1, 20] AS a) e, unnest(e.a) x (i) LEFT JOIN nums n ON n.n = x.i ORDER BY 1
 SELECT * FROM nums a, LATERAL (SELECT a.n + 8 AS n) b LEFT JOIN nums c USING (n) JOIN nums d ON d.n + 8 = b.n AND d.n < 4, nums e WHERE e.n = a.n AND c.t IS NULL
