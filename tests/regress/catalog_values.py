@@ -230,8 +230,9 @@ def integrity_faults(own: Tables, theirs: Tables, layout: Layout) -> Iterator[st
     for table, rows in sorted(own.items()):
         for column in layout.columns[table]:
             is_reference = (table, column) in layout.references or column in _CLASS_COLUMNS
-            if is_reference and any(re.search(r"(^|[ {,])\?($|[ ,}])", resolver.value(table, column, row) or "")
-                                    for row in rows):
+            if is_reference and any(
+                re.search(r"(^|[ {,])\?($|[ ,}])", resolver.value(table, column, row) or "") for row in rows
+            ):
                 yield f"{table}.{column} has an OID that refers to nothing"
             never_null = bool(theirs[table]) and all(row[column] is not None for row in theirs[table])
             if (never_null or column in layout.required[table]) and any(row[column] is None for row in rows):

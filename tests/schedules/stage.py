@@ -117,7 +117,8 @@ class Stage:
 
         With `patience`, every wait counts as unexpected.
         """
-        pending, states = dict(steps), {}
+        pending = dict(steps)
+        states: Tick = {}
         while (index := next((it for it in pending if pending[it].session not in self.blockers), None)) is not None:
             step = pending.pop(index)
             tick = self.play(index, step) if patience is None else self.play(index, step, {}, patience)

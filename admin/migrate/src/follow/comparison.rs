@@ -80,7 +80,8 @@ impl Versions {
 /// Removes a table from PostgreSQL's, by its name on either server.
 pub(super) fn take_table(in_postgres: &mut Vec<Table>, name: &str) -> Result<Table, Error> {
     let missing = || Error::Invalid(format!("the table {name} was dropped or renamed in PostgreSQL; undo that"));
-    let position = in_postgres.iter().position(|table| is_same_unquoted(&table.name, name));
+    let exact = in_postgres.iter().position(|table| table.name == name);
+    let position = exact.or_else(|| in_postgres.iter().position(|table| is_same_unquoted(&table.name, name)));
     Ok(in_postgres.swap_remove(position.ok_or_else(missing)?))
 }
 

@@ -46,7 +46,10 @@ pub(super) async fn run(
             follower.changes = follower.apply_until_schema_changes().await?;
             follower.report();
             match follower.adopt().await {
-                Err(error) if error.is_temporary() => print_line(&format!("  Retrying later: {error}")),
+                Err(error) if error.is_temporary() => {
+                    print_line(&format!("  Retrying later: {error}"));
+                    follower.reload_until_success().await?;
+                }
                 result => result?,
             }
         }
@@ -105,6 +108,26 @@ impl Follower<'_> {
         }
     }
 
+    /// Reads the record again, unless another run has taken over.
+    async fn reload(&mut self) -> Result<(), Error> {
+        let mut target = self.migration.connect_to_apply().await?;
+        state::position(&mut target, self.run).await?;
+        self.state = State::load(&mut target).await?;
+        target.close().await;
+        Ok(())
+    }
+
+    /// An update with an unknown outcome may have removed a table's mark. With the old record, the applier would drop
+    /// that table's changes, and nothing would copy it again.
+    async fn reload_until_success(&mut self) -> Result<(), Error> {
+        loop {
+            match self.reload().await {
+                Err(error) if error.is_temporary() => tokio::time::sleep(WATCH_INTERVAL_MIN).await,
+                result => return result,
+            }
+        }
+    }
+
     async fn adopt(&mut self) -> Result<(), Error> {
         if !self.changes.has_update() && self.state.stale().is_empty() {
             return Ok(());
@@ -112,11 +135,7 @@ impl Follower<'_> {
         let mut guard = self.migration.connect_to_publisher(&self.state).await?;
         let locked = guard.lock().await;
         // A run that has or had the lock has taken over, and may have changed the record.
-        let mut target = self.migration.connect_to_apply().await?;
-        state::position(&mut target, self.run).await?;
-        // An update with an unknown outcome may have taken effect.
-        self.state = State::load(&mut target).await?;
-        target.close().await;
+        self.reload().await?;
         locked?;
         self.changes.adopt(self.migration, &mut self.state, self.run).await?;
         guard.close().await;

@@ -151,6 +151,8 @@ async fn run_command(migration: &Migration<'_>) -> Result<(), Error> {
     // With a cutover, the option names tables to copy into the grid.
     if !migration.args.cutover {
         interruptible(recopy::mark(migration, &mut state, &migration.args.recopy)).await?;
+    } else if !migration.args.recopy.is_empty() {
+        print_line("To copy a table into PostgreSQL from now on, pass --reverse --recopy without --cutover.");
     }
     if migration.args.cutback {
         return Box::pin(cut_back(migration, state, &run, guard, target)).await;
