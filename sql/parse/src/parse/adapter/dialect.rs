@@ -287,15 +287,11 @@ impl QuorateDialect {
     /// BETWEEN SYMMETRIC as two ranges, as in PostgreSQL. The copy of the operands counts as parsing them again.
     fn between_symmetric(&self, parser: &mut Parser, operand: &Expr, negated: bool) -> Result<Expr, ParserError> {
         let first = parser.parse_between(operand.deep_copy(), negated)?;
-        let mut size = 0;
-        let _ = ast::visit_expressions(&first, |_| {
-            size += 1;
-            std::ops::ControlFlow::<()>::Continue(())
-        });
+        let (mut second, mut size) = (first.deep_copy(), 0);
+        super::syntax::rewrite_expressions(&mut second, &mut |_| size += 1);
         let left = self.parse_budget.get().checked_sub(size);
         self.parse_budget.set(left.unwrap_or(0));
         left.ok_or(ParserError::RecursionLimitExceeded)?;
-        let mut second = first.deep_copy();
         if let Expr::Between { low, high, .. } = &mut second {
             std::mem::swap(low, high);
         }
