@@ -140,9 +140,14 @@ fn tables_of_all(context: &dyn EvalContext, function: &FunctionSig, a: &[Value])
 fn published_tables(context: &dyn EvalContext, name: &str) -> Result<Vec<Row>, Error> {
     let Some(catalog) = context.catalog() else { return Ok(Vec::new()) };
     let publication = catalog.find_publication(name)?;
+    // From version 16 on, subscribers learn from the list that generated columns are left out.
+    let lists_all = context.setting("quorate.postgres_version").is_some_and(|version| version == "18");
     let row = |published: crate::catalog::PublishedAs<'_>| {
-        let columns = published.membership.map(|it| &it.columns).filter(|columns| !columns.is_empty());
-        let numbers = columns.map(|ids| ids.iter().map(|id| Value::Int16(published.table.column_by_id(*id).number())));
+        let listed = published.membership.map(|it| it.columns.clone()).filter(|columns| !columns.is_empty());
+        let ordinary = published.table.columns.iter().filter(|column| column.generation().is_none());
+        let columns = listed.or_else(|| lists_all.then(|| ordinary.map(|column| column.id).collect()));
+        let numbers =
+            columns.map(|ids| ids.into_iter().map(|id| Value::Int16(published.table.column_by_id(id).number())));
         let numbers =
             numbers.map(|numbers| Value::of(crate::extended::reg::Vector::new(Extended::Int2Vector, numbers)));
         let filter = published.membership.and_then(|it| it.filter.as_deref());
