@@ -43,6 +43,13 @@ pub struct Instance {
     pub tracks_syncs: bool,
 }
 
+/// Whether a thread of the process is running, or is asleep and can be woken.
+fn has_active_thread(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut statuses = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+    statuses.any(|status| status.contains("State:\tR") || status.contains("State:\tS"))
+}
+
 impl Instance {
     /// An instance with this configuration, not yet started.
     pub fn new(number: usize, sql_port: u16, peer_port: u16, folder: PathBuf, config: &str) -> Instance {
@@ -185,11 +192,17 @@ impl Instance {
         drop(self.child.as_mut().and_then(|child| child.stdin.take()));
     }
 
-    /// Sends a signal by name, such as `TERM`, `STOP` or `CONT`.
+    /// Sends a signal by name, such as `TERM`, `STOP` or `CONT`. After `STOP`, waits until the process has stopped.
     pub fn signal(&self, name: &str) {
         let pid = self.child.as_ref().expect("only a started instance gets signals").id();
         let sent = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status().expect("kill is there");
         assert!(sent.success(), "signal {name} to {} (pid {pid})", self.name());
+        // The threads stop only once the one that got the signal has run. Until then, the others still answer.
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while name == "STOP" && has_active_thread(pid) {
+            assert!(Instant::now() < deadline, "{} (pid {pid}) did not stop", self.name());
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// The most memory that the process has had resident since its start, in bytes.
