@@ -231,7 +231,7 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
     /// These statements affect only the session, or are open to all roles, as in PostgreSQL.
     const HARMLESS: &str = "SetConstraints Begin Commit Rollback Savepoint Release RollbackTo SetTransaction Reset Show \
         Prepare Deallocate Fetch CloseCursor Discard Vacuum Analyze Hint CreateEpoch Call Do Listen Unlisten Notify \
-        SetSnapshot";
+        SetSnapshot Checkpoint";
     const REFUSED: &[(&str, &str)] = &[
         ("Query", "SELECT count(*) FROM t"),
         ("Query", "SELECT 1 WHERE EXISTS (SELECT FROM t a JOIN t b USING (id))"),
@@ -286,6 +286,8 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Type", "CREATE EXTENSION citext"),
         ("Type", "ALTER TYPE mood ADD VALUE 'mine'"),
         ("Type", "DROP TYPE mood"),
+        ("Collation", "CREATE COLLATION more FROM \"und-x-icu\""),
+        ("Query", "SELECT count(*) FROM t TABLESAMPLE SYSTEM (1)"),
         ("Routine", "CREATE FUNCTION more() RETURNS int LANGUAGE sql AS 'SELECT 1'"),
         ("Trigger", "CREATE TRIGGER more AFTER INSERT ON t EXECUTE FUNCTION more()"),
         ("Trigger", "DROP TRIGGER more ON t"),
