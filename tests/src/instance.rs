@@ -201,6 +201,7 @@ impl Instance {
         let deadline = Instant::now() + Duration::from_secs(10);
         while name == "STOP" && has_active_thread(pid) {
             assert!(Instant::now() < deadline, "{} (pid {pid}) did not stop", self.name());
+            #[allow(clippy::disallowed_methods, reason = "polls a condition with a deadline")]
             std::thread::sleep(Duration::from_millis(1));
         }
     }
