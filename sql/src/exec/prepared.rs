@@ -1,4 +1,4 @@
-//! What a client and a routine share when they run EXECUTE.
+//! Evaluates the arguments of EXECUTE, and compares the settings that its literals depend on.
 
 use super::context::StatementContext;
 use super::query::evaluate;

@@ -1,4 +1,4 @@
-//! What following a source, and the way back to it, require. Nothing here leaves a change on either server.
+//! Checks the requirements of a live migration and of reverse replication. No check leaves a change on either server.
 
 use quorate_replication::pgoutput::Cell;
 

@@ -11,7 +11,7 @@ use super::marker::Marker;
 use super::words::{is_word, keyword};
 use crate::parse::{Positions, START};
 
-/// What a level of parentheses is in the middle of.
+/// The current clause at one level of parentheses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Within {
     From,

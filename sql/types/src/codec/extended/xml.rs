@@ -18,7 +18,7 @@ pub(super) const CODECS: Codecs = &[(&[Extended::Xml], Codec::of::<Xml>())];
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Xml(String);
 
-/// What well-formed XML is.
+/// The kind of a well-formed XML value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// One element, with nothing but comments, declarations and white space around it.
