@@ -37,9 +37,14 @@ impl Failure {
                 let named = db.detail().is_some_and(|detail| detail.starts_with("TT005"));
                 let retry = *db.code() == SqlState::T_R_SERIALIZATION_FAILURE;
                 assert!(named || !retry, "40001 comes with the operators' number of it: {db:?}");
-                let of_constraint =
-                    db.constraint().map(|name| format!(" [{name}] {}", db.detail().unwrap_or_default()));
-                format!("{} {}{}", db.code().code(), db.message(), of_constraint.unwrap_or_default())
+                let detail = db.detail().unwrap_or_default();
+                let suffix = match db.constraint() {
+                    Some(name) => format!(" [{name}] {detail}"),
+                    // The detail names the key of the conflict, without which a rare failure cannot be explained.
+                    None if retry => format!(" ({detail})"),
+                    None => String::new(),
+                };
+                format!("{} {}{suffix}", db.code().code(), db.message())
             }
             None => format!("{error:?}"),
         };

@@ -5,6 +5,7 @@
 //! to it.
 
 pub(crate) mod blocked_tables;
+pub(crate) mod confirmed_catalogs;
 pub(crate) mod durability;
 pub(crate) mod epochs;
 pub(crate) mod errors;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::SinkExt as _;
 use futures::future::join_all;
 use quorate_tests::grid::{Grid, Options};
+use quorate_tests::proxy::Link;
 use quorate_tests::sql::{Failure, Session};
 use quorate_tests::wait::eventually;
 
@@ -338,6 +339,28 @@ async fn online_changes_wait_for_a_writer_without_stalling_others() {
     drop(moving);
     must(&mut sessions[0], "COMMIT").await;
     assert_eq!(grid.session(3).number("SELECT count(*) FROM c WHERE p > 0").await.unwrap(), rows + 1);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_commits_although_it_began_before_the_outcome_of_earlier_ddl_reached_its_replica_set() {
+    let options =
+        Options { instances: 4, managers: Some(1), k: 1, replica_sets: 2, proxied: true, ..Options::default() };
+    let grid = start(options, "CREATE TABLE t (id int PRIMARY KEY) DISTRIBUTE BY HASH (id)").await;
+    // Instance 4 has no element, so its commits validate catalog rows without reading them. It loads the catalog from
+    // the replica set on instance 1.
+    let mut writers = Vec::from_iter((0..8).map(|_| grid.session(4)));
+    join_all(writers.iter_mut().map(|writer| must(writer, "SELECT 1"))).await;
+    // DDL does not wait this long for instance 2, where its outcome is still under way when it returns.
+    grid.network().set(1, 2, Link::Open(Duration::from_millis(800)));
+    must(&mut grid.session(1), "ALTER TABLE t ADD note text").await;
+    let write = async |(id, writer): (usize, &mut Session)| {
+        must(writer, &format!("BEGIN; INSERT INTO t VALUES ({id})")).await;
+        must(writer, "COMMIT").await;
+    };
+    join_all(writers.iter_mut().enumerate().map(write)).await;
+    grid.network().set(1, 2, Link::Open(Duration::ZERO));
+    assert_eq!(writers[0].number("SELECT count(*) FROM t").await.unwrap(), 8);
     grid.finish().await;
 }
 

@@ -1,12 +1,12 @@
 //! The state of one database at this gateway, including its catalog cache.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
@@ -20,9 +20,10 @@ use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, Transaction, TxnError};
 use quorate_txn::distribution::Map;
-use quorate_txn::protocol::{Epoch, GatewayId, LogIndex, SetId};
+use quorate_txn::protocol::{Epoch, GatewayId, SetId};
 
 use super::blocked_tables::BlockedTables;
+use super::confirmed_catalogs::ConfirmedCatalogs;
 use super::durability::Durability;
 use super::errors::session_error;
 use super::optimistic_policy::OptimisticPolicy;
@@ -59,9 +60,7 @@ pub(crate) struct DatabaseState {
     catalog_snapshot: RwLock<Arc<CatalogSnapshot>>,
     /// When the last successful reload of the catalog began.
     refreshed_at: RwLock<Option<Instant>>,
-    /// For sets without an element here: the index of the last change to the set's system rows, and the catalog version
-    /// as of that change. A lock response that names the same index shows that the version is still current.
-    pub(crate) confirmed_catalogs: Mutex<BTreeMap<SetId, (LogIndex, VersionRow)>>,
+    pub(crate) confirmed_catalogs: ConfirmedCatalogs,
     row_ids: AtomicU64,
     /// The number of losses that this process has recorded.
     pub(crate) losses_noted: AtomicU32,
@@ -175,7 +174,7 @@ impl DatabaseState {
             slots: RwLock::default(),
             catalog_snapshot: RwLock::new(Arc::new(catalog_snapshot)),
             refreshed_at: RwLock::default(),
-            confirmed_catalogs: Mutex::default(),
+            confirmed_catalogs: ConfirmedCatalogs::default(),
             row_ids: AtomicU64::new(0),
             losses_noted: AtomicU32::new(0),
             level: AtomicU32::new(level),

@@ -12,6 +12,7 @@
 use bytes::Bytes;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
+use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::TxnError;
 use quorate_txn::protocol::{LogIndex, SetId};
 
@@ -114,8 +115,11 @@ impl SessionTransaction {
         if !self.checks.pending.is_empty() && self.checks.expected.is_empty() && !self.ddl.has_begun && !has_adopted {
             let set = self.comparing_set();
             let index = self.txn.system_index_at_snapshot(set).filter(|_| !self.database.router.has_element(set));
+            // Validation from an older snapshot would conflict with the DDL that made this catalog. A read advances
+            // the snapshot past that DDL.
             if let Some(index) = index
-                && Box::pin(self.confirm_catalog(set, index)).await?
+                && let Some(visible_at) = Box::pin(self.confirm_catalog(set, index)).await?
+                && self.txn.snapshot() >= Some(visible_at)
             {
                 self.txn.rely_on_system_rows(set, self.pending_keys());
                 self.checks.compared.append(&mut self.checks.pending);
@@ -124,20 +128,22 @@ impl SessionTransaction {
         self.compare_pending().await
     }
 
-    /// Whether a set has had the transaction's catalog since the change to its system rows at `index`.
-    async fn confirm_catalog(&mut self, set: SetId, index: LogIndex) -> Result<bool, Error> {
-        let state = (index, self.catalog_snapshot.version);
-        if self.database.confirmed_catalogs.lock().get(&set) == Some(&state) {
-            return Ok(true);
+    /// Whether a set has had the transaction's catalog since the change to its system rows at `index`. If so,
+    /// returns a timestamp from which on snapshots show that catalog.
+    async fn confirm_catalog(&mut self, set: SetId, index: LogIndex) -> Result<Option<Timestamp>, Error> {
+        let version = self.catalog_snapshot.version;
+        if let Some(visible_at) = self.database.confirmed_catalogs.visible_at(set, index, version) {
+            return Ok(Some(visible_at));
         }
         // Only a snapshot that is newer than the lock response is sure to show all changes up to that index.
         let mut view = self.txn.read_view();
         let mut rows = self.txn.get_in(&mut view, set, &[VersionRow::key()]).await.map_err(self.fail())?;
-        let is_current = VersionRow::decode(rows.pop().flatten())? == state.1;
-        if is_current {
-            self.database.confirmed_catalogs.lock().insert(set, state);
+        if VersionRow::decode(rows.pop().flatten())? == version
+            && let Some(snapshot) = view.snapshot()
+        {
+            self.database.confirmed_catalogs.record(set, index, version, snapshot);
         }
-        Ok(is_current)
+        Ok(self.database.confirmed_catalogs.visible_at(set, index, version))
     }
 
     pub(super) async fn compare_pending(&mut self) -> Result<(), Error> {

@@ -321,28 +321,26 @@ impl SessionTransaction {
         let set = weak.locked_in.or_else(led).unwrap_or(reading);
         // With an element of the set, the rows are read here. Without one, that would take a request.
         let remote = weak.locked_in.filter(|set| !router.has_element(*set));
-        let state =
-            remote.and_then(|set| self.txn.system_index(set)).map(|index| (index, self.catalog_snapshot.version));
-        if state.is_some() && self.database.confirmed_catalogs.lock().get(&set) == state.as_ref() {
+        let (index, version) = (remote.and_then(|set| self.txn.system_index(set)), self.catalog_snapshot.version);
+        if index.is_some_and(|index| self.database.confirmed_catalogs.visible_at(set, index, version).is_some()) {
             weak.read_view.uncompared.clear();
             return Ok(());
         }
         // Only a snapshot that is newer than the lock response is sure to show all changes up to that index.
-        let view = if state.is_some() { self.txn.read_view() } else { self.txn.system_read_view(weak.locked_in) };
+        let view = if index.is_some() { self.txn.read_view() } else { self.txn.system_read_view(weak.locked_in) };
         let uncompared = weak.read_view.uncompared.clone();
         let read_view = std::mem::replace(
             &mut weak.read_view,
             StatementView { uncompared, ..StatementView::of(view, GlobalSnapshotAt::None) },
         );
-        let checked = self.get_in_view(set, &Vec::from_iter(state.map(|_| VersionRow::key()))).await;
+        let checked = self.get_in_view(set, &Vec::from_iter(index.map(|_| VersionRow::key()))).await;
         // A statement that goes on must not read table rows in the system view.
-        if let Some(weak) = &mut self.weak {
-            weak.read_view = read_view;
-        }
-        if let Some((state, row)) = state.zip(checked?.pop())
-            && VersionRow::decode(row)? == state.1
+        let used = self.weak.as_mut().map(|weak| std::mem::replace(&mut weak.read_view, read_view));
+        if let Some((index, row)) = index.zip(checked?.pop())
+            && VersionRow::decode(row)? == version
+            && let Some(snapshot) = used.and_then(|used| used.view.snapshot())
         {
-            self.database.confirmed_catalogs.lock().insert(set, state);
+            self.database.confirmed_catalogs.record(set, index, version, snapshot);
         }
         Ok(())
     }
