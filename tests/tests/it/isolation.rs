@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_tests::grid::Grid;
+use quorate_tests::grid::{Grid, Options};
 use quorate_tests::postgres::Postgres;
 use quorate_tests::sql::{Gateways, Session};
 use tokio::sync::Mutex;
@@ -125,7 +125,7 @@ async fn at_levels(gateways: &Gateways, levels: &[&str], steps: &[(usize, &str)]
 async fn check(name: &str, levels: &[&str]) {
     let path = format!("isolation/{name}");
     let script = std::fs::read_to_string(&path).unwrap();
-    let (grid, postgres) = tokio::join!(Grid::start(), Postgres::start());
+    let (grid, postgres) = tokio::join!(Grid::start_with(Options::slow_elections()), Postgres::start());
     let mut written = Vec::new();
     for scenario in script.trim_end().split("\n\n") {
         let mut lines: Vec<String> = scenario.lines().filter(|line| line.starts_with('#')).map(str::to_owned).collect();
