@@ -16,6 +16,7 @@ mod frame;
 pub(crate) mod index_reader;
 mod init_plans;
 mod key_index;
+mod lock_order;
 pub(crate) mod locking;
 pub(crate) mod operator;
 pub(crate) mod pushdown;

@@ -82,6 +82,11 @@ impl StatementView {
         }
     }
 
+    /// Whether the view belongs to a suspended query.
+    pub(super) fn was_detached(&self) -> bool {
+        self.routing.is_some()
+    }
+
     pub(super) fn uses(&mut self, table: u32) {
         self.used.insert(table);
         self.uncompared.insert(table);

@@ -8,6 +8,7 @@
 //! | Deleted by a transaction that used the key again | Its reuse tombstone |
 //! | Given another key | Its move tombstone |
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +16,9 @@ use quorate_levels::Feature;
 use quorate_sql::error::Error;
 use quorate_sql::key::{move_tombstone, reuse_tombstone, storage_id};
 use quorate_sql::storage::{LockStrength, Placement, ReadMode, RowFate, RowLock, SeenAt, SeenIn, Transaction as _};
+use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::ReadView;
+use quorate_txn::protocol::SetId;
 
 use super::isolation::StatementView;
 use super::{CatalogSnapshot, SessionTransaction};
@@ -27,9 +30,39 @@ struct RetainedHistory {
     catalog_snapshot: Arc<CatalogSnapshot>,
 }
 
+const MARKERS: usize = 3;
+
+/// The keys whose deletion shows that `key` has lost its row, the move tombstone first.
+fn deletion_markers(key: &Bytes) -> [Bytes; MARKERS] {
+    [move_tombstone(key), key.clone(), reuse_tombstone(key)]
+}
+
 impl SessionTransaction {
     fn has_key_history(&self) -> bool {
         self.database.feature_level() >= Feature::KeyHistory.level()
+    }
+
+    /// Whether a suspended query is running. It cannot be retried, so it must not take a new row for one that it saw.
+    pub(super) fn reads_in_cursor(&self) -> bool {
+        self.weak.as_ref().is_some_and(|weak| weak.read_view.was_detached()) && self.has_key_history()
+    }
+
+    /// Those of the locked keys that have lost their row after `since`. Takes one round trip for each set.
+    pub(super) async fn find_reused_keys(
+        &mut self,
+        locked: &BTreeMap<SetId, Vec<Bytes>>,
+        since: Timestamp,
+    ) -> Result<HashSet<Bytes>, Error> {
+        let mut reused = HashSet::new();
+        for (set, keys) in locked {
+            let markers = Vec::from_iter(keys.iter().flat_map(deletion_markers));
+            let Some(deletions) = self.txn.find_deletions(*set, &markers, since).await.map_err(self.fail())? else {
+                return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
+            };
+            let by_key = keys.iter().zip(deletions.as_chunks::<MARKERS>().0);
+            reused.extend(by_key.filter(|(_, deletions)| deletions.contains(&true)).map(|(key, _)| key.clone()));
+        }
+        Ok(reused)
     }
 
     /// See [`quorate_sql::storage::RowLocks::seen_at`].
@@ -67,8 +100,7 @@ impl SessionTransaction {
         let Some(set) = self.sets(*placement).await?.first().copied().filter(|_| is_routed_alike) else {
             return Ok(RowFate::Lost);
         };
-        let keys = [move_tombstone(key), key.clone(), reuse_tombstone(key)];
-        Ok(match self.txn.find_deletions(set, &keys, since).await.map_err(self.fail())?.as_deref() {
+        Ok(match self.txn.find_deletions(set, &deletion_markers(key), since).await.map_err(self.fail())?.as_deref() {
             Some([false, false, false]) => RowFate::Kept,
             // A row that the transaction has written may be its own insert, which the cursor saw at an older snapshot.
             Some([false, ..]) if !self.txn.has_buffered_write(set, key) => RowFate::Deleted,

@@ -151,6 +151,10 @@ impl SessionTransaction {
         keys: &[(Placement, Bytes)],
         how: RowLock,
     ) -> Result<Vec<Option<Bytes>>, Error> {
+        if how.is_unread && self.reads_in_cursor() {
+            let seen = Box::pin(self.get_keys(keys, ReadMode::Client)).await?;
+            return Box::pin(self.lock_seen_keys(keys, seen, how)).await;
+        }
         let has_snapshot = self
             .weak
             .as_ref()
@@ -176,11 +180,18 @@ impl SessionTransaction {
             return locked;
         }
         let seen = Box::pin(self.get_keys(keys, ReadMode::Client)).await?;
+        if seen.contains(&None) { Box::pin(self.lock_seen_keys(keys, seen, how)).await } else { locked }
+    }
+
+    /// Locks the keys for which the view has `seen` a row. The others count as absent.
+    async fn lock_seen_keys(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        seen: Vec<Option<Bytes>>,
+        how: RowLock,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
         let visible =
             Vec::from_iter(keys.iter().zip(&seen).filter(|(_, row)| row.is_some()).map(|(key, _)| key.clone()));
-        if visible.len() == keys.len() {
-            return locked;
-        }
         let mut values = Box::pin(self.lock_keys(&visible, how, true)).await?.into_iter();
         Ok(seen.into_iter().map(|row| row.and_then(|_| values.next().flatten())).collect())
     }
@@ -205,8 +216,9 @@ impl SessionTransaction {
         let follows_moves =
             how.follows_moves && only_rows && how.if_locked != IfLocked::Skip && self.is_read_committed();
         let view_snapshot = self.weak.as_ref().and_then(|weak| weak.read_view.view.snapshot());
+        let is_cursor = only_rows && self.reads_in_cursor();
         // Without a view, a row can still move to a listed key that the request has already found absent.
-        let found_at = self.weak.as_mut().filter(|_| follows_moves).and_then(|weak| {
+        let found_at = self.weak.as_mut().filter(|_| follows_moves || is_cursor).and_then(|weak| {
             let first_list_at = &mut weak.read_view.first_list_at;
             if view_snapshot.is_none() && keys.len() > 1 {
                 first_list_at.get_or_insert_with(|| self.txn.now());
@@ -232,7 +244,7 @@ impl SessionTransaction {
             how.in_order && !skip && only_rows && self.statement.optimistic.is_none() && !is_usual_order(keys, &by_set);
         let skips_across_sets =
             may_skip && how.if_locked == IfLocked::Skip && only_rows && is_spread_over_sets(keys, &by_set);
-        let values = if needs_own_order || skips_across_sets {
+        let mut values = if needs_own_order || skips_across_sets {
             Box::pin(self.lock_across_sets(keys, by_set, LockParams { skip_locked: skip, ..locking })).await?
         } else if may_skip || (is_client_read && is_repeatable) {
             if is_client_read {
@@ -250,9 +262,14 @@ impl SessionTransaction {
             in_key_order(keys.len(), by_set, &batch, values)
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
-        // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
         let suspects = self.txn.take_move_suspects();
+        if let Some(since) = view_snapshot.filter(|_| is_cursor && !suspects.is_empty()) {
+            let reused = Box::pin(self.find_reused_keys(suspects.keys(), since)).await?;
+            keys.iter().zip(&mut values).filter(|((_, key), _)| reused.contains(key)).for_each(|(_, row)| *row = None);
+        }
+        // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
         if let Some((weak, found_at)) = self.weak.as_ref().zip(locking.found_at)
+            && follows_moves
             && !suspects.is_empty()
             && (view_snapshot.is_some() || values.contains(&None))
         {

@@ -67,8 +67,8 @@ pub struct RowLock {
     /// At READ COMMITTED, a row that has got another key since the statement found it is error 40001, so that a retry
     /// finds it again. Needs `only_existing_rows`.
     pub follows_moves: bool,
-    /// The statement names the keys, and has not read their rows. At REPEATABLE READ, a row that the snapshot lacks is
-    /// then absent instead of a conflict. Needs `only_existing_rows`.
+    /// The statement names the keys, and has not read their rows. At REPEATABLE READ and in a cursor, a row that the
+    /// snapshot lacks then counts as absent. Needs `only_existing_rows`.
     pub is_unread: bool,
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::aggregate::Groups;
 use super::blocking::{BlockingStage, OutputSink};
+use super::lock_order::{is_key_order, needs_lock_order, next_sorted_run};
 use super::locking::next_matching_rows;
 use super::pushdown::ScanPushdown;
 use super::source::{FoundRow, PushdownPage, SourceState, TableReader, lock};
@@ -24,7 +25,7 @@ use crate::physical::measurements::Stage;
 use crate::physical::pushdown::conditions;
 use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::KeyFilter;
-use crate::storage::{Isolation, Transaction};
+use crate::storage::{Isolation, ReadMode, Transaction};
 use crate::value::{Row, row_memory};
 
 /// A sort under a LIMIT buffers this many times the wanted rows before it drops the surplus.
@@ -103,8 +104,16 @@ impl SelectStream {
         // A table source gets the limit even if a later stage needs all rows, because the limit determines when it
         // locks them.
         let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
+        let mut source = SourceState::new(plan, frame, limit, pushdown.as_ref())?;
+        if let (SourceState::Table(TableReader::Keys(keys, mode)), Source::Table(access)) = (&mut source, &plan.source)
+            && keys.len() > 1
+            && needs_lock_order(plan, access, frame)
+            && !is_key_order(plan, access)
+        {
+            *mode = ReadMode::Client;
+        }
         Ok(SelectStream {
-            source: SourceState::new(plan, frame, limit, pushdown.as_ref())?,
+            source,
             pushdown,
             is_pushdown_deferred,
             buffered: None,
@@ -270,6 +279,9 @@ impl SelectStream {
                         ))
                         .await?;
                         (!all.is_empty()).then_some(all)
+                    }
+                    _ if needs_lock_order(plan, access, frame) => {
+                        Box::pin(next_sorted_run(reader, plan, access, frame, storage)).await?
                     }
                     _ => Box::pin(next_unlocked(reader, plan, access, frame, storage)).await?,
                 };
@@ -501,7 +513,7 @@ pub(crate) fn row_count(
 }
 
 /// The next rows of a scan for which WHERE holds, not locked yet.
-async fn next_unlocked(
+pub(super) async fn next_unlocked(
     reader: &mut TableReader,
     plan: &SelectPlan,
     access: &Access,

@@ -37,6 +37,11 @@ impl MoveSuspects {
         self.keys.is_empty()
     }
 
+    /// The keys of the changed rows, by set.
+    pub fn keys(&self) -> &BTreeMap<SetId, Vec<Bytes>> {
+        &self.keys
+    }
+
     /// `moved` has positions in `rows`.
     pub(super) fn record(
         &mut self,

@@ -1,0 +1,61 @@
+//! Locks the rows of a query over one table in the order of its ORDER BY, if the access path finds them in another.
+//!
+//! Applications rely on that order to avoid deadlocks. The rows are sorted before they are locked, in runs that fit
+//! into work memory. The query's own sort follows, because the locked versions may differ from those that were read.
+
+use super::select::next_unlocked;
+use super::source::{FoundRow, TableReader};
+use super::{Frame, Reader};
+use crate::error::Error;
+use crate::exec::spill::compare_rows;
+use crate::logical::expression::Expr;
+use crate::logical::query::SortKey;
+use crate::physical::access::Access;
+use crate::physical::select::SelectPlan;
+use crate::storage::{IfLocked, Isolation};
+use crate::value::{Row, row_memory};
+
+/// Whether the rows must be sorted before they are locked.
+pub(super) fn needs_lock_order(plan: &SelectPlan, access: &Access, frame: &Frame<'_>) -> bool {
+    let may_wait = access.lock.is_some_and(|lock| lock.in_order && lock.if_locked == IfLocked::Wait);
+    may_wait
+        && !plan.order_by.is_empty()
+        // At SERIALIZABLE, a row that is read before a lock wait would fail validation.
+        && frame.context.settings.isolation() != Isolation::Serializable
+        && !plan.order_by.iter().any(|key| plan.output[key.ordinal].is_volatile())
+}
+
+/// Whether ORDER BY is the ascending primary key, in which a list of keys is locked anyway.
+pub(super) fn is_key_order(plan: &SelectPlan, access: &Access) -> bool {
+    let is_key_column = |(key, column): (&SortKey, &usize)| {
+        !key.descending
+            && matches!(plan.output[key.ordinal], Expr::Column(at) if access.columns.get(at) == Some(column))
+    };
+    plan.order_by.iter().zip(access.table.key_columns()).all(is_key_column)
+}
+
+/// The next run of unlocked rows for which WHERE holds, sorted; `None` at the end.
+pub(super) async fn next_sorted_run(
+    reader: &mut TableReader,
+    plan: &SelectPlan,
+    access: &Access,
+    frame: &Frame<'_>,
+    storage: &mut Reader<'_>,
+) -> Result<Option<Vec<FoundRow>>, Error> {
+    let (mut run, mut bytes) = (Vec::<(Row, FoundRow)>::new(), 0);
+    while bytes <= frame.work_memory
+        && let Some(page) = next_unlocked(reader, plan, access, frame, storage).await?
+    {
+        let scope = frame.scope();
+        for found in page {
+            let row = found.clone().into_row(access);
+            let keys = plan.order_by.iter().map(|key| plan.output[key.ordinal].eval(&scope, &row));
+            let keys = keys.collect::<Result<Row, _>>()?;
+            bytes += row_memory(&keys) + row_memory(&found.row);
+            run.push((keys, found));
+        }
+    }
+    let order = Vec::from_iter(plan.order_by.iter().zip(0..).map(|(key, ordinal)| SortKey { ordinal, ..*key }));
+    run.sort_by(|(a, _), (b, _)| compare_rows(a, b, &order));
+    Ok((!run.is_empty()).then(|| run.into_iter().map(|(_, found)| found).collect()))
+}
