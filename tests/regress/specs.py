@@ -27,7 +27,7 @@ from .spec_file import Permutation, Spec, parse
 # Seconds for which a session's next step waits until a deadlock or a timeout has ended its previous one.
 BLOCKED_MAX = 1.5
 # Errors that mean missing syntax, functions, settings or catalogs if PostgreSQL does not raise them too.
-UNSUPPORTED = {"0A000", "42601", "42704", "42883", "42P01"}
+UNSUPPORTED = {"0A000", "42601", "42704", "42883", "42P01", "55P02"}
 # Specs set this to choose the victim of a deadlock. Quorate has no such setting.
 DEADLOCK_TIMEOUT = re.compile(r"SET deadlock_timeout = '\w+';?")
 # Without the grant, steps under another role would agree merely by finding no table.
