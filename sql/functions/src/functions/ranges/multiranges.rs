@@ -4,7 +4,7 @@
 
 use super::{Bounds, Result, adjacent, overlap};
 use crate::context::EvalContext;
-use crate::error::Error;
+use crate::error::{Error, SqlState};
 use crate::extended::multirange::Multirange;
 use crate::extended::range::{Bound, Range, Side};
 use crate::functions::FunctionSig;
@@ -15,22 +15,22 @@ use crate::value::{Array, Datum, Value};
 
 pub(in crate::functions) const DEFINITIONS: &[Definition] = &[
     typed("int4multirange() -> int4multirange", construct),
-    typed("int4multirange(variadic int4range[]) -> int4multirange", construct),
+    typed("int4multirange(variadic int4range[]) -> int4multirange", construct).non_strict(),
     cast("int4range -> int4multirange", Explicit, |_, range, ty| of_ranges(ty, std::slice::from_ref(range))),
     typed("int8multirange() -> int8multirange", construct),
-    typed("int8multirange(variadic int8range[]) -> int8multirange", construct),
+    typed("int8multirange(variadic int8range[]) -> int8multirange", construct).non_strict(),
     cast("int8range -> int8multirange", Explicit, |_, range, ty| of_ranges(ty, std::slice::from_ref(range))),
     typed("nummultirange() -> nummultirange", construct),
-    typed("nummultirange(variadic numrange[]) -> nummultirange", construct),
+    typed("nummultirange(variadic numrange[]) -> nummultirange", construct).non_strict(),
     cast("numrange -> nummultirange", Explicit, |_, range, ty| of_ranges(ty, std::slice::from_ref(range))),
     typed("tsmultirange() -> tsmultirange", construct),
-    typed("tsmultirange(variadic tsrange[]) -> tsmultirange", construct),
+    typed("tsmultirange(variadic tsrange[]) -> tsmultirange", construct).non_strict(),
     cast("tsrange -> tsmultirange", Explicit, |_, range, ty| of_ranges(ty, std::slice::from_ref(range))),
     typed("tstzmultirange() -> tstzmultirange", construct),
-    typed("tstzmultirange(variadic tstzrange[]) -> tstzmultirange", construct),
+    typed("tstzmultirange(variadic tstzrange[]) -> tstzmultirange", construct).non_strict(),
     cast("tstzrange -> tstzmultirange", Explicit, |_, range, ty| of_ranges(ty, std::slice::from_ref(range))),
     typed("datemultirange() -> datemultirange", construct),
-    typed("datemultirange(variadic daterange[]) -> datemultirange", construct),
+    typed("datemultirange(variadic daterange[]) -> datemultirange", construct).non_strict(),
     cast("daterange -> datemultirange", Explicit, |_, range, ty| of_ranges(ty, std::slice::from_ref(range))),
     typed("multirange(anyrange) -> anymultirange", construct),
     typed("unnest(anymultirange) -> setof anyrange", unnest),
@@ -115,7 +115,13 @@ fn of_bounds(like: &Value, parts: Vec<(Bound, Bound)>) -> Result<Value> {
 }
 
 fn construct(_: &dyn EvalContext, signature: &FunctionSig, arguments: &[Value]) -> Result<Value> {
-    of_ranges(&signature.result, arguments)
+    match arguments {
+        [Value::Null] => Ok(Value::Null),
+        _ if arguments.iter().any(Value::is_null) => {
+            Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "multirange values cannot contain null members"))
+        }
+        _ => of_ranges(&signature.result, arguments),
+    }
 }
 
 fn union_of_all(_: &dyn EvalContext, signature: &FunctionSig, arguments: &[Value]) -> Result<Value> {
