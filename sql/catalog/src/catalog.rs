@@ -81,7 +81,9 @@ pub use table_parts::{
     Partitioning, Policy, PolicyCondition, Reference, Trigger, Updatability, View,
 };
 pub use user_collation::UserCollation;
-pub use user_type::{CatalogType, TypeDefinition, TypeKind, text_in_new_version, undefined_type, user_type_of};
+pub use user_type::{
+    CatalogType, TypeDefinition, TypeKind, hides_user_types, text_in_new_version, undefined_type, user_type_of,
+};
 pub use view::WritableEvents;
 
 use crate::parse::ddl::RelationKind;

@@ -238,6 +238,13 @@ pub fn undefined_type(schema: Option<&str>, name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{qualifier}{name}\" does not exist"))
 }
 
+/// Whether a built-in type has this name, and comes before a user's type that has it too. `cstring` does not, because
+/// release 0.4 lacks it and lets users take its name.
+pub fn hides_user_types(name: &str) -> bool {
+    parse_type_name(&quote_ident(name))
+        .is_ok_and(|ty| Extension::of_type(&ty).is_none() && ty.extended() != Some(Extended::Cstring))
+}
+
 impl Catalog {
     /// A user-defined type by its id.
     pub fn type_definition(&self, id: u32) -> Option<&Arc<TypeDefinition>> {
@@ -330,7 +337,13 @@ impl Catalog {
         ty: &Type,
         find: impl FnOnce(Option<&str>, &str) -> Result<CatalogType<'c>, Error>,
     ) -> Result<Option<CatalogType<'c>>, Error> {
-        let Type::User(user) = ty.element().unwrap_or(ty) else { return Ok(None) };
+        let with_dimensions = |found: CatalogType<'c>| if ty.element().is_some() { found.array() } else { found };
+        let user = match ty.element().unwrap_or(ty) {
+            Type::User(user) => user,
+            // See `hides_user_types`.
+            Type::Extended(Extended::Cstring, _) => return Ok(find(None, "cstring").ok().map(with_dimensions)),
+            _ => return Ok(None),
+        };
         let found = match type_references::name_of(ty) {
             Some((schema, name)) => find(schema, name)?,
             None => self.type_by_oid(user.oid).ok_or_else(|| {
@@ -342,15 +355,14 @@ impl Catalog {
             (modifier, Some((kind, _))) => CatalogType { member: Some((kind, modifier)), ..found },
             _ => return Err(Error::syntax(format!("type modifier is not allowed for type \"{}\"", found.name()))),
         };
-        Ok(Some(if ty.element().is_some() { found.array() } else { found }))
+        Ok(Some(with_dimensions(found)))
     }
 
     /// Whether a type's name alone means it.
     pub fn type_is_visible(&self, path: &SearchPath<'_>, ty: CatalogType<'_>) -> bool {
         let name = ty.name();
-        let is_built_in = parse_type_name(&quote_ident(name)).is_ok_and(|it| Extension::of_type(&it).is_none());
         let first = path.effective(self, true).into_iter().find_map(|schema| self.type_or_array_in(&schema, name));
-        !is_built_in && first.is_some_and(|first| first.object.id() == ty.object.id())
+        !hides_user_types(name) && first.is_some_and(|first| first.object.id() == ty.object.id())
     }
 
     /// A type's name as the session would write it.

@@ -10,8 +10,6 @@ use crate::catalog::{
 };
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
-use crate::format::parse_type_name;
-use crate::keywords::quote_ident;
 use crate::parse::TableName;
 use crate::parse::ddl::{ColumnDefinition, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
 use crate::parse::privileges::{ObjectKind, Privileges};
@@ -69,9 +67,7 @@ impl Editor<'_> {
     pub(super) fn find_type(&self, TypeName { name, is_domain }: &TypeName) -> Result<Arc<TypeDefinition>, Error> {
         let (schema, name) = (name.schema.as_deref(), &name.name);
         let wrong_kind = |problem: &str| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} {problem}"));
-        if schema.is_none_or(|schema| schema == "pg_catalog")
-            && parse_type_name(&quote_ident(name)).is_ok_and(|ty| crate::catalog::Extension::of_type(&ty).is_none())
-        {
+        if schema.is_none_or(|schema| schema == "pg_catalog") && crate::catalog::hides_user_types(name) {
             return Err(wrong_kind("is a built-in type"));
         }
         let found = self.context.catalog.find_type(&self.context.search_path()?, schema, name, &mut Vec::new())?;

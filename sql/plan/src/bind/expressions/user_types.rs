@@ -28,7 +28,10 @@ impl<'a> Binder<'a> {
     /// As [`Binder::type_named`], with the id of the domain if it names one.
     pub(crate) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
         let named = type_or_reference(written)?;
-        self.require_open_level_to_store(named.feature_level(), format_args!("the type {named}"))?;
+        let is_shadowed = name_of(&named).is_none() && self.catalog_type(&named)?.is_some();
+        if !is_shadowed {
+            self.require_open_level_to_store(named.feature_level(), format_args!("the type {named}"))?;
+        }
         let found = self.catalog_type(&named)?;
         if let (Some(found), Some((None, _))) = (found, name_of(&named))
             && !matches!(found.object, Object::Extension(_))
