@@ -576,7 +576,7 @@ async fn change_locked(
                     // Check before locking, which would skip a row that a routine or a trigger has changed.
                     found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
                 }
-                found = Box::pin(lock(&plan.access, found, &mut Reader::of(transaction, meter.as_ref()))).await?;
+                found = Box::pin(lock(&plan.access, &found, &mut Reader::of(transaction, meter.as_ref()))).await?;
             }
             filtered(found, &plan.filter)?
         };

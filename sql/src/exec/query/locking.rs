@@ -21,7 +21,7 @@ use crate::logical::expression::Expr;
 use crate::logical::query::Recheck;
 use crate::physical::access::Access;
 use crate::physical::select::LockedRows;
-use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
+use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// The storage key of `row`, which has all the table's columns. If the table is partitioned or has no primary key, the
@@ -67,6 +67,32 @@ impl Version {
 /// SQL equality is too weak here: 1.0 equals 1.00, and a day equals 24 hours.
 fn is_same(row: &[Value], seen: &[Value]) -> bool {
     row == seen && format!("{row:?}") == format!("{seen:?}")
+}
+
+/// Whether this is FOR KEY SHARE in its weak form, for which a newer version matters only if a key has changed.
+pub(super) fn protects_only_keys(lock: RowLock, frame: &Frame<'_>) -> bool {
+    let settings = &frame.context.settings;
+    lock.strength == LockStrength::KeyShare
+        && settings.isolation() == Isolation::ReadCommitted
+        && !settings.strict_locks()
+}
+
+/// Whether a cursor returns the version of a row that it has `seen`, although it has locked a `newer` one. A recheck
+/// would skip rows that a client expects, after a change that does not even conflict with the lock.
+pub(super) fn keeps_seen_version(
+    access: &Access,
+    lock: RowLock,
+    [seen, newer]: [&[Value]; 2],
+    frame: &Frame<'_>,
+) -> bool {
+    let is_key = |position: usize| {
+        let id = access.table.columns[position].id;
+        access.table.indexes.iter().any(|index| index.unique && index.key_position(id).is_some())
+    };
+    let mut columns = access.columns.iter().zip(seen.iter().zip(newer));
+    protects_only_keys(lock, frame)
+        && frame.context.top_level.retries_nested_statements()
+        && columns.all(|(position, (old, new))| old == new || !is_key(*position))
 }
 
 /// Locks whole rows that a query has read, and returns [`Version::is_kept`] for each.
@@ -256,7 +282,9 @@ impl RowLocker {
             let versions = lock_and_compare(access, table.lock, &keys, &seen, frame, storage).await?;
             let locked = std::mem::take(&mut rows).into_iter().zip(std::mem::take(&mut changed));
             for ((mut row, mut newer_rows), (version, key)) in locked.zip(versions.into_iter().zip(keys)) {
+                let seen = &row[table.ordinal..end];
                 match version {
+                    Version::Newer(newer) if keeps_seen_version(access, table.lock, [seen, &newer], frame) => {}
                     Version::Newer(newer) if recheck.is_some_and(|it| may_recheck(it, &row, table.ordinal, &newer)) => {
                         newer_rows.push((table.ordinal, newer));
                     }

@@ -438,6 +438,15 @@ impl TableReader {
             .map(|rows| Some(PushdownPage::Stored(rows)))
     }
 
+    /// Leaves the locks to the caller, also for rows that are named by key. Call it before the first read.
+    pub(super) fn read_before_locking(&mut self) {
+        match self {
+            TableReader::Keys(_, mode) => *mode = ReadMode::Client,
+            TableReader::Index(reader) => reader.mode = ReadMode::Client,
+            TableReader::Scan(_) => {}
+        }
+    }
+
     /// Whether the plan requires row locks that this reader does not take.
     pub(crate) fn needs_locking(&self, access: &Access) -> bool {
         access.lock.is_some()
@@ -452,10 +461,10 @@ impl TableReader {
 /// Locks rows that a scan found, and reads their newest versions. Rows that are gone are left out.
 pub(crate) async fn lock(
     access: &Access,
-    found: Vec<FoundRow>,
+    found: &[FoundRow],
     storage: &mut Reader<'_>,
 ) -> Result<Vec<FoundRow>, Error> {
-    let wanted: Vec<(Placement, Bytes)> = found.into_iter().map(|found| (found.placement, found.key)).collect();
+    let wanted = Vec::from_iter(found.iter().map(|found| (found.placement, found.key.clone())));
     read_rows(access, &wanted, access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock), storage).await
 }
 
