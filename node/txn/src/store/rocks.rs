@@ -21,10 +21,11 @@ use std::sync::{Arc, Weak, mpsc};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DataBlockIndexType, Env, FlushOptions, InfoLogger,
-    LogLevel, MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
+    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DBRawIterator, DataBlockIndexType, Env, FlushOptions,
+    InfoLogger, LogLevel, MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
 };
 
 use self::cursor::RocksCursor;
@@ -300,6 +301,13 @@ impl RocksKv {
         self.db.cf_handle(family.name()).expect("all column families are opened with the store")
     }
 
+    /// Opens an iterator, and switches off the calling thread's performance counters. RocksDB enables them by default,
+    /// and updates several for each entry.
+    fn iterator(&self, family: Family, options: ReadOptions) -> DBRawIterator<'_> {
+        set_perf_stats(PerfStatsLevel::Disable);
+        self.db.raw_iterator_cf_opt(self.family(family), options)
+    }
+
     /// Finds ascending keys with an iterator, as long as that is faster than point lookups. Returns how many keys it
     /// has covered.
     fn walk(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> usize {
@@ -307,7 +315,7 @@ impl RocksKv {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(crate::protocol::next_key(last));
         options.set_max_skippable_internal_keys((WALK_SKIPS_PER_KEY * keys.len()) as u64);
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
+        let mut iterator = self.iterator(family, options);
         let (mut done, mut steps) = (0, 0);
         iterator.seek(first);
         while let Some((key, value)) = iterator.item() {
@@ -598,7 +606,7 @@ impl Kv for RocksKv {
 mod tests {
     use std::ops::ControlFlow;
 
-    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+    use rocksdb::perf::{PerfContext, PerfMetric};
 
     use super::*;
     use crate::clock::Timestamp;
@@ -631,6 +639,17 @@ mod tests {
             counters.metric(PerfMetric::BlockReadCount)
         });
         assert!(cold >= FLUSHES.into() && warm == 0, "{cold} blocks were read, and then {warm}");
+    }
+
+    #[test]
+    fn a_scan_updates_no_performance_counters() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = store_with_many_files(folder.path(), Family::Rows);
+        let mut counters = PerfContext::default();
+        counters.reset();
+        let all = KeyRange { start: None, end: None, reverse: false };
+        kv.scan(Family::Rows, all, &mut |_, _| Ok(std::ops::ControlFlow::Continue(()))).unwrap();
+        assert_eq!(counters.metric(PerfMetric::UserKeyComparisonCount), 0);
     }
 
     #[test]

@@ -188,7 +188,8 @@ impl Store {
             (Some(resume), true) => (resume, end),
             (None, _) => (start, end),
         };
-        let mut own_rows = own.rows.into_iter().peekable();
+        // A slice is cheap to check for each row. `Peekable::next_if` would move its item out and back.
+        let mut own_rows = own.rows.as_slice();
         let mut uncertain = None;
         if start < end {
             let range = KeyRange { start: Some(start), end: Some(end), reverse: page.reverse };
@@ -197,13 +198,14 @@ impl Store {
             // If the newest version is in the backlog, the previous one is still in `rows`.
             let read_older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
             let mut visit = |key: &[u8], version: &[u8]| {
-                while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.precedes(k, key)) {
-                    if page.push(&own_key, value.as_deref()).is_break() {
-                        return Ok(ControlFlow::Break(()));
+                while let [(own_key, value), later @ ..] = own_rows
+                    && !page.precedes(key, own_key)
+                {
+                    own_rows = later;
+                    let flow = page.push(own_key, value.as_deref());
+                    if flow.is_break() || own_key == key {
+                        return Ok(flow);
                     }
-                }
-                if let Some((own_key, value)) = own_rows.next_if(|(k, _)| k == key) {
-                    return Ok(page.push(&own_key, value.as_deref()));
                 }
                 if page.end_if_timed_out(key) {
                     return Ok(ControlFlow::Break(()));
@@ -235,7 +237,7 @@ impl Store {
         }
         // Add the remaining own writes. Those that do not fit are read with the next page.
         for (key, value) in own_rows {
-            if page.is_full() || page.push(&key, value.as_deref()).is_break() {
+            if page.is_full() || page.push(key, value.as_deref()).is_break() {
                 break;
             }
         }

@@ -4,6 +4,8 @@
 //! in 64 bits, strings and UUIDs. It never fails. For a row in which anything is unusual, such as an overflow, a NaN or
 //! a column that was added later, it returns [`Miss::Fallback`], and the expression itself is evaluated. Results and
 //! errors are therefore exactly those of [`Expr`].
+//!
+//! Reading a column or a constant is always inlined, because a call would cost more than the read.
 
 use std::cmp::Ordering;
 
@@ -21,6 +23,15 @@ const SCALE_MAX: u8 = 38;
 const LIKE_BYTES_MAX: usize = 4096;
 /// The longest list of values other than integers that a kernel searches.
 const COMPARED_ITEMS_MAX: usize = 32;
+/// The powers of ten that fit in 64 bits.
+const POWERS_OF_TEN: [i64; 19] = {
+    let (mut powers, mut exponent) = ([1; 19], 1);
+    while exponent < powers.len() {
+        powers[exponent] = 10 * powers[exponent - 1];
+        exponent += 1;
+    }
+    powers
+};
 
 /// Why a kernel has no result for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +94,7 @@ impl Class {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn stored<'a>(row: &RowView<'a>, location: Location) -> Outcome<&'a [u8]> {
     match row.field(location) {
         Field::Stored(bytes) => Ok(bytes),
@@ -103,7 +114,7 @@ pub(super) enum Integer {
 }
 
 impl Integer {
-    #[inline]
+    #[inline(always)]
     fn eval(&self, row: &RowView<'_>) -> Outcome<i64> {
         match self {
             Integer::Column(location) => stored_integer(stored(row, *location)?).ok_or(Miss::Fallback),
@@ -112,6 +123,7 @@ impl Integer {
         }
     }
 
+    #[inline(never)]
     fn compute(&self, row: &RowView<'_>) -> Outcome<i64> {
         let result = match self {
             Integer::Column(_) | Integer::Constant(_) => None,
@@ -144,9 +156,9 @@ pub(super) enum Decimal {
 }
 
 /// Two coefficients at their common scale, and that scale.
-#[inline]
+#[inline(always)]
 fn aligned(left: (i64, u8), right: (i64, u8)) -> Option<(i64, i64, u8)> {
-    let scaled = |coefficient: i64, digits: u8| coefficient.checked_mul(10_i64.checked_pow(digits.into())?);
+    let scaled = |coefficient: i64, digits: u8| coefficient.checked_mul(*POWERS_OF_TEN.get(usize::from(digits))?);
     Some(match left.1.cmp(&right.1) {
         Ordering::Equal => (left.0, right.0, left.1),
         Ordering::Less => (scaled(left.0, right.1 - left.1)?, right.0, right.1),
@@ -155,17 +167,22 @@ fn aligned(left: (i64, u8), right: (i64, u8)) -> Option<(i64, i64, u8)> {
 }
 
 impl Decimal {
-    #[inline]
+    #[inline(always)]
     fn eval(&self, row: &RowView<'_>) -> Outcome<(i64, u8)> {
         match self {
             Decimal::Column(location) => stored_decimal(stored(row, *location)?).ok_or(Miss::Fallback),
             Decimal::Constant(coefficient, scale) => Ok((*coefficient, *scale)),
-            Decimal::Integer(integer) => Ok((integer.eval(row)?, 0)),
-            Decimal::Arithmetic(op, operands) => Decimal::compute(*op, operands, row),
+            _ => self.compute(row),
         }
     }
 
-    fn compute(op: BinaryOp, operands: &(Decimal, Decimal), row: &RowView<'_>) -> Outcome<(i64, u8)> {
+    #[inline(never)]
+    fn compute(&self, row: &RowView<'_>) -> Outcome<(i64, u8)> {
+        let (op, operands) = match self {
+            Decimal::Column(_) | Decimal::Constant(..) => return Err(Miss::Fallback),
+            Decimal::Integer(integer) => return Ok((integer.eval(row)?, 0)),
+            Decimal::Arithmetic(op, operands) => (op, operands),
+        };
         let (left, right) = (operands.0.eval(row)?, operands.1.eval(row)?);
         let result = match op {
             BinaryOp::Multiply => {
@@ -186,7 +203,7 @@ pub(super) enum Bytes {
 }
 
 impl Bytes {
-    #[inline]
+    #[inline(always)]
     fn eval<'a>(&'a self, row: &RowView<'a>) -> Outcome<&'a [u8]> {
         match self {
             Bytes::Column(location) => stored(row, *location),

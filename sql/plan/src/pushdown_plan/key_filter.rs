@@ -121,7 +121,7 @@ impl ColumnFilter {
     }
 
     /// Whether the row may have a match.
-    #[inline]
+    #[inline(always)]
     pub(super) fn passes(&self, row: &RowView<'_>) -> bool {
         let bytes = match row.field(self.location) {
             Field::Stored(bytes) => bytes,

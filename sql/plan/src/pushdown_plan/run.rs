@@ -20,7 +20,7 @@ use crate::format::FormatSettings;
 use crate::logical::conditions::conjuncts;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::query::SortKey;
-use crate::row::RowCodec;
+use crate::row::{RowCodec, RowView};
 use crate::types::EnumLabel;
 use crate::value::{Row, Value};
 
@@ -65,12 +65,27 @@ enum OutputState {
 }
 
 impl Filter {
-    #[inline]
-    fn passes(&self, row: &mut CurrentRow<'_>) -> Result<bool, Error> {
-        if !self.join_keys.iter().all(|filter| filter.passes(&row.stored)) {
-            return Ok(false);
+    /// Applies the key filters, and the conditions up to the first that no kernel decides. Returns the number of those
+    /// conditions, or `None` if the row fails. Most rows end here, without the state that expressions need.
+    #[inline(always)]
+    fn apply_kernels(&self, row: &RowView<'_>) -> Option<usize> {
+        if !self.join_keys.iter().all(|filter| filter.passes(row)) {
+            return None;
         }
-        for Condition { expr, kernel, columns } in &self.conditions {
+        for (decided, condition) in self.conditions.iter().enumerate() {
+            match condition.kernel.as_ref().map(|kernel| kernel.eval(row)) {
+                Some(Ok(true)) => {}
+                Some(Ok(false) | Err(Miss::Null)) => return None,
+                Some(Err(Miss::Fallback)) | None => return Some(decided),
+            }
+        }
+        Some(self.conditions.len())
+    }
+
+    /// Whether a row passes the conditions that follow the first `decided`.
+    #[inline]
+    fn passes_rest(&self, decided: usize, row: &mut CurrentRow<'_>) -> Result<bool, Error> {
+        for Condition { expr, kernel, columns } in &self.conditions[decided..] {
             let holds = match kernel.as_ref().map_or(Err(Miss::Fallback), |kernel| kernel.eval(&row.stored)) {
                 Ok(holds) => holds,
                 Err(Miss::Null) => false,
@@ -161,8 +176,10 @@ impl Runner {
     #[inline]
     pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
         let Runner { codec, filter, row, session, semantics, .. } = self;
-        let mut row = CurrentRow { stored: codec.view(value)?, codec, values: row, scope: Scope::of(session) };
-        semantics.apply(|| filter.passes(&mut row))
+        let stored = codec.view(value)?;
+        let Some(decided) = filter.apply_kernels(&stored) else { return Ok(false) };
+        let mut row = CurrentRow { stored, codec, values: row, scope: Scope::of(session) };
+        semantics.apply(|| filter.passes_rest(decided, &mut row))
     }
 
     /// Takes a row in, and says whether the page has to end with it.
@@ -170,14 +187,17 @@ impl Runner {
     /// # Errors
     /// The error that the gateway would report for this row. The output of earlier rows is kept.
     pub fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
-        self.semantics.apply(|| self.process_row(key, value))
+        let stored = self.codec.view(value)?;
+        let Some(decided) = self.filter.apply_kernels(&stored) else { return Ok(false) };
+        self.semantics.apply(|| self.process_row(key, stored, decided))
     }
 
+    /// Takes in a row that has passed the key filters and the first `decided` conditions.
     #[inline]
-    fn process_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+    fn process_row(&mut self, key: &[u8], stored: RowView<'_>, decided: usize) -> Result<bool, Error> {
         let Runner { codec, filter, limit, output_state, row, session, passed, .. } = self;
-        let mut row = CurrentRow { stored: codec.view(value)?, codec, values: row, scope: Scope::of(session) };
-        if !filter.passes(&mut row)? {
+        let mut row = CurrentRow { stored, codec, values: row, scope: Scope::of(session) };
+        if !filter.passes_rest(decided, &mut row)? {
             return Ok(false);
         }
         let full = match output_state {

@@ -246,13 +246,12 @@ impl RowCodec {
 }
 
 impl Parts<'_> {
-    #[inline]
+    #[inline(always)]
     fn end(&self, position: usize) -> usize {
         if self.wide {
-            let at = position * 4;
-            u32::from_le_bytes([self.ends[at], self.ends[at + 1], self.ends[at + 2], self.ends[at + 3]]) as usize
+            u32::from_le_bytes(self.ends.as_chunks().0[position]) as usize
         } else {
-            usize::from(u16::from_le_bytes([self.ends[position * 2], self.ends[position * 2 + 1]]))
+            usize::from(u16::from_le_bytes(self.ends.as_chunks().0[position]))
         }
     }
 }

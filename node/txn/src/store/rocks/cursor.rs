@@ -36,7 +36,7 @@ impl<'a> RocksCursor<'a> {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
         options.set_max_skippable_internal_keys(SKIPPED_MAX);
-        let iterator = kv.db.raw_iterator_cf_opt(kv.family(family), options);
+        let iterator = kv.iterator(family, options);
         RocksCursor { kv, family, iterator, last: Vec::new(), previous_end: Vec::new(), seeks_left: 0 }
     }
 

@@ -37,7 +37,7 @@ impl RocksKv {
             options.fill_cache(false);
             options.set_readahead_size(READ_AHEAD_BYTES);
         }
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
+        let mut iterator = self.iterator(family, options);
         match (range.reverse, range.start) {
             (false, Some(start)) => iterator.seek(start),
             (false, None) => iterator.seek_to_first(),

@@ -59,7 +59,7 @@ impl RowCodec {
 
 impl<'a> RowView<'a> {
     /// The column at a location from the same codec.
-    #[inline]
+    #[inline(always)]
     pub fn field(&self, location: Location) -> Field<'a> {
         let (row, Location { ordinal, position, width }) = (&self.0, location);
         if ordinal >= row.count {
@@ -78,7 +78,7 @@ impl<'a> RowView<'a> {
 }
 
 /// The number in a stored integer, date, time or timestamp.
-#[inline]
+#[inline(always)]
 pub fn stored_integer(bytes: &[u8]) -> Option<i64> {
     match *bytes {
         [a, b, c, d] => Some(i32::from_le_bytes([a, b, c, d]).into()),
@@ -88,7 +88,7 @@ pub fn stored_integer(bytes: &[u8]) -> Option<i64> {
 }
 
 /// The coefficient and scale of a stored `numeric`, if it is finite and the coefficient fits in 64 bits.
-#[inline]
+#[inline(always)]
 pub fn stored_decimal(bytes: &[u8]) -> Option<(i64, u8)> {
     let [scale, low @ .., high] = bytes else { return None };
     if low.len() >= 8 {
