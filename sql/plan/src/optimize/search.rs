@@ -140,11 +140,9 @@ impl Optimizer<'_, '_> {
             Rel::Limit { input, limit, offset, ties } => {
                 let goal =
                     limit_goal(limit.as_ref(), offset.as_ref(), required.goal).map(|it| it + self.tied_rows(ties));
-                let Some(input) =
-                    self.plan(input, &Requirements { goal, ..required.with_columns(ties.iter().copied()) })?
-                else {
-                    return Ok(None);
-                };
+                let below = Requirements { goal, ..required.with_columns(ties.iter().copied()) };
+                let input = if limit.is_some() { self.plan_limited(input, &below) } else { self.plan(input, &below) };
+                let Some(input) = input? else { return Ok(None) };
                 let own_goal = limit_goal(limit.as_ref(), offset.as_ref(), None);
                 let [limit, offset] = [limit, offset].map(|count| count.as_ref().map(|count| self.bind(count, &[])));
                 let Some(limit) = limit.clone().filter(|_| !ties.is_empty()) else {
@@ -422,6 +420,37 @@ impl Optimizer<'_, '_> {
             return Ok(Some(hashed));
         }
         Ok(Some(self.plan_ordered_group(input, &grouping, &whole, unordered)?.unwrap_or(hashed)))
+    }
+
+    /// Plans the input of a LIMIT. A DISTINCT directly below it stops reading once it has enough rows, so it gains
+    /// nothing from sorted rows, which a union may have to read whole.
+    fn plan_limited(&mut self, rel: &Rel, required: &Requirements<'_>) -> Planned {
+        match rel {
+            Rel::Group { input, grouping }
+                if grouping.is_distinct()
+                    && required.order.is_empty()
+                    && !is_table(input)
+                    && self.has_only_scans(input) =>
+            {
+                let goal = required.goal.map(|goal| goal * ROWS_PER_GROUP);
+                let rows = Requirements { goal, ..required.all_rows(ids(&grouping.keys).collect()) };
+                let rows = self.plan_unordered(input, &rows)?;
+                let distinct = self.add_grouping(rows, grouping);
+                Ok(Some(self.prune(distinct, &required.columns)))
+            }
+            _ => self.plan(rel, required),
+        }
+    }
+
+    /// Whether `rel` is a table, or passes on the rows of tables through unions and plain expressions.
+    fn has_only_scans(&self, rel: &Rel) -> bool {
+        let is_plain = || !rel.expressions().into_iter().any(|expr| self.has_subquery(expr) || expr.is_volatile());
+        grow_stack(|| match rel {
+            _ if is_table(rel) => true,
+            Rel::Filter { input, .. } | Rel::Map { input, .. } => is_plain() && self.has_only_scans(input),
+            Rel::Set { kind: SetKind::Union, branches, .. } => branches.iter().all(|it| self.has_only_scans(&it.rel)),
+            _ => false,
+        })
     }
 
     /// Groups `input` in the order of its most selective key, so that the first `goal` groups need only a part of it.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::access::Access;
 use super::estimate::Estimates;
-use super::operator::Operator;
+use super::operator::{Operator, PartitionScan};
 use crate::logical::cte::{CteHeader, CteScan};
 use crate::logical::expression::Expr;
 use crate::logical::query::{Grouping, Recheck, SortKey};
@@ -96,6 +96,22 @@ impl SelectPlan {
     /// Whether it stops reading once DISTINCT has found the rows for its LIMIT.
     pub fn stops_after_distinct_rows(&self) -> bool {
         self.distinct && self.limit.is_some() && self.grouping.is_none() && self.order_by.is_empty()
+    }
+
+    /// Whether its source only passes on the rows of tables, so that reading more than expected costs only more pages.
+    pub fn has_only_scans(&self) -> bool {
+        let is_scan = |plan: &SelectPlan| plan.is_streaming() && plan.has_only_scans();
+        match &self.source {
+            Source::Table(access) => access.lock.is_none(),
+            Source::Subquery(plan, _) => is_scan(plan),
+            Source::Operator(operator) => match &**operator {
+                Operator::Append(plans) | Operator::Partitions(PartitionScan { plans, .. }) => {
+                    plans.iter().all(is_scan)
+                }
+                _ => false,
+            },
+            _ => false,
+        }
     }
 }
 

@@ -102,7 +102,8 @@ impl SelectStream {
         let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, frame, limit) };
         // A table source gets the limit even if a later stage needs all rows, because the limit determines when it
         // locks them.
-        let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
+        let may_stop = plan.is_streaming() || (plan.stops_after_distinct_rows() && plan.has_only_scans());
+        let limit = limit.filter(|_| may_stop || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
             source: SourceState::new(plan, frame, limit, pushdown.as_ref())?,
             pushdown,
