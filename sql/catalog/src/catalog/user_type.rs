@@ -337,13 +337,7 @@ impl Catalog {
         ty: &Type,
         find: impl FnOnce(Option<&str>, &str) -> Result<CatalogType<'c>, Error>,
     ) -> Result<Option<CatalogType<'c>>, Error> {
-        let with_dimensions = |found: CatalogType<'c>| if ty.element().is_some() { found.array() } else { found };
-        let user = match ty.element().unwrap_or(ty) {
-            Type::User(user) => user,
-            // See `hides_user_types`.
-            Type::Extended(Extended::Cstring, _) => return Ok(find(None, "cstring").ok().map(with_dimensions)),
-            _ => return Ok(None),
-        };
+        let Type::User(user) = ty.element().unwrap_or(ty) else { return Ok(None) };
         let found = match type_references::name_of(ty) {
             Some((schema, name)) => find(schema, name)?,
             None => self.type_by_oid(user.oid).ok_or_else(|| {
@@ -355,7 +349,7 @@ impl Catalog {
             (modifier, Some((kind, _))) => CatalogType { member: Some((kind, modifier)), ..found },
             _ => return Err(Error::syntax(format!("type modifier is not allowed for type \"{}\"", found.name()))),
         };
-        Ok(Some(with_dimensions(found)))
+        Ok(Some(if ty.element().is_some() { found.array() } else { found }))
     }
 
     /// Whether a type's name alone means it.

@@ -80,9 +80,10 @@ pub fn type_start(written: &DataType) -> Option<sqlparser::tokenizer::Location> 
 /// # Errors
 /// As [`data_type()`], except for unknown names.
 pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
-    let is_of_extension = |ty: &Type| ty.element().unwrap_or(ty).extended().and_then(Extended::extension).is_some();
+    // A user's type may be named `cstring`.
+    let needs_catalog = |kind: Extended| kind.extension().is_some() || kind == Extended::Cstring;
     match data_type(written) {
-        Ok(ty) if is_of_extension(&ty) => {}
+        Ok(ty) if ty.element().unwrap_or(&ty).extended().is_some_and(needs_catalog) => {}
         Err(error) if error.code == SqlState::UNDEFINED_OBJECT => {}
         other => return other,
     }

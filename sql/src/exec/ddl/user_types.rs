@@ -96,7 +96,8 @@ impl Editor<'_> {
 
     /// Resolves a column's declared type to its value type and the id of its domain.
     pub(super) fn column_type(&self, written: &Type) -> Result<(Type, Option<u32>), Error> {
-        let Some(found) = self.context.binder().catalog_type(written)? else { return Ok((written.clone(), None)) };
+        let written = self.context.binder().or_built_in_cstring(written.clone());
+        let Some(found) = self.context.binder().catalog_type(&written)? else { return Ok((written, None)) };
         match found.object {
             Object::Table(_) => {
                 let hint = "Create a composite type with the same columns.";

@@ -12,7 +12,7 @@ use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary,
 use crate::parse::fold;
 use crate::parse::qualified::check_parts;
 use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
-use crate::types::Type;
+use crate::types::{Extended, Type};
 
 /// The composite type of a table's rows.
 pub(crate) fn row_type(table: &Table) -> Type {
@@ -27,11 +27,8 @@ impl<'a> Binder<'a> {
 
     /// As [`Binder::type_named`], with the id of the domain if it names one.
     pub(crate) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
-        let named = type_or_reference(written)?;
-        let is_shadowed = name_of(&named).is_none() && self.catalog_type(&named)?.is_some();
-        if !is_shadowed {
-            self.require_open_level_to_store(named.feature_level(), format_args!("the type {named}"))?;
-        }
+        let named = self.or_built_in_cstring(type_or_reference(written)?);
+        self.require_open_level_to_store(named.feature_level(), format_args!("the type {named}"))?;
         let found = self.catalog_type(&named)?;
         if let (Some(found), Some((None, _))) = (found, name_of(&named))
             && !matches!(found.object, Object::Extension(_))
@@ -41,6 +38,14 @@ impl<'a> Binder<'a> {
         }
         let domain = found.and_then(CatalogType::domain).map(|domain| domain.shape.id);
         Ok((found.map_or(named, CatalogType::value_type), domain))
+    }
+
+    /// Replaces a reference to `cstring` by the built-in type, unless it means a user's type.
+    pub fn or_built_in_cstring(&mut self, ty: Type) -> Type {
+        if !matches!(name_of(&ty), Some((None | Some("pg_catalog"), "cstring"))) || self.catalog_type(&ty).is_ok() {
+            return ty;
+        }
+        if ty.element().is_some() { Extended::Cstring.ty().array() } else { Extended::Cstring.ty() }
     }
 
     /// The type that a reference means, or the current version of a user-defined type.
