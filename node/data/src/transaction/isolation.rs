@@ -82,7 +82,7 @@ impl StatementView {
         }
     }
 
-    /// Whether the view belongs to a suspended query.
+    /// Whether the view belongs to a suspended query, or is pinned for the retry of a nested statement.
     pub(super) fn was_detached(&self) -> bool {
         self.routing.is_some()
     }

@@ -42,9 +42,12 @@ impl SessionTransaction {
         self.database.feature_level() >= Feature::KeyHistory.level()
     }
 
-    /// Whether a suspended query is running. It cannot be retried, so it must not take a new row for one that it saw.
-    pub(super) fn reads_in_cursor(&self) -> bool {
-        self.weak.as_ref().is_some_and(|weak| weak.read_view.was_detached()) && self.has_key_history()
+    /// Whether this is the lock of a locking clause in a query whose view is fixed, such as a cursor's. No retry gives
+    /// that query a newer view, so it must not take a new row for one that it saw.
+    pub(super) fn locks_in_fixed_view(&self, how: RowLock) -> bool {
+        how.is_explicit
+            && self.weak.as_ref().is_some_and(|weak| weak.read_view.was_detached())
+            && self.has_key_history()
     }
 
     /// Those of the locked keys that have lost their row after `since`. Takes one round trip for each set.

@@ -151,7 +151,7 @@ impl SessionTransaction {
         keys: &[(Placement, Bytes)],
         how: RowLock,
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        if how.is_unread && self.reads_in_cursor() {
+        if how.is_unread && self.locks_in_fixed_view(how) {
             let seen = Box::pin(self.get_keys(keys, ReadMode::Client)).await?;
             return Box::pin(self.lock_seen_keys(keys, seen, how)).await;
         }
@@ -216,9 +216,9 @@ impl SessionTransaction {
         let follows_moves =
             how.follows_moves && only_rows && how.if_locked != IfLocked::Skip && self.is_read_committed();
         let view_snapshot = self.weak.as_ref().and_then(|weak| weak.read_view.view.snapshot());
-        let is_cursor = only_rows && self.reads_in_cursor();
+        let has_fixed_view = only_rows && self.locks_in_fixed_view(how);
         // Without a view, a row can still move to a listed key that the request has already found absent.
-        let found_at = self.weak.as_mut().filter(|_| follows_moves || is_cursor).and_then(|weak| {
+        let found_at = self.weak.as_mut().filter(|_| follows_moves || has_fixed_view).and_then(|weak| {
             let first_list_at = &mut weak.read_view.first_list_at;
             if view_snapshot.is_none() && keys.len() > 1 {
                 first_list_at.get_or_insert_with(|| self.txn.now());
@@ -263,7 +263,7 @@ impl SessionTransaction {
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         let suspects = self.txn.take_move_suspects();
-        if let Some(since) = view_snapshot.filter(|_| is_cursor && !suspects.is_empty()) {
+        if let Some(since) = view_snapshot.filter(|_| has_fixed_view && !suspects.is_empty()) {
             let reused = Box::pin(self.find_reused_keys(suspects.keys(), since)).await?;
             keys.iter().zip(&mut values).filter(|((_, key), _)| reused.contains(key)).for_each(|(_, row)| *row = None);
         }

@@ -3,6 +3,8 @@
 //! Applications rely on that order to avoid deadlocks. The rows are sorted before they are locked, in runs that fit
 //! into work memory. The query's own sort follows, because the locked versions may differ from those that were read.
 
+use bytes::Bytes;
+
 use super::select::next_unlocked;
 use super::source::{FoundRow, TableReader};
 use super::{Frame, Reader};
@@ -25,8 +27,16 @@ pub(super) fn needs_lock_order(plan: &SelectPlan, access: &Access, frame: &Frame
         && !plan.order_by.iter().any(|key| plan.output[key.ordinal].is_volatile())
 }
 
+/// Whether a list of keys must be read before it is locked, which costs a round trip. A volatile condition rules that
+/// out, because it would be evaluated twice.
+pub(super) fn reads_keys_before_locking(plan: &SelectPlan, access: &Access, frame: &Frame<'_>) -> bool {
+    needs_lock_order(plan, access, frame)
+        && !is_key_order(plan, access)
+        && !plan.filter.as_ref().is_some_and(Expr::is_volatile)
+}
+
 /// Whether ORDER BY is the ascending primary key, in which a list of keys is locked anyway.
-pub(super) fn is_key_order(plan: &SelectPlan, access: &Access) -> bool {
+fn is_key_order(plan: &SelectPlan, access: &Access) -> bool {
     let is_key_column = |(key, column): (&SortKey, &usize)| {
         !key.descending
             && matches!(plan.output[key.ordinal], Expr::Column(at) if access.columns.get(at) == Some(column))
@@ -47,11 +57,13 @@ pub(super) async fn next_sorted_run(
         && let Some(page) = next_unlocked(reader, plan, access, frame, storage).await?
     {
         let scope = frame.scope();
-        for found in page {
+        for mut found in page {
+            // A slice would keep its whole page in memory.
+            found.key = Bytes::copy_from_slice(&found.key);
             let row = found.clone().into_row(access);
             let keys = plan.order_by.iter().map(|key| plan.output[key.ordinal].eval(&scope, &row));
             let keys = keys.collect::<Result<Row, _>>()?;
-            bytes += row_memory(&keys) + row_memory(&found.row);
+            bytes += row_memory(&keys) + row_memory(&found.row) + found.key.len();
             run.push((keys, found));
         }
     }

@@ -69,30 +69,40 @@ fn is_same(row: &[Value], seen: &[Value]) -> bool {
     row == seen && format!("{row:?}") == format!("{seen:?}")
 }
 
-/// Whether this is FOR KEY SHARE in its weak form, for which a newer version matters only if a key has changed.
-pub(super) fn protects_only_keys(lock: RowLock, frame: &Frame<'_>) -> bool {
-    let settings = &frame.context.settings;
+/// Whether this is a cursor's FOR KEY SHARE, for which a newer version of a row matters only if a key has changed. A
+/// recheck would skip rows that the client expects, after an update that does not even conflict with the lock.
+fn prefers_seen_versions(lock: RowLock, frame: &Frame<'_>) -> bool {
+    let context = &frame.context;
     lock.strength == LockStrength::KeyShare
-        && settings.isolation() == Isolation::ReadCommitted
-        && !settings.strict_locks()
+        && context.top_level.retries_nested_statements()
+        && context.settings.isolation() == Isolation::ReadCommitted
+        && !context.settings.strict_locks()
+        // Otherwise the newer version may belong to another row.
+        && context.database.feature_level() >= Feature::KeyHistory.level()
 }
 
-/// Whether a cursor returns the version of a row that it has `seen`, although it has locked a `newer` one. A recheck
-/// would skip rows that a client expects, after a change that does not even conflict with the lock.
-pub(super) fn keeps_seen_version(
-    access: &Access,
-    lock: RowLock,
-    [seen, newer]: [&[Value]; 2],
-    frame: &Frame<'_>,
-) -> bool {
+/// Whether two versions of a row agree in the columns of unique keys, as far as `access` reads them.
+fn has_same_keys(access: &Access, seen: &[Value], newer: &[Value]) -> bool {
     let is_key = |position: usize| {
         let id = access.table.columns[position].id;
         access.table.indexes.iter().any(|index| index.unique && index.key_position(id).is_some())
     };
-    let mut columns = access.columns.iter().zip(seen.iter().zip(newer));
-    protects_only_keys(lock, frame)
-        && frame.context.top_level.retries_nested_statements()
-        && columns.all(|(position, (old, new))| old == new || !is_key(*position))
+    access.columns.iter().zip(seen.iter().zip(newer)).all(|(position, (old, new))| old == new || !is_key(*position))
+}
+
+/// Replaces `locked` rows by the versions that were `seen`, if the query [prefers those](prefers_seen_versions). Both
+/// lists have the same order.
+pub(super) fn restore_seen_versions(access: &Access, seen: Vec<FoundRow>, locked: &mut [FoundRow], frame: &Frame<'_>) {
+    if !access.lock.is_some_and(|lock| prefers_seen_versions(lock, frame)) {
+        return;
+    }
+    let mut seen = seen.into_iter();
+    for newest in locked {
+        let seen = seen.find(|seen| seen.key == newest.key);
+        if let Some(seen) = seen.filter(|seen| has_same_keys(access, &seen.row, &newest.row)) {
+            *newest = seen;
+        }
+    }
 }
 
 /// Locks whole rows that a query has read, and returns [`Version::is_kept`] for each.
@@ -194,7 +204,7 @@ pub(crate) async fn lock_matching_rows(
         || context.database.feature_level() < Feature::RowLockModes.level()
         // An optimistic statement waits for no lock, and ends its transaction.
         || (keys.len() == 1 && transaction.statement().is_optimistic());
-    let mut wanted = Cow::Borrowed(keys);
+    let (mut wanted, mut seen) = (Cow::Borrowed(keys), Vec::new());
     if !locks_all {
         // The rows are usually free and match, which then takes one round trip, and no snapshot. A REPEATABLE READ
         // block has its snapshot already, and must not fail on a newer version of a row that does not match.
@@ -212,10 +222,12 @@ pub(crate) async fn lock_matching_rows(
             transaction.row_locks().release_row_locks().await?;
             transaction.release(savepoint);
         }
-        let seen = read_rows(access, keys, ReadMode::Client, &mut Reader::of(transaction, meter)).await?;
-        wanted = filter_rows(seen, filter, frame)?.into_iter().map(|found| (found.placement, found.key)).collect();
+        let found = read_rows(access, keys, ReadMode::Client, &mut Reader::of(transaction, meter)).await?;
+        seen = filter_rows(found, filter, frame)?;
+        wanted = seen.iter().map(|found| (found.placement, found.key.clone())).collect();
     }
-    let locked = read_rows(access, &wanted, ReadMode::Lock(lock), &mut Reader::of(transaction, meter)).await?;
+    let mut locked = read_rows(access, &wanted, ReadMode::Lock(lock), &mut Reader::of(transaction, meter)).await?;
+    restore_seen_versions(access, seen, &mut locked, frame);
     filter_rows(locked, filter, frame)
 }
 
@@ -284,7 +296,8 @@ impl RowLocker {
             for ((mut row, mut newer_rows), (version, key)) in locked.zip(versions.into_iter().zip(keys)) {
                 let seen = &row[table.ordinal..end];
                 match version {
-                    Version::Newer(newer) if keeps_seen_version(access, table.lock, [seen, &newer], frame) => {}
+                    Version::Newer(newer)
+                        if prefers_seen_versions(table.lock, frame) && has_same_keys(access, seen, &newer) => {}
                     Version::Newer(newer) if recheck.is_some_and(|it| may_recheck(it, &row, table.ordinal, &newer)) => {
                         newer_rows.push((table.ordinal, newer));
                     }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::aggregate::Groups;
 use super::blocking::{BlockingStage, OutputSink};
-use super::lock_order::{is_key_order, needs_lock_order, next_sorted_run};
-use super::locking::{keeps_seen_version, next_matching_rows, protects_only_keys};
+use super::lock_order::{needs_lock_order, next_sorted_run, reads_keys_before_locking};
+use super::locking::{next_matching_rows, restore_seen_versions};
 use super::pushdown::ScanPushdown;
 use super::source::{FoundRow, PushdownPage, SourceState, TableReader, lock};
 use super::{Frame, Reader, Run};
@@ -25,7 +25,7 @@ use crate::physical::measurements::Stage;
 use crate::physical::pushdown::conditions;
 use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::KeyFilter;
-use crate::storage::{Isolation, Transaction};
+use crate::storage::{Isolation, ReadMode, Transaction};
 use crate::value::{Row, row_memory};
 
 /// A sort under a LIMIT buffers this many times the wanted rows before it drops the surplus.
@@ -106,14 +106,11 @@ impl SelectStream {
         let may_stop = plan.is_streaming() || (plan.stops_after_distinct_rows() && plan.has_only_scans());
         let limit = limit.filter(|_| may_stop || matches!(plan.source, Source::Table(_)));
         let mut source = SourceState::new(plan, frame, limit, pushdown.as_ref())?;
-        if let (SourceState::Table(reader), Source::Table(access)) = (&mut source, &plan.source)
-            && let Some(lock) = access.lock
+        if let (SourceState::Table(TableReader::Keys(keys, mode)), Source::Table(access)) = (&mut source, &plan.source)
+            && keys.len() > 1
+            && reads_keys_before_locking(plan, access, frame)
         {
-            let is_key_list = matches!(reader, TableReader::Keys(keys, _) if keys.len() > 1);
-            let sorts_keys = is_key_list && needs_lock_order(plan, access, frame) && !is_key_order(plan, access);
-            if sorts_keys || (hint.is_some() && protects_only_keys(lock, frame)) {
-                reader.read_before_locking();
-            }
+            *mode = ReadMode::Client;
         }
         Ok(SelectStream {
             source,
@@ -543,17 +540,7 @@ async fn lock_first_rows(
     while rows.len() < wanted && remaining.len() > 0 {
         let next = Vec::from_iter(remaining.by_ref().take(wanted - rows.len()));
         let mut locked = lock(access, &next, storage).await?;
-        if let Some(lock) = access.lock.filter(|lock| protects_only_keys(*lock, frame)) {
-            let mut seen = next.into_iter();
-            for newest in &mut locked {
-                let seen = seen.find(|seen| seen.key == newest.key);
-                if let Some(seen) =
-                    seen.filter(|seen| keeps_seen_version(access, lock, [&seen.row, &newest.row], frame))
-                {
-                    *newest = seen;
-                }
-            }
-        }
+        restore_seen_versions(access, next, &mut locked, frame);
         if let Some(filter) = &plan.filter {
             locked = filter_rows(locked, filter, frame)?;
         }

@@ -438,15 +438,6 @@ impl TableReader {
             .map(|rows| Some(PushdownPage::Stored(rows)))
     }
 
-    /// Leaves the locks to the caller, also for rows that are named by key. Call it before the first read.
-    pub(super) fn read_before_locking(&mut self) {
-        match self {
-            TableReader::Keys(_, mode) => *mode = ReadMode::Client,
-            TableReader::Index(reader) => reader.mode = ReadMode::Client,
-            TableReader::Scan(_) => {}
-        }
-    }
-
     /// Whether the plan requires row locks that this reader does not take.
     pub(crate) fn needs_locking(&self, access: &Access) -> bool {
         access.lock.is_some()
