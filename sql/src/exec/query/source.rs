@@ -12,6 +12,7 @@ use super::operator::OperatorState;
 use super::pushdown::ScanPushdown;
 use super::reader::{KEYS_AT_ONCE, RangeReader};
 use super::{Frame, Reader, SelectStream};
+use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
 use crate::exec::rows::BATCH_ROWS;
@@ -28,6 +29,7 @@ use crate::physical::system_lookup::SystemLookup;
 use crate::row::xmin_of;
 use crate::statistics::TableCounters;
 use crate::storage::{Pages, Placement, ReadMode, RowLock, Scan, StoredRow, Transaction};
+use crate::types::Type;
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
@@ -494,6 +496,16 @@ pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
     Ok(row)
 }
 
+/// Whether an integer is too large for this part of the primary key. No row has such a key, and it cannot be decoded to
+/// find its slot.
+fn is_out_of_range(table: &Table, part: usize, value: &Value) -> bool {
+    match table.key_columns().get(part).map(|column| &table.columns[*column].ty) {
+        Some(Type::Int16) => value.as_i64().is_some_and(|number| i16::try_from(number).is_err()),
+        Some(Type::Int32) => value.as_i64().is_some_and(|number| i32::try_from(number).is_err()),
+        _ => false,
+    }
+}
+
 /// The distinct keys formed by all combinations of the key columns' values, in order.
 fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
     let scope = frame.scope();
@@ -507,7 +519,7 @@ fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec
         let mut key = Vec::with_capacity(values.len());
         for value in values {
             let value = value.value(&scope, &[])?;
-            if value.is_null() {
+            if value.is_null() || is_out_of_range(table, key.len(), &value) {
                 return Ok(Vec::new());
             }
             key.push(value);
@@ -522,10 +534,10 @@ fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec
         return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)]);
     }
     let mut prefixes: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
-    for column in columns {
+    for (part, column) in columns.iter().enumerate() {
         let values = column.eval(&scope)?;
         let mut encoded: Vec<Vec<u8>> = Vec::with_capacity(values.len());
-        for value in &values {
+        for value in values.iter().filter(|value| !is_out_of_range(table, part, value)) {
             let mut bytes = Vec::new();
             key::encode_value(value, &mut bytes)?;
             encoded.push(bytes);
