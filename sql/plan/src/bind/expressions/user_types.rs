@@ -42,7 +42,9 @@ impl<'a> Binder<'a> {
 
     /// Replaces a reference to `cstring` by the built-in type, unless it means a user's type.
     pub fn or_built_in_cstring(&mut self, ty: Type) -> Type {
-        if !matches!(name_of(&ty), Some((None | Some("pg_catalog"), "cstring"))) || self.catalog_type(&ty).is_ok() {
+        let is_built_in = matches!(name_of(&ty), Some((None | Some("pg_catalog"), "cstring")))
+            && self.catalog_type(&ty).is_err_and(|error| error.code == SqlState::UNDEFINED_OBJECT);
+        if !is_built_in {
             return ty;
         }
         if ty.element().is_some() { Extended::Cstring.ty().array() } else { Extended::Cstring.ty() }
@@ -82,6 +84,7 @@ impl<'a> Binder<'a> {
     pub fn resolve_parameter_types(&mut self) -> Result<(), Error> {
         for at in 0..self.parameters.len() {
             let Some(declared) = self.parameters[at].take() else { continue };
+            let declared = self.or_built_in_cstring(declared);
             let found = self.catalog_type(&declared)?;
             let ty = found.map_or(declared, CatalogType::value_type);
             if let Some(domain) = found.and_then(CatalogType::domain) {
