@@ -75,6 +75,8 @@ fn prefers_seen_versions(lock: RowLock, frame: &Frame<'_>) -> bool {
     let context = &frame.context;
     lock.strength == LockStrength::KeyShare
         && context.top_level.retries_nested_statements()
+        // Storage does not check whether the row of a routine's statement was replaced under its key.
+        && context.nesting.depth == 0
         && context.settings.isolation() == Isolation::ReadCommitted
         && !context.settings.strict_locks()
         // Otherwise the newer version may belong to another row.
