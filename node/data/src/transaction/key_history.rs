@@ -30,10 +30,10 @@ struct RetainedHistory {
     catalog_snapshot: Arc<CatalogSnapshot>,
 }
 
-const MARKERS: usize = 3;
+const HISTORY_KEYS: usize = 3;
 
 /// The keys whose deletion shows that `key` has lost its row, the move tombstone first.
-fn deletion_markers(key: &Bytes) -> [Bytes; MARKERS] {
+fn history_keys(key: &Bytes) -> [Bytes; HISTORY_KEYS] {
     [move_tombstone(key), key.clone(), reuse_tombstone(key)]
 }
 
@@ -50,7 +50,7 @@ impl SessionTransaction {
             && self.has_key_history()
     }
 
-    /// Those of the locked keys that have lost their row after `since`. Takes one round trip for each set.
+    /// The locked keys that have lost their row after `since`. Takes one round trip for each set.
     pub(super) async fn find_reused_keys(
         &mut self,
         locked: &BTreeMap<SetId, Vec<Bytes>>,
@@ -58,11 +58,11 @@ impl SessionTransaction {
     ) -> Result<HashSet<Bytes>, Error> {
         let mut reused = HashSet::new();
         for (set, keys) in locked {
-            let markers = Vec::from_iter(keys.iter().flat_map(deletion_markers));
-            let Some(deletions) = self.txn.find_deletions(*set, &markers, since).await.map_err(self.fail())? else {
+            let asked = Vec::from_iter(keys.iter().flat_map(history_keys));
+            let Some(deletions) = self.txn.find_deletions(*set, &asked, since).await.map_err(self.fail())? else {
                 return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
             };
-            let by_key = keys.iter().zip(deletions.as_chunks::<MARKERS>().0);
+            let by_key = keys.iter().zip(deletions.as_chunks::<HISTORY_KEYS>().0);
             reused.extend(by_key.filter(|(_, deletions)| deletions.contains(&true)).map(|(key, _)| key.clone()));
         }
         Ok(reused)
@@ -103,7 +103,7 @@ impl SessionTransaction {
         let Some(set) = self.sets(*placement).await?.first().copied().filter(|_| is_routed_alike) else {
             return Ok(RowFate::Lost);
         };
-        Ok(match self.txn.find_deletions(set, &deletion_markers(key), since).await.map_err(self.fail())?.as_deref() {
+        Ok(match self.txn.find_deletions(set, &history_keys(key), since).await.map_err(self.fail())?.as_deref() {
             Some([false, false, false]) => RowFate::Kept,
             // A row that the transaction has written may be its own insert, which the cursor saw at an older snapshot.
             Some([false, ..]) if !self.txn.has_buffered_write(set, key) => RowFate::Deleted,
