@@ -59,6 +59,9 @@ impl ReplicaSet {
         // Check before locking, because locks from earlier requests must be kept even on absent keys.
         let (held, absent) = if options.existing_only { self.precheck_keys(txn, request)? } else { Default::default() };
         let session_before = self.lock_session(txn)?;
+        if options.existing_only && mode == LockMode::Shared {
+            self.share_before_waiters(txn, request, &absent)?;
+        }
         let (safe, rows) = match options.reads.is_empty() {
             true => self.lock_and_read(request, false, &absent).await?,
             false => Box::pin(self.lock_and_read_other_keys(txn, request, &options.reads)).await?,
@@ -114,6 +117,25 @@ impl ReplicaSet {
         };
         let SafeSnapshot { snapshot, index, .. } = safe;
         Ok(Reply::LockedKeys(Box::new(LockedKeys { snapshot, index, system_index, rows, moved, lock_session })))
+    }
+
+    /// Lets FOR SHARE on rows pass the writers that wait for other shared locks. Queueing behind them would skip rows
+    /// and cause deadlocks where PostgreSQL does not.
+    fn share_before_waiters(&self, txn: TxnId, request: &LockRequest, absent: &AbsentRows) -> Result<(), Failure> {
+        let mut keys = Vec::from_iter(request.keys.iter().filter(|key| !absent.contains_key(*key)));
+        keys.sort_unstable();
+        let mut state = self.lock_leader_state()?;
+        check_may_lock(&mut state, txn, self.now())?;
+        for key in keys {
+            let is_staged = state.staged.iter().any(|(by, it)| *by != txn && it.first <= *key && *key <= it.last);
+            let is_free =
+                !is_staged && leader(&mut state).locks.share_before_waiters(txn, request.wait_policy.age, key);
+            // The request waits for this key, and must hold no later one meanwhile.
+            if !is_free && !request.skip_locked {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn lock_session(&self, txn: TxnId) -> Result<Option<LockSessionId>, Failure> {

@@ -3,7 +3,7 @@
 //!
 //! Each key has a holder and a queue in order of arrival. A shared span blocks later requests for its keys, and a
 //! commit that writes into another transaction's span is refused. A request bypasses the waiters that are blocked by
-//! its own transaction.
+//! its own transaction. As in PostgreSQL, FOR SHARE below SERIALIZABLE bypasses all waiters if the key has no holder.
 //!
 //! A span in [`LockMode::TableShare`] and the key locks of a transaction that *passes table shares* do not block each
 //! other. Such a transaction waits for table locks at its gateway before it writes.
@@ -263,6 +263,21 @@ impl LockTable {
         span: &Span,
     ) -> Acquisition {
         self.lock_span(now, txn, wait_policy, span, false)
+    }
+
+    /// Locks a key in [`LockMode::Shared`] ahead of its waiters, if it has any. Returns false if another transaction
+    /// holds the key exclusively.
+    pub(crate) fn share_before_waiters(&mut self, txn: TxnId, age: u64, key: &Bytes) -> bool {
+        if self.holder_except(key, Some(txn)).is_some() {
+            return false;
+        }
+        if self.queued.contains(key) && !self.holds(txn, key, LockMode::Shared) {
+            self.arrivals += 1;
+            let (span, arrival) = (Span::key(key.clone()), self.arrivals);
+            self.owners.entry(txn).or_default();
+            self.spans.push(SpanLock { span, txn, age, arrival, is_table_share: false, waiting: None });
+        }
+        true
     }
 
     /// From now on, the transaction's key locks and [`LockMode::TableShare`] do not block each other.
