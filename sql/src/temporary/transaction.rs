@@ -16,9 +16,9 @@ use crate::key;
 use crate::parse::TableLock;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowFate, RowLocks,
-    Scan, ScanCursor, ScanPage, SeenAt, SeenIn, StatementControl, StatementOptions, StoredRow, TableAccess, TableLocks,
-    Transaction, WriteMark, WriteMarks,
+    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowFate, RowLock,
+    RowLocks, Scan, ScanCursor, ScanPage, SeenAt, SeenIn, StatementControl, StatementOptions, StoredRow, TableAccess,
+    TableLocks, Transaction, WriteMark, WriteMarks,
 };
 
 const PAGE_ROWS: u64 = 1024;
@@ -378,6 +378,10 @@ impl RowLocks for TemporaryTransaction {
 
     fn seen_at(&mut self, seen_in: SeenIn<'_>) -> Option<SeenAt> {
         self.inner.row_locks().seen_at(seen_in)
+    }
+
+    fn keeps_seen_versions(&mut self, lock: RowLock) -> bool {
+        self.inner.row_locks().keeps_seen_versions(lock)
     }
 
     async fn lock_seen_row(

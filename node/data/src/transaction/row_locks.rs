@@ -7,7 +7,7 @@ use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_sql::error::Error;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{LockStrength, Placement, RowFate, RowLocks, SeenAt, SeenIn};
+use quorate_sql::storage::{LockStrength, Placement, RowFate, RowLock, RowLocks, SeenAt, SeenIn};
 use quorate_txn::coordinator::LockWaitLimit;
 use quorate_txn::protocol::{LockMode, Span};
 
@@ -84,6 +84,10 @@ impl RowLocks for SessionTransaction {
 
     fn seen_at(&mut self, seen_in: SeenIn<'_>) -> Option<SeenAt> {
         self.retain_history(seen_in)
+    }
+
+    fn keeps_seen_versions(&mut self, lock: RowLock) -> bool {
+        self.lock_mode(lock.strength) == LockMode::KeyShare && self.locks_in_fixed_view(lock)
     }
 
     async fn lock_seen_row(

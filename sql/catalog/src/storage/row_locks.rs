@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{DetachedReadView, LockStrength, Placement};
+use super::{DetachedReadView, LockStrength, Placement, RowLock};
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::parse::TableLock;
@@ -81,6 +81,11 @@ pub trait RowLocks: Send {
     /// other levels, where a row that has changed since it was seen cannot be written.
     fn seen_at(&mut self, _seen_in: SeenIn<'_>) -> Option<SeenAt> {
         None
+    }
+    /// Whether `lock` admits updates, and the read view is fixed, as a cursor's is. Storage then returns a locked row
+    /// only if it is the one that the view has under that key, so the caller may use the view's version.
+    fn keeps_seen_versions(&mut self, _lock: RowLock) -> bool {
+        false
     }
     /// Locks the key of a row that was seen earlier, and finds out whether it still belongs to that row.
     async fn lock_seen_row(

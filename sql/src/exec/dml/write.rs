@@ -28,7 +28,9 @@ use super::triggers::{Triggers, already_modified};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
 use crate::exec::profile::Part;
-use crate::exec::query::locking::{lock_matching_rows, lock_read_rows, row_to_compare, storage_key_of};
+use crate::exec::query::locking::{
+    lock_matching_rows, lock_read_rows, recheck_locked_rows, row_to_compare, storage_key_of,
+};
 use crate::exec::query::operator::evaluate_for_row;
 use crate::exec::query::pushdown::condition;
 use crate::exec::query::reader::{KEYS_AT_ONCE, RangeReader, is_self_modified};
@@ -540,6 +542,7 @@ async fn change_locked(
         range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
     let mut search = plan.candidate_scan.as_ref().filter(|_| reader.needs_locking(&plan.access));
+    let mut page_filter = scan::PageFilter::new(&reader, search, run);
     // If routines or triggers run between rows, each row is written at once, and the scan could read it again. So in
     // that case all rows are spooled first.
     let (mut spool, mut count) = (changes.has_effects.then(InputSpool::default), 0);
@@ -553,7 +556,8 @@ async fn change_locked(
             (search, &mut reader, changes.may_be_self_modified)
         {
             let Some(found) =
-                Box::pin(scan::next_locked(range, plan, search, run, meter.as_ref(), transaction)).await?
+                Box::pin(scan::next_locked((range, &mut page_filter), plan, search, run, meter.as_ref(), transaction))
+                    .await?
             else {
                 break;
             };
@@ -576,9 +580,11 @@ async fn change_locked(
                     // Check before locking, which would skip a row that a routine or a trigger has changed.
                     found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
                 }
-                found = Box::pin(lock(&plan.access, &found, &mut Reader::of(transaction, meter.as_ref()))).await?;
+                let locked = Box::pin(lock(&plan.access, &found, &mut Reader::of(transaction, meter.as_ref()))).await?;
+                recheck_locked_rows((&plan.access, locked), (access, &found), plan.filter.as_ref(), run)?
+            } else {
+                filtered(found, &plan.filter)?
             }
-            filtered(found, &plan.filter)?
         };
         count += found.len() as u64;
         search.take_if(|_| count >= LOCKED_ROWS_MIN && transaction.statement().may_skip_locks());

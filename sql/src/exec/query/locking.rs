@@ -16,12 +16,13 @@ use super::{Frame, Reader, Run, SelectStream};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::exec::profile::Meter;
+use crate::exec::rows::is_identical;
 use crate::key;
 use crate::logical::expression::Expr;
 use crate::logical::query::Recheck;
 use crate::physical::access::Access;
 use crate::physical::select::LockedRows;
-use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
+use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// The storage key of `row`, which has all the table's columns. If the table is partitioned or has no primary key, the
@@ -66,45 +67,34 @@ impl Version {
 
 /// SQL equality is too weak here: 1.0 equals 1.00, and a day equals 24 hours.
 fn is_same(row: &[Value], seen: &[Value]) -> bool {
-    row == seen && format!("{row:?}") == format!("{seen:?}")
+    row.len() == seen.len() && row.iter().zip(seen).all(|(new, old)| is_identical(new, old))
 }
 
-/// Whether this is a cursor's FOR KEY SHARE, for which a newer version of a row matters only if a key has changed. A
-/// recheck would skip rows that the client expects, after an update that does not even conflict with the lock.
-fn prefers_seen_versions(lock: RowLock, frame: &Frame<'_>) -> bool {
-    let context = &frame.context;
-    lock.strength == LockStrength::KeyShare
-        && context.top_level.retries_nested_statements()
-        // Storage does not check whether the row of a routine's statement was replaced under its key.
-        && context.nesting.depth == 0
-        && context.settings.isolation() == Isolation::ReadCommitted
-        && !context.settings.strict_locks()
-        // Otherwise the newer version may belong to another row.
-        && context.database.feature_level() >= Feature::KeyHistory.level()
-}
-
-/// Whether two versions of a row agree in the columns of unique keys, as far as `access` reads them.
-fn has_same_keys(access: &Access, seen: &[Value], newer: &[Value]) -> bool {
-    let is_key = |position: usize| {
-        let id = access.table.columns[position].id;
-        access.table.indexes.iter().any(|index| index.unique && index.key_position(id).is_some())
-    };
-    access.columns.iter().zip(seen.iter().zip(newer)).all(|(position, (old, new))| old == new || !is_key(*position))
-}
-
-/// Replaces `locked` rows by the versions that were `seen`, if the query [prefers those](prefers_seen_versions). Both
-/// lists have the same order.
-pub(super) fn restore_seen_versions(access: &Access, seen: Vec<FoundRow>, locked: &mut [FoundRow], frame: &Frame<'_>) {
-    if !access.lock.is_some_and(|lock| prefers_seen_versions(lock, frame)) {
-        return;
+/// The `locked` rows for which `filter` still holds. It held for the versions that were `seen`, which may have fewer
+/// columns. A volatile filter could give another result for the same values, so only a changed row is checked again.
+pub(crate) fn recheck_locked_rows(
+    (access, locked): (&Access, Vec<FoundRow>),
+    (seen_access, seen): (&Access, &[FoundRow]),
+    filter: Option<&Expr>,
+    frame: &Frame<'_>,
+) -> Result<Vec<FoundRow>, Error> {
+    let Some(filter) = filter else { return Ok(locked) };
+    if !filter.is_volatile() {
+        return filter_rows(locked, filter, frame);
     }
-    let mut seen = seen.into_iter();
-    for newest in locked {
-        let seen = seen.find(|seen| seen.key == newest.key);
-        if let Some(seen) = seen.filter(|seen| has_same_keys(access, &seen.row, &newest.row)) {
-            *newest = seen;
+    let seen: HashMap<&Bytes, &Row> = seen.iter().map(|found| (&found.key, &found.row)).collect();
+    let seen_ordinal = |ordinal: usize| seen_access.columns.iter().position(|it| *it == access.columns[ordinal]);
+    let ordinals = Vec::from_iter(filter.columns().into_iter().map(|ordinal| (ordinal, seen_ordinal(ordinal))));
+    let (scope, mut kept) = (frame.scope(), Vec::with_capacity(locked.len()));
+    for found in locked {
+        let is_unchanged = seen.get(&found.key).is_some_and(|old| {
+            ordinals.iter().all(|(new, seen)| seen.is_some_and(|seen| is_identical(&old[seen], &found.row[*new])))
+        });
+        if is_unchanged || filter.holds(&scope, &found.row)? {
+            kept.push(found);
         }
     }
+    Ok(kept)
 }
 
 /// Locks whole rows that a query has read, and returns [`Version::is_kept`] for each.
@@ -206,7 +196,7 @@ pub(crate) async fn lock_matching_rows(
         || context.database.feature_level() < Feature::RowLockModes.level()
         // An optimistic statement waits for no lock, and ends its transaction.
         || (keys.len() == 1 && transaction.statement().is_optimistic());
-    let (mut wanted, mut seen) = (Cow::Borrowed(keys), Vec::new());
+    let mut wanted = Cow::Borrowed(keys);
     if !locks_all {
         // The rows are usually free and match, which then takes one round trip, and no snapshot. A REPEATABLE READ
         // block has its snapshot already, and must not fail on a newer version of a row that does not match.
@@ -225,11 +215,9 @@ pub(crate) async fn lock_matching_rows(
             transaction.release(savepoint);
         }
         let found = read_rows(access, keys, ReadMode::Client, &mut Reader::of(transaction, meter)).await?;
-        seen = filter_rows(found, filter, frame)?;
-        wanted = seen.iter().map(|found| (found.placement, found.key.clone())).collect();
+        wanted = filter_rows(found, filter, frame)?.into_iter().map(|found| (found.placement, found.key)).collect();
     }
-    let mut locked = read_rows(access, &wanted, ReadMode::Lock(lock), &mut Reader::of(transaction, meter)).await?;
-    restore_seen_versions(access, seen, &mut locked, frame);
+    let locked = read_rows(access, &wanted, ReadMode::Lock(lock), &mut Reader::of(transaction, meter)).await?;
     filter_rows(locked, filter, frame)
 }
 
@@ -296,10 +284,7 @@ impl RowLocker {
             let versions = lock_and_compare(access, table.lock, &keys, &seen, frame, storage).await?;
             let locked = std::mem::take(&mut rows).into_iter().zip(std::mem::take(&mut changed));
             for ((mut row, mut newer_rows), (version, key)) in locked.zip(versions.into_iter().zip(keys)) {
-                let seen = &row[table.ordinal..end];
                 match version {
-                    Version::Newer(newer)
-                        if prefers_seen_versions(table.lock, frame) && has_same_keys(access, seen, &newer) => {}
                     Version::Newer(newer) if recheck.is_some_and(|it| may_recheck(it, &row, table.ordinal, &newer)) => {
                         newer_rows.push((table.ordinal, newer));
                     }

@@ -1,8 +1,10 @@
 //! Pushes a part of a query down to the replicas that read its rows: builds the pushdown plan, and decodes its output.
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::Frame;
+use super::source::FoundRow;
 use crate::context::EvalContext as _;
 use crate::corrections::Correction;
 use crate::error::Error;
@@ -12,6 +14,7 @@ use crate::physical::pushdown::{Pushdown, conditions, possible_pushdown, pushdow
 use crate::physical::pushdown_expr::{self, SessionInputs};
 use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::{self, KeyFilter, OutputSpec, PushdownSpec};
+use crate::storage::Placement;
 use crate::value::{Row, TimeZone};
 
 /// The highest limit for which a top-N sort is pushed down. Above it, sorting a page drops too few rows to pay off.
@@ -88,6 +91,62 @@ impl ScanPushdown {
 /// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered on the gateway: the leading parts
 /// of the filter that can be pushed down.
 pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_>) -> Option<Bytes> {
+    let output = |_| OutputSpec::Rows { projection: &[], keyed: false };
+    encode_leading_conditions(access, filter, output, frame).map(|(encoded, _)| encoded)
+}
+
+/// A pushdown plan that finds the keys of the rows for an UPDATE or DELETE.
+pub(crate) struct KeySearch {
+    pub(crate) encoded: Bytes,
+    /// The number of leading conditions that the replicas check.
+    pushed: usize,
+    /// The columns that the replicas return for the other conditions.
+    projection: Vec<usize>,
+}
+
+impl KeySearch {
+    /// `None` if no condition can be pushed down. `access` has only the columns of `filter`.
+    pub(crate) fn new(access: &Access, filter: &Option<Expr>, frame: &Frame<'_>) -> Option<KeySearch> {
+        // An instance of feature level 1 would ignore the plan's time zone.
+        if frame.context.database.feature_level() < Feature::IsolationLevels.level() {
+            return None;
+        }
+        let columns = Vec::from_iter(0..access.columns.len());
+        let projection = |pushed: usize| if pushed < conditions(filter).len() { &columns[..] } else { &[] };
+        let output = |pushed| OutputSpec::Rows { projection: projection(pushed), keyed: true };
+        let (encoded, pushed) = encode_leading_conditions(access, filter, output, frame)?;
+        Some(KeySearch { encoded, pushed, projection: projection(pushed).to_vec() })
+    }
+
+    /// The rows in the replicas' output for which all of `filter` holds. Their columns are NULL if the replicas have
+    /// checked all conditions.
+    pub(crate) fn matching_rows(
+        &self,
+        output: &Bytes,
+        access: &Access,
+        filter: &Option<Expr>,
+        frame: &Frame<'_>,
+    ) -> Result<Vec<FoundRow>, Error> {
+        let rows = pushdown_plan::rows(output, access.columns.len(), &self.projection, true)?;
+        let (scope, mut found) = (frame.scope(), Vec::new());
+        let remaining = Expr::And(conditions(filter)[self.pushed..].to_vec());
+        for ((key, _), row) in pushdown_plan::keyed_rows(output)?.into_iter().zip(rows) {
+            if remaining.holds(&scope, &row)? {
+                found.push(FoundRow::of_row(Placement::of_key(&access.table, &key)?, key, row));
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Encodes the leading parts of a filter that can be pushed down, if there are any. Also returns their number, which
+/// `output` gets too.
+fn encode_leading_conditions<'a>(
+    access: &Access,
+    filter: &Option<Expr>,
+    output: impl FnOnce(usize) -> OutputSpec<'a>,
+    frame: &Frame<'_>,
+) -> Option<(Bytes, usize)> {
     let all = conditions(filter);
     let (scope, semantics) = (frame.scope(), frame.context.grid_semantics());
     let mut evaluate = |expr: &Expr| expr.eval(&scope, &[]).ok();
@@ -102,7 +161,7 @@ pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_
     if filter.is_empty() {
         return None;
     }
-    let output = OutputSpec::Rows { projection: &[], keyed: false };
+    let output = output(filter.len());
     let time_zone = (!uses_old_zone_rules).then_some(zone);
     let parts = PushdownSpec {
         codec: &access.codec,
@@ -114,7 +173,7 @@ pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_
         ctype: frame.context.ctype(),
         stemmers: frame.context.stemmers(),
     };
-    pushdown_plan::encode(&parts, &mut evaluate)
+    Some((pushdown_plan::encode(&parts, &mut evaluate)?, filter.len()))
 }
 
 /// Whether the replicas must return each row's key, so that the rows can be put in key order before they are decoded.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::aggregate::Groups;
 use super::blocking::{BlockingStage, OutputSink};
-use super::lock_order::{needs_lock_order, next_sorted_run, reads_keys_before_locking};
-use super::locking::{next_matching_rows, restore_seen_versions};
+use super::lock_order::{first_sorted_rows, needs_lock_order, next_sorted_run, reads_keys_before_locking};
+use super::locking::{next_matching_rows, recheck_locked_rows};
 use super::pushdown::ScanPushdown;
 use super::source::{FoundRow, PushdownPage, SourceState, TableReader, lock};
 use super::{Frame, Reader, Run};
@@ -37,7 +37,7 @@ const TOP_ROWS_MIN: usize = 4096;
 const SPARE_ROWS_MIN: usize = 8;
 
 /// Whether the rows buffered for a sort should be cut to the first `wanted` now.
-fn should_drop_surplus(rows: usize, wanted: usize, held: usize, frame: &Frame<'_>) -> bool {
+pub(super) fn should_drop_surplus(rows: usize, wanted: usize, held: usize, frame: &Frame<'_>) -> bool {
     rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_ROWS_MIN || held > frame.work_memory)
 }
 
@@ -63,7 +63,7 @@ pub struct SelectStream {
     /// Rows that have yet to be checked against a volatile WHERE, and how many of its conditions remain to be checked,
     /// counted from the end.
     unfiltered: (Vec<Row>, usize),
-    /// Rows that have passed WHERE and are to be locked, but were not needed yet.
+    /// Rows that are to be locked, but were not needed yet. They have passed WHERE, unless that is checked late.
     unlocked: std::vec::IntoIter<FoundRow>,
     skip: u64,
     remaining: Option<u64>,
@@ -265,10 +265,12 @@ impl SelectStream {
         if let (SourceState::Table(reader), Source::Table(access)) = (&mut self.source, &plan.source)
             && reader.needs_locking(access)
         {
+            // Without a sort, a volatile condition is evaluated for no more rows than are needed.
+            let late_filter = plan.filter.as_ref().filter(|filter| plan.order_by.is_empty() && filter.is_volatile());
             if self.unlocked.len() == 0 {
                 let found = match self.hint {
                     Some(_) if !plan.order_by.is_empty() => {
-                        let all = Box::pin(top_unlocked_rows(
+                        let all = Box::pin(first_sorted_rows(
                             reader,
                             usize::MAX,
                             &HashSet::new(),
@@ -283,12 +285,14 @@ impl SelectStream {
                     _ if needs_lock_order(plan, access, frame) => {
                         Box::pin(next_sorted_run(reader, plan, access, frame, storage)).await?
                     }
+                    _ if late_filter.is_some() => Box::pin(reader.next(access, frame, storage)).await?,
                     _ => Box::pin(next_unlocked(reader, plan, access, frame, storage)).await?,
                 };
                 let Some(found) = found else { return Ok(None) };
                 self.unlocked = found.into_iter();
             }
-            let rows = Box::pin(lock_first_rows(&mut self.unlocked, demand, plan, access, frame, storage)).await?;
+            let rows = Box::pin(lock_first_rows(&mut self.unlocked, late_filter, demand, plan, access, frame, storage))
+                .await?;
             self.count(Stage::Source, rows.len());
             return Ok(Some(rows));
         }
@@ -528,8 +532,10 @@ pub(super) async fn next_unlocked(
 }
 
 /// Locks rows in their order until `wanted` of them still satisfy WHERE. The rest stay unlocked for other transactions.
+/// `late_filter` is WHERE, if the rows have not been checked against it yet.
 async fn lock_first_rows(
     remaining: &mut std::vec::IntoIter<FoundRow>,
+    late_filter: Option<&Expr>,
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
@@ -538,12 +544,16 @@ async fn lock_first_rows(
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::new();
     while rows.len() < wanted && remaining.len() > 0 {
-        let next = Vec::from_iter(remaining.by_ref().take(wanted - rows.len()));
-        let mut locked = lock(access, &next, storage).await?;
-        restore_seen_versions(access, next, &mut locked, frame);
-        if let Some(filter) = &plan.filter {
-            locked = filter_rows(locked, filter, frame)?;
+        let mut next = Vec::new();
+        while rows.len() + next.len() < wanted
+            && let Some(found) = remaining.next()
+        {
+            if late_filter.map_or(Ok(true), |filter| filter.holds(&frame.scope(), &found.row))? {
+                next.push(found);
+            }
         }
+        let locked = lock(access, &next, storage).await?;
+        let locked = recheck_locked_rows((access, locked), (access, &next), plan.filter.as_ref(), frame)?;
         rows.extend(locked.into_iter().map(|found| found.into_row(access)));
     }
     Ok(rows)
@@ -563,52 +573,20 @@ async fn sort_and_lock(
         let missing = wanted - locked.len();
         let max_rows = missing.saturating_add(SPARE_ROWS_MIN.max(4 * tried.len()));
         let mut reader = TableReader::new(access, frame, Some(max_rows as u64), None)?;
-        let first = top_unlocked_rows(&mut reader, max_rows, &tried, plan, access, frame, storage).await?;
+        let first = first_sorted_rows(&mut reader, max_rows, &tried, plan, access, frame, storage).await?;
         let is_last = first.len() < max_rows;
         tried.extend(first.iter().map(|found| Bytes::copy_from_slice(&found.key)));
-        locked.extend(lock_first_rows(&mut first.into_iter(), missing, plan, access, frame, storage).await?);
+        locked.extend(lock_first_rows(&mut first.into_iter(), None, missing, plan, access, frame, storage).await?);
         if is_last {
             break;
         }
     }
-    project(plan, frame, locked)
-}
-
-/// The first `wanted` rows in ORDER BY order, leaving out those whose keys are in `tried`.
-async fn top_unlocked_rows(
-    reader: &mut TableReader,
-    wanted: usize,
-    tried: &HashSet<Bytes>,
-    plan: &SelectPlan,
-    access: &Access,
-    frame: &Frame<'_>,
-    storage: &mut Reader<'_>,
-) -> Result<Vec<FoundRow>, Error> {
-    // Each row with its projection, which has its sort keys.
-    let mut first: Vec<(Row, FoundRow)> = Vec::new();
-    let memory = |first: &[(Row, FoundRow)]| -> usize {
-        first.iter().map(|(keys, found)| row_memory(keys) + row_memory(&found.row)).sum()
-    };
-    let mut held = 0;
-    let sort = |first: &mut Vec<(Row, FoundRow)>| {
-        first.sort_by(|(a, _), (b, _)| compare_rows(a, b, &plan.order_by));
-        first.truncate(wanted);
-    };
-    while let Some(mut found) = next_unlocked(reader, plan, access, frame, storage).await? {
-        found.retain(|found| !tried.contains(&found.key));
-        let keys = project(plan, frame, found.iter().map(|found| found.clone().into_row(access)).collect())?;
-        let old_len = first.len();
-        first.extend(keys.into_iter().zip(found));
-        held += memory(&first[old_len..]);
-        if should_drop_surplus(first.len(), wanted, held, frame) {
-            sort(&mut first);
-            held = memory(&first);
-        }
-        quorate_budget::check()?;
-        crate::cancel::yield_now().await;
+    let mut rows = project(plan, frame, locked)?;
+    // In a later scan, a volatile condition may accept a row that sorts before those of an earlier scan.
+    if plan.filter.as_ref().is_some_and(Expr::is_volatile) {
+        rows.sort_by(|a, b| compare_rows(a, b, &plan.order_by));
     }
-    sort(&mut first);
-    Ok(first.into_iter().map(|(_, found)| found).collect())
+    Ok(rows)
 }
 
 pub(crate) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, frame: &Frame<'_>) -> Result<Vec<FoundRow>, Error> {

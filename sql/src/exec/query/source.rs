@@ -28,7 +28,7 @@ use crate::physical::statement::Body;
 use crate::physical::system_lookup::SystemLookup;
 use crate::row::xmin_of;
 use crate::statistics::TableCounters;
-use crate::storage::{Pages, Placement, ReadMode, RowLock, Scan, StoredRow, Transaction};
+use crate::storage::{LockStrength, Pages, Placement, ReadMode, RowLock, Scan, StoredRow, Transaction};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
@@ -487,7 +487,35 @@ pub(crate) async fn read_rows(
             }
         }
     }
+    if let ReadMode::Lock(lock @ RowLock { strength: LockStrength::KeyShare, .. }) = mode
+        && storage.transaction().is_some_and(|transaction| transaction.row_locks().keeps_seen_versions(lock))
+    {
+        Box::pin(restore_seen_versions(access, &mut found, storage)).await?;
+    }
     Ok(found)
+}
+
+/// Replaces `locked` rows by their versions in the read view, unless a column of a unique key has changed since. A
+/// cursor would otherwise skip a row after an update that does not even conflict with its FOR KEY SHARE.
+async fn restore_seen_versions(
+    access: &Access,
+    locked: &mut [FoundRow],
+    storage: &mut Reader<'_>,
+) -> Result<(), Error> {
+    let table = &access.table;
+    let is_key = |position: &usize| {
+        table.indexes.iter().any(|index| index.unique && index.key_position(table.columns[*position].id).is_some())
+    };
+    let keys = Vec::from_iter(locked.iter().map(|found| (found.placement, found.key.clone())));
+    let mut seen = read_rows(access, &keys, ReadMode::Client, storage).await?.into_iter().peekable();
+    for newest in locked {
+        let Some(seen) = seen.next_if(|seen| seen.key == newest.key) else { continue };
+        if access.columns.iter().zip(seen.row.iter().zip(&newest.row)).all(|(at, (old, new))| old == new || !is_key(at))
+        {
+            *newest = seen;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {

@@ -206,7 +206,10 @@ impl Binder<'_> {
                 || grouping.keys.iter().any(Expr::is_relational)
                 || grouping.aggregates.iter().any(AggregateCall::is_relational)
         });
+        // A scan that locks evaluates its sort keys before the locks, and its output afterwards.
+        let shows_volatile_key = |key: &SortKey| key.ordinal < visible && output.exprs[key.ordinal].is_volatile();
         let relational = sources.len() > 1
+            || (!locks.is_empty() && order_by.iter().any(shows_volatile_key))
             || self.level.uses_key()
             || passed.is_some()
             || (!locks.is_empty() && !matches!(&sources[..], [BoundSource::Table(it)] if !it.table.is_partitioned()))
@@ -228,12 +231,9 @@ impl Binder<'_> {
         if self.level.is_always_empty && grouping.is_none() && lock.is_none() {
             return Ok(BoundQuery::without_rows(columns.into()));
         }
-        if lock.is_some() {
-            refuse_cross_session_calls(&filter, "in the WHERE clause of a query with FOR UPDATE")?;
-        }
         if relational {
             if lock.is_some() {
-                refuse_cross_session_calls(&output, "in a query over several relations with FOR UPDATE")?;
+                refuse_cross_session_calls(&output, "in the select list of this query with FOR UPDATE")?;
             }
             let mut stages = Stages {
                 filter,
@@ -272,8 +272,8 @@ impl Binder<'_> {
             BoundSource::Cte(scan) => scan.read(used),
             _ => {}
         }
-        if lock.is_some() && limit.is_some() && !order_by.is_empty() {
-            refuse_cross_session_calls(&output, "in a query with FOR UPDATE, ORDER BY and LIMIT")?;
+        for key in order_by.iter().filter(|_| lock.is_some() && limit.is_some()) {
+            refuse_cross_session_calls(&output[key.ordinal..=key.ordinal], "in ORDER BY with FOR UPDATE and LIMIT")?;
         }
         Ok(BoundQuery {
             source,

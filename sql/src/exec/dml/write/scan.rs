@@ -1,37 +1,86 @@
 //! Finds and locks the rows of an UPDATE or DELETE that scans.
 //!
-//! Rows that are unchanged when they are locked are used as the scan returned them. The others are read again under
-//! their locks, and must still meet the condition.
+//! While few rows match, the replicas filter them and return only keys, and the rows are read under their locks. Where
+//! many match, the scan returns whole rows, and those that are unchanged when they are locked need no second read. A
+//! row that is read under its lock must still meet the condition.
 
 use bytes::Bytes;
 
 use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::exec::profile::Meter;
+use crate::exec::query::locking::recheck_locked_rows;
+use crate::exec::query::pushdown::KeySearch;
 use crate::exec::query::reader::RangeReader;
-use crate::exec::query::select::filter_rows;
-use crate::exec::query::source::{FoundRow, read_rows};
+use crate::exec::query::source::{FoundRow, TableReader, lock, read_rows};
 use crate::exec::query::{Frame, Reader};
 use crate::exec::rows::BATCH_ROWS;
+use crate::logical::expression::Expr;
 use crate::physical::statement::{CandidateScan, ChangePlan};
-use crate::storage::{Placement, ReadMode, RowLock, Transaction};
+use crate::storage::{Placement, ReadMode, RowLock, StoredRow, Transaction};
+
+/// After a page of whole rows, the next one has whole rows too if at least one in this many has matched.
+const DENSE_SHARE: usize = 4;
+/// The same after a filtered page with this many matches. It is unknown how many rows such a page has examined.
+const DENSE_MATCHES_MIN: usize = 1024;
+
+/// Decides for each page of a scan whether the replicas filter it.
+pub(super) struct PageFilter {
+    key_search: Option<KeySearch>,
+    is_dense: bool,
+}
+
+impl PageFilter {
+    pub(super) fn new(reader: &TableReader, search: Option<&CandidateScan>, frame: &Frame<'_>) -> PageFilter {
+        let is_long = matches!(reader, TableReader::Scan(range) if !range.scan.short);
+        let key_search = search.filter(|_| is_long).and_then(|it| KeySearch::new(&it.access, &it.filter, frame));
+        PageFilter { key_search, is_dense: false }
+    }
+}
 
 /// Locks and returns the matching rows of the next page, which may be none. `None` at the end of the scan.
 pub(super) async fn next_locked(
-    range: &mut RangeReader,
+    (range, page_filter): (&mut RangeReader, &mut PageFilter),
     plan: &ChangePlan,
     search: &CandidateScan,
     run: &Frame<'_>,
     meter: Option<&Meter>,
     transaction: &mut dyn Transaction,
 ) -> Result<Option<Vec<FoundRow>>, Error> {
-    let Some(page) = range.next(&mut Reader::of(transaction, meter)).await? else { return Ok(None) };
-    if page.rows.len() > BATCH_ROWS {
+    let key_search = page_filter.key_search.as_ref().filter(|_| !page_filter.is_dense);
+    range.scan.pushdown = key_search.map(|search| search.encoded.clone());
+    let page = range.next(&mut Reader::of(transaction, meter)).await;
+    // The caller may read the next page itself.
+    range.scan.pushdown = None;
+    let Some(page) = page? else { return Ok(None) };
+    let dense_matches = if page.output.is_some() { DENSE_MATCHES_MIN } else { page.rows.len() / DENSE_SHARE + 1 };
+    let found = match key_search.zip(page.output) {
+        Some((key_search, output)) => {
+            let seen = key_search.matching_rows(&output, &search.access, &search.filter, run)?;
+            let locked = lock(&plan.access, &seen, &mut Reader::of(transaction, meter)).await?;
+            recheck_locked_rows((&plan.access, locked), (&search.access, &seen), plan.filter.as_ref(), run)?
+        }
+        None => lock_stored_rows(page.rows, plan, search, run, meter, transaction).await?,
+    };
+    page_filter.is_dense = found.len() >= dense_matches;
+    Ok(Some(found))
+}
+
+/// Filters a page of whole rows, and locks those that match.
+async fn lock_stored_rows(
+    rows: Vec<StoredRow>,
+    plan: &ChangePlan,
+    search: &CandidateScan,
+    run: &Frame<'_>,
+    meter: Option<&Meter>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<FoundRow>, Error> {
+    if rows.len() > BATCH_ROWS {
         yield_now().await;
     }
     let (mut keys, mut values): (Vec<(Placement, Bytes)>, Vec<Bytes>) = Default::default();
     let mut columns = Vec::new();
-    for stored in page.rows {
+    for stored in rows {
         if let Some(filter) = &search.filter {
             columns.clear();
             search.access.codec.decode_columns(&stored.value, &search.access.stored_ordinals, &mut columns)?;
@@ -51,14 +100,18 @@ pub(super) async fn next_locked(
         0
     };
     let mode = ReadMode::Lock(lock);
-    let mut reread = read_rows(&plan.access, &keys[unchanged..], mode, &mut Reader::of(transaction, meter)).await?;
-    if let Some(filter) = &plan.filter {
-        reread = filter_rows(reread, filter, run)?;
+    let reread = read_rows(&plan.access, &keys[unchanged..], mode, &mut Reader::of(transaction, meter)).await?;
+    let mut seen = Vec::new();
+    if plan.filter.as_ref().is_some_and(Expr::is_volatile) {
+        for ((placement, key), value) in keys.iter().zip(&values).skip(unchanged) {
+            seen.push(FoundRow::of_stored(&search.access, *placement, key.clone(), value)?);
+        }
     }
+    let mut reread = recheck_locked_rows((&plan.access, reread), (&search.access, &seen), plan.filter.as_ref(), run)?;
     let mut found = Vec::with_capacity(keys.len());
     for ((placement, key), value) in keys.into_iter().zip(&values).take(unchanged) {
         found.push(FoundRow::of_stored(&plan.access, placement, key, value)?);
     }
     found.append(&mut reread);
-    Ok(Some(found))
+    Ok(found)
 }
