@@ -11,7 +11,7 @@ use crate::statistics::{DatabaseCounters, TableCounters};
 use crate::value::{Numeric, Value};
 
 pub(super) const TABLES: &[&Definition] =
-    &[&DATABASE, &CONFLICTS, &ARCHIVER, &BACKGROUND_WRITER, &WAL, &GSSAPI, &USER_SEQUENCE_IO, &ALL_SEQUENCE_IO];
+    &[&DATABASE, &CONFLICTS, &ARCHIVER, &BACKGROUND_WRITER, &SLRU, &WAL, &GSSAPI, &USER_SEQUENCE_IO, &ALL_SEQUENCE_IO];
 
 #[derive(Default)]
 struct Counters {
@@ -114,6 +114,22 @@ system_table! {
         "buffers_backend" "int8" = 0i64;
         "buffers_backend_fsync" "int8" = 0i64;
         "buffers_alloc" "int8" = 0i64;
+        "stats_reset" "timestamptz" = counted_since(sources);
+    }
+}
+
+system_table! {
+    SLRU = "pg_catalog"."pg_stat_slru"(12232),
+    |sources| ["CommitTs", "MultiXactMember", "MultiXactOffset", "Notify", "Serial", "Subtrans", "Xact", "other"],
+    |name| {
+        "name" "text" = name;
+        "blks_zeroed" "int8" = 0i64;
+        "blks_hit" "int8" = 0i64;
+        "blks_read" "int8" = 0i64;
+        "blks_written" "int8" = 0i64;
+        "blks_exists" "int8" = 0i64;
+        "flushes" "int8" = 0i64;
+        "truncates" "int8" = 0i64;
         "stats_reset" "timestamptz" = counted_since(sources);
     }
 }

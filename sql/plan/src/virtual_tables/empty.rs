@@ -123,12 +123,6 @@ pub(super) static TABLES: &[Definition] = &[
          stream_bytes int8, total_txns int8, total_bytes int8, stats_reset timestamptz",
     ),
     catalog(
-        "pg_stat_slru",
-        12232,
-        "name text, blks_zeroed int8, blks_hit int8, blks_read int8, blks_written int8, blks_exists int8, \
-         flushes int8, truncates int8, stats_reset timestamptz",
-    ),
-    catalog(
         "pg_stat_subscription",
         12244,
         "subid oid, subname name, pid int4, relid oid, received_lsn text, last_msg_send_time timestamptz, \
