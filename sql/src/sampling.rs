@@ -98,6 +98,15 @@ pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) ->
     if let Some(cached) = cache.get(table.storage_id, Purpose::Display).filter(is_recent) {
         return Ok(cached);
     }
+    sample_committed(database, table, cache.is_automatic()).await
+}
+
+/// Samples a table's committed rows.
+pub(crate) async fn sample_committed(
+    database: &dyn Database,
+    table: &Table,
+    caches: bool,
+) -> Result<Arc<TableStatistics>, Error> {
     let started = Instant::now();
     let estimates = {
         let mut snapshot = database.begin(&TransactionOptions::default())?;
@@ -109,7 +118,7 @@ pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) ->
         let table = catalog.table_by_id(table.id).filter(is_same).map_or(table, |newest| &**newest);
         table_statistics(table, &mut TransactionSource::new(&mut *snapshot, table)).await?
     };
-    if cache.is_automatic() {
+    if caches {
         store(database, table, estimates.clone(), Origin::Automatic { started });
     }
     Ok(Arc::new(estimates))

@@ -3,17 +3,14 @@
 //! the partition as attached has ended.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::Session;
 use super::prepared::CompiledStatement;
-use super::statement::{CommitMode, interrupt_error};
+use super::statement::CommitMode;
 use super::streams::Execution;
 use crate::bind::names::find_table;
-use crate::cancel::interruptible;
 use crate::error::Error;
 use crate::parse::TableName;
-use crate::storage::TransactionOptions;
 
 impl Session {
     /// Runs a statement that detaches a partition from `parent`. If its transaction has other statements, it behaves
@@ -31,15 +28,7 @@ impl Session {
         }
         let context = self.internal_context();
         let Ok(parent) = find_table(&context.catalog, &context, parent) else { return Ok(execution) };
-        let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
-        let mut transaction = self.database.begin(&options)?;
-        transaction.statement().set_lock_timeout(context.settings.lock_timeout());
-        let mut wait = transaction.table_locks().wait_for_lockers(parent);
-        let ended = interruptible(&self.cancel, deadline.as_mut(), None, std::pin::Pin::new(&mut wait)).await;
-        drop(wait);
-        transaction.rollback().await;
-        self.transaction_id.store(0, Ordering::Relaxed);
-        match ended.unwrap_or_else(|interrupt| Err(interrupt_error(interrupt))) {
+        match self.wait_for_lockers(parent, deadline.as_mut()).await {
             Ok(()) => Ok(execution),
             Err(error) => Err(error.with_hint("The partition is detached. Only the wait for its readers has ended.")),
         }

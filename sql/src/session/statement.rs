@@ -239,6 +239,9 @@ impl Session {
         if let Statement::Fetch(fetch) = &*statement {
             return Box::pin(self.fetch(fetch)).await;
         }
+        if let Statement::ReindexAll { scope, concurrently } = &*statement {
+            return Box::pin(self.reindex_all(scope, *concurrently)).await;
+        }
         if let Some(result) = self.run_utility(&compiled.parsed).await {
             let execution = result?;
             if commit_mode == CommitMode::Commit && self.block == Block::None {
@@ -250,7 +253,7 @@ impl Session {
         if let Statement::Ddl(ddl) = &*statement
             && let Change::Analyze(targets) = &ddl.change
         {
-            Box::pin(self.await_locked_tables(targets)).await?;
+            return Box::pin(self.analyze(ddl.tag, targets, compiled, commit_mode)).await;
         }
         if let Statement::Ddl(ddl) = &*statement
             && let Some(parent) = ddl.change.detaches_concurrently()

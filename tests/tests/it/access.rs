@@ -269,6 +269,8 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Drop", "DROP TABLE t"),
         ("Truncate", "TRUNCATE t"),
         ("Reindex", "REINDEX TABLE t"),
+        ("ReindexAll", "REINDEX SCHEMA public"),
+        ("ReindexAll", "REINDEX DATABASE"),
         ("Grant", "GRANT ALL ON t TO nobody"),
         ("Owner", "ALTER TABLE t OWNER TO nobody"),
         ("Database", "CREATE DATABASE more"),

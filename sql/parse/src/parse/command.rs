@@ -72,9 +72,10 @@ impl Reader<'_> {
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
             "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.peek_word(word)) => self.set_default(),
             "CREATE" if self.is_table_of_prepared() => self.table_of_prepared(),
-            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" | "COMMENT" | "REFRESH" => {
+            "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "COMMENT" | "REFRESH" => {
                 Ok(Statement::Ddl(Box::new(self.ddl(&first)?)))
             }
+            "REINDEX" => self.reindex(),
             "COPY" => self.copy(),
             "EXPLAIN" => self.explain(tokens),
             "PREPARE" => self.prepare(tokens),

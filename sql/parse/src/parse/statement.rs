@@ -113,8 +113,15 @@ pub enum Statement {
     CloseCursor(String),
     /// DISCARD, with what was named (`ALL`, `PLANS`, `SEQUENCES`, `TEMP`); CLOSE ALL (`CURSORS`).
     Discard(&'static str),
-    /// VACUUM without ANALYZE: nothing to do here.
+    /// VACUUM without ANALYZE.
     Vacuum(super::Maintenance),
+    /// REINDEX SCHEMA or DATABASE.
+    ReindexAll {
+        /// The tables whose indexes are rebuilt.
+        scope: super::ReindexScope,
+        /// CONCURRENTLY.
+        concurrently: bool,
+    },
     /// `CALL epoch_create()`.
     CreateEpoch,
     /// CALL of any other procedure.

@@ -61,15 +61,6 @@ impl Reader<'_> {
                 None => return self.create_index(),
             },
             "TRUNCATE" => ("TRUNCATE TABLE", self.truncate()?),
-            "REINDEX" if self.peek_word("INDEX") || self.peek_word("TABLE") => {
-                let is_table = !self.word("INDEX") && self.word("TABLE");
-                concurrently = self.word("CONCURRENTLY");
-                ("REINDEX", Change::Reindex { name: self.table_name()?, is_table })
-            }
-            "REINDEX" => {
-                let hint = "Use REINDEX TABLE or REINDEX INDEX, with or without CONCURRENTLY.";
-                return Err(Error::unsupported("this form of REINDEX", hint).into());
-            }
             _ => match self.kind_with_tags() {
                 None => return self.unexpected(),
                 Some((kind, tag, _)) if first == "ALTER" => (tag, self.alter(kind)?),

@@ -162,6 +162,7 @@ fn check_allowed(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
         Statement::Declare(_) | Statement::Fetch(_) => "a cursor",
         Statement::Discard(_) => "DISCARD",
         Statement::Vacuum(_) => "VACUUM",
+        Statement::ReindexAll { .. } => "REINDEX",
         Statement::Checkpoint => "CHECKPOINT",
         Statement::Role(statement) => statement.tag,
         Statement::Database(_) => "managing databases",

@@ -59,6 +59,7 @@ impl Invocation<'_> {
             }
             Statement::Ddl(ddl) if ddl.tag == "VACUUM" => return Err(needs_own_transaction(ddl.tag)),
             Statement::Vacuum(_) => return Err(needs_own_transaction("VACUUM")),
+            Statement::ReindexAll { .. } => return Err(needs_own_transaction("REINDEX of a schema or database")),
 
             Statement::Database(_) => return Err(needs_own_transaction("a statement that manages databases")),
             Statement::CreateEpoch => return Err(needs_own_transaction("epoch_create()")),
