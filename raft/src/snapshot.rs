@@ -8,7 +8,8 @@
 //!   indefinitely.
 //! - `Offer`: the leader lists the files. The follower responds with how much of each it already has from this
 //!   checkpoint, so an interrupted transfer resumes.
-//! - `Chunk`: the leader sends the missing data, and resends a chunk whose checksum does not match.
+//! - `Chunk`: the leader sends the missing data of several files at once, and resends a chunk whose checksum does not
+//!   match.
 //! - `Install`: the follower installs the snapshot, and responds with its vote.
 //!
 //! After a transfer, openraft assumes that the follower has everything up to the log id that the state machine reported

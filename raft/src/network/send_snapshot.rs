@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::{TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::Network;
@@ -16,6 +18,8 @@ use crate::snapshot::{Checkpoint, FileOffer, Request, Response};
 use crate::types::{ElementId, RaftLogId, RaftVote};
 
 const CHUNK_BYTES: usize = 512 << 10;
+/// Each of these files has one chunk in flight. The receiver only appends, so one file's chunks cannot overlap.
+const FILES_AT_ONCE: usize = 8;
 
 /// The pause after a refused snapshot. Each new checkpoint costs the leader's store a flush.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
@@ -143,39 +147,71 @@ impl Target<'_> {
         else {
             return Err(io::Error::other("unexpected answer to an offer"));
         };
-        let mut sent = Instant::now();
-        for (number, (file, received_bytes)) in checkpoint.files.iter().zip(received_bytes).enumerate() {
-            let mut offset = received_bytes;
-            while offset < file.bytes {
-                let path = checkpoint.directory.join(&file.name);
-                let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
-                if data.is_empty() {
-                    return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
-                }
-                let length = data.len() as u64;
-                if let Some(time) = self.network.outgoing.min_send_time(self.element, length) {
-                    tokio::time::sleep(time.saturating_sub(sent.elapsed())).await;
-                }
-                sent = Instant::now();
-                let checksum = crc32fast::hash(&data);
-                match self
-                    .call(&Request::Chunk { id: checkpoint.id, file: number as u32, offset, checksum, data: &data })
-                    .await?
-                {
-                    Response::Taken => offset += length,
-                    Response::Damaged => {
-                        let group = self.network.group;
-                        tracing::warn!(%group, file = file.name, offset, "a chunk of a copy failed its checksum in transit")
-                    }
-                    response => return Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
-                }
+        let next_send = &Mutex::new(Instant::now());
+        let send_chunk = |chunk: Chunk| async move {
+            if let Some(time) = self.network.outgoing.min_send_time(self.element, chunk.data.len() as u64) {
+                tokio::time::sleep(reserve(next_send, time)).await;
             }
-        }
+            let (Chunk { file, offset, data }, id) = (chunk, checkpoint.id);
+            match self.call(&Request::Chunk { id, file, offset, checksum: crc32fast::hash(&data), data: &data }).await?
+            {
+                Response::Taken => Ok(true),
+                Response::Damaged => {
+                    let (group, file) = (self.network.group, &checkpoint.files[file as usize].name);
+                    tracing::warn!(%group, file, offset, "a chunk of a copy failed its checksum in transit");
+                    Ok(false)
+                }
+                response => Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
+            }
+        };
+        send_files(&checkpoint.directory, &checkpoint.files, &received_bytes, send_chunk).await?;
         match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
             Response::Installed(vote) => Ok(vote),
             response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
         }
     }
+}
+
+/// A part of the offered file at the position `file`.
+struct Chunk {
+    file: u32,
+    offset: u64,
+    data: Vec<u8>,
+}
+
+/// Sends each file from its `received_bytes` on. `send_chunk` returns false for a chunk that must be sent again.
+async fn send_files<F: Future<Output = Result<bool, io::Error>>>(
+    directory: &Path,
+    files: &[FileOffer],
+    received_bytes: &[u64],
+    send_chunk: impl Fn(Chunk) -> F,
+) -> Result<(), io::Error> {
+    let send_chunk = &send_chunk;
+    let send_file = |number: usize| async move {
+        let (file, mut offset) = (&files[number], received_bytes[number]);
+        while offset < file.bytes {
+            let path = directory.join(&file.name);
+            let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
+            if data.is_empty() {
+                return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
+            }
+            let length = data.len() as u64;
+            if send_chunk(Chunk { file: number as u32, offset, data }).await? {
+                offset += length;
+            }
+        }
+        Ok(())
+    };
+    stream::iter((0..files.len().min(received_bytes.len())).map(Ok))
+        .try_for_each_concurrent(FILES_AT_ONCE, send_file)
+        .await
+}
+
+/// Reserves `time` of a limited bandwidth after the earlier reservations. Returns how long the caller must wait.
+fn reserve(next_send: &Mutex<Instant>, time: Duration) -> Duration {
+    let (mut next_send, now) = (next_send.lock(), Instant::now());
+    *next_send = (*next_send + time).max(now);
+    *next_send - now
 }
 
 fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
@@ -184,4 +220,48 @@ fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
     let mut data = Vec::with_capacity(CHUNK_BYTES);
     file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
     Ok(data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gibibyte_takes_at_most_300_round_trips() {
+        const FILE_BYTES: u64 = 4 << 20;
+        const ROUND_TRIP: Duration = Duration::from_secs(1);
+        let directory = tempfile::tempdir().unwrap();
+        let files = Vec::from_iter((0..16).map(|number| FileOffer { name: number.to_string(), bytes: FILE_BYTES }));
+        for file in &files {
+            std::fs::File::create(directory.path().join(&file.name)).unwrap().set_len(file.bytes).unwrap();
+        }
+        // The first file is resumed, and one chunk is damaged in transit.
+        let mut before = vec![0; files.len()];
+        before[0] = 1 << 20;
+        let (received, is_damaged) = (&Mutex::new(before.clone()), &Mutex::new(true));
+        let receive = |chunk: Chunk| async move {
+            tokio::time::sleep(ROUND_TRIP).await;
+            if std::mem::take(&mut *is_damaged.lock()) {
+                return Ok(false);
+            }
+            let length = &mut received.lock()[chunk.file as usize];
+            assert_eq!(*length, chunk.offset);
+            *length += chunk.data.len() as u64;
+            Ok(true)
+        };
+
+        let began = tokio::time::Instant::now();
+        send_files(directory.path(), &files, &before, receive).await.unwrap();
+
+        assert_eq!(*received.lock(), [FILE_BYTES; 16]);
+        let per_gibibyte = began.elapsed().as_secs() * (1 << 30) / (16 * FILE_BYTES);
+        assert!(per_gibibyte <= 300, "{per_gibibyte}");
+    }
+
+    #[test]
+    fn files_share_a_bandwidth_limit() {
+        let (next_send, time) = (Mutex::new(Instant::now()), Duration::from_secs(100));
+        let waits = [(); 3].map(|()| reserve(&next_send, time).div_duration_f64(time).round());
+        assert_eq!(waits, [1.0, 2.0, 3.0]);
+    }
 }
