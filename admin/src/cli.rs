@@ -546,7 +546,7 @@ pub enum Command {
     /// Check that all replicas are identical and that indexes match their tables.
     ///
     /// Hashes every copy of a loaded database at the same log position in each replica set. A copy whose instance is
-    /// down, or that returns no hash within 120 s, is reported as not compared. If all copies are identical, each index
+    /// down, or whose hash stalls for 120 s, is reported as not compared. If all copies are identical, each index
     /// is compared with its table; REINDEX repairs one that differs. Exits with 1 on a difference or an uncompared
     /// copy.
     DbVerify {

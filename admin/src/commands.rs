@@ -31,9 +31,9 @@ use crate::{inspect, printable, render};
 
 /// How long an ordinary request may take; the grid itself waits some seconds for an active management instance.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a comparison of all replicas may take.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the grid waits for the hash of one replica.
+/// How long a request that reads whole tables may take.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the grid waits for a replica whose hash does not advance.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delay before a notice that a comparison is still running.
 const VERIFY_NOTICE: Duration = Duration::from_secs(2);
@@ -510,13 +510,14 @@ impl Session {
     async fn db_verify(&self, database: &str) -> Result<Exit, Failure> {
         let request = pb::DbVerifyRequest { database: database.to_owned() };
         let send = async |mut client: pb::AdminClient<_>| client.db_verify(request.clone()).await;
-        let answer = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send);
+        // The time grows with the database, and the grid itself gives up on a copy that stalls.
+        let answer = self.grid.call(Kind::ReadOnly, Duration::MAX, send);
         let mut answer = std::pin::pin!(answer);
         let reply = match tokio::time::timeout(VERIFY_NOTICE, &mut answer).await {
             Ok(reply) => reply?,
             Err(_) => {
                 note(&format!(
-                    "  comparing; a copy that returns no hash within {} s is reported as not compared",
+                    "  comparing; a copy whose hash does not advance for {} s is reported as not compared",
                     REPLICA_TIMEOUT.as_secs()
                 ));
                 answer.await?

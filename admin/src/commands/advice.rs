@@ -3,7 +3,7 @@
 use quorate_proto::admin as pb;
 
 use super::distribution::slot_list;
-use super::{Session, VERIFY_TIMEOUT};
+use super::{SCAN_TIMEOUT, Session};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::{Exit, printable};
@@ -12,7 +12,7 @@ impl Session {
     pub(super) async fn db_advise(&self, database: &str, replica_sets: Option<u32>) -> Result<Exit, Failure> {
         let request = pb::DbAdviseRequest { database: database.to_owned(), replica_sets };
         let send = async |mut client: pb::AdminClient<_>| client.db_advise(request.clone()).await;
-        let reply = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, SCAN_TIMEOUT, send).await?;
         self.print(&reply, || screen(&reply)).map(|()| Exit::Done)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_proto::Refused;
 use quorate_proto::admin as pb;
 
-use super::{Session, VERIFY_TIMEOUT, note, note_progress, show};
+use super::{SCAN_TIMEOUT, Session, note, note_progress, show};
 use crate::cli::{ConfirmArgs, DistributeArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
@@ -186,7 +186,7 @@ impl Session {
         let request = pb::DbOrphansRequest { database: database.to_owned(), delete };
         let send = async |mut client: pb::AdminClient<_>| client.db_orphans(request.clone()).await;
         // Safe to retry even when it deletes, because that is idempotent.
-        let reply = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, SCAN_TIMEOUT, send).await?;
         let printed = self.print(&reply, || orphans(&reply));
         if delete || reply.foreign_keys.is_empty() {
             return printed.map(|()| Exit::Done);

@@ -16,6 +16,7 @@ use quorate_raft::peers::{CallError, Class, Identity, Service};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{Failure, Operation, Refusal, Reply, Request, Sender, SetId};
 use quorate_txn::traits::{CallError as SetError, SetRouter as _};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::services::Services;
@@ -23,8 +24,12 @@ use super::services::Services;
 /// Requests an element's hash at a mark.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 3;
 
-/// How long one element may take to apply up to the mark and hash its rows.
-const HASH_TIMEOUT: Duration = Duration::from_secs(120);
+/// A last byte with which a request asks for the number of keys hashed so far.
+const ASKS_PROGRESS: u8 = 1;
+
+/// How long one element may take to apply up to the mark, and then to hash its next key.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a set may be without a leader before its copies count as not compared.
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,22 +46,25 @@ pub(crate) struct Receiver {
 
 impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let found = self.elements.upgrade().ok_or_else(|| "the instance is stopping".to_owned()).and_then(|elements| {
-            let mut message = message;
-            if message.remaining() != 16 {
-                return Err("the message is truncated".to_owned());
-            }
-            hash(&elements, message.get_u32(), message.get_u32(), message.get_u64())
-        });
-        let response = found.and_then(|found| serde_json::to_vec(&found).map(Bytes::from).map_err(|e| e.to_string()));
-        Box::pin(futures::future::ready(response))
+        let elements = self.elements.upgrade().ok_or_else(|| "the instance is stopping".to_owned());
+        Box::pin(futures::future::ready(elements.and_then(|elements| respond(&elements, message))))
     }
 }
 
-/// The hash of this instance's element; `None` until it has been computed.
-fn hash(elements: &Elements, database: u32, set: SetId, nonce: u64) -> Result<Option<ElementHash>, String> {
+/// The hash of this instance's element as JSON, which is null until it has been computed, or else its progress.
+fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
+    if message.remaining() < 16 {
+        return Err("the message is truncated".to_owned());
+    }
+    let (database, set, nonce) = (message.get_u32(), message.get_u32(), message.get_u64());
     let element = elements.serving(database, set).ok_or_else(|| "the element is not loaded".to_owned())?;
-    Ok(element.replica().checkpoint_rows_hash(nonce).map(|rows| (rows.index, format!("{:016x}", rows.hash))))
+    let response = if message[..] == [ASKS_PROGRESS] {
+        serde_json::to_vec(&element.replica().checkpoint_progress(nonce))
+    } else {
+        let rows = element.replica().checkpoint_rows_hash(nonce);
+        serde_json::to_vec(&rows.map(|rows| (rows.index, format!("{:016x}", rows.hash))))
+    };
+    response.map(Bytes::from).map_err(|error| error.to_string())
 }
 
 pub(crate) async fn verify(
@@ -80,12 +88,11 @@ async fn verify_set(
         Ok(nonce) => nonce,
         Err(message) => return failed(message),
     };
-    let until = Instant::now() + HASH_TIMEOUT;
     let asked = model.copies(set).map(|element| async move {
         let instance = element.instance;
         let host = &model.instances[&instance];
         let found = match host.up {
-            true => request_hash(running, instance, database, set.id, nonce, until).await,
+            true => request_hash(running, instance, database, set.id, nonce).await,
             false => Err("its instance is down".to_owned()),
         };
         (element.number, found)
@@ -127,36 +134,79 @@ async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
     }
 }
 
+/// Polls for an element's hash for as long as the count of keys that it has read keeps growing.
+async fn await_hash<H, K>(hash: impl Fn() -> H, keys_read: impl Fn() -> K) -> Result<ElementHash, String>
+where
+    H: Future<Output = Result<Option<ElementHash>, String>>,
+    K: Future<Output = Result<u64, String>>,
+{
+    let (mut advanced_at, mut asked_at, mut known_keys) = (Instant::now(), Instant::now(), 0);
+    loop {
+        if let Some(found) = hash().await? {
+            return Ok(found);
+        }
+        if asked_at.elapsed() >= PROGRESS_INTERVAL {
+            asked_at = Instant::now();
+            // Release 0.4 refuses the question.
+            if let Some(keys) = keys_read().await.ok().filter(|keys| *keys > known_keys) {
+                (advanced_at, known_keys) = (asked_at, keys);
+            }
+        }
+        if advanced_at.elapsed() >= STALL_TIMEOUT {
+            return Err(format!("no hash, and no progress for {} s", STALL_TIMEOUT.as_secs()));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
 async fn request_hash(
     running: &Services,
     instance: InstanceNumber,
     database: u32,
     set: SetId,
     nonce: u64,
-    until: Instant,
 ) -> Result<ElementHash, String> {
-    let mut message = BytesMut::with_capacity(16);
+    let mut message = BytesMut::with_capacity(17);
     message.put_u32(database);
     message.put_u32(set);
     message.put_u64(nonce);
-    let message = message.freeze();
-    loop {
-        let found = if instance == running.membership.instance {
-            hash(&running.elements, database, set, nonce)?
-        } else {
-            let response = running.peers.call(instance, Class::Bulk, SERVICE, message.clone()).await;
-            // The operator's table names the instance next to this message.
-            let bytes = response.map_err(|error| match error {
-                CallError::NotSent { .. } => "its instance cannot be reached".to_owned(),
-                CallError::Lost { .. } => "the connection to its instance broke".to_owned(),
-                CallError::Refused { message, .. } => message,
-            })?;
-            serde_json::from_slice(&bytes).map_err(|error| error.to_string())?
-        };
-        match found {
-            Some(found) => return Ok(found),
-            None if Instant::now() >= until => return Err(format!("no hash within {} s", HASH_TIMEOUT.as_secs())),
-            None => tokio::time::sleep(RETRY_INTERVAL).await,
-        }
+    let of_hash = message.clone().freeze();
+    message.put_u8(ASKS_PROGRESS);
+    let of_progress = message.freeze();
+    await_hash(|| ask(running, instance, of_hash.clone()), || ask(running, instance, of_progress.clone())).await
+}
+
+async fn ask<T: DeserializeOwned>(running: &Services, instance: InstanceNumber, message: Bytes) -> Result<T, String> {
+    let response = if instance == running.membership.instance {
+        respond(&running.elements, message)?
+    } else {
+        // The operator's table names the instance next to this message.
+        running.peers.call(instance, Class::Bulk, SERVICE, message).await.map_err(|error| match error {
+            CallError::NotSent { .. } => "its instance cannot be reached".to_owned(),
+            CallError::Lost { .. } => "the connection to its instance broke".to_owned(),
+            CallError::Refused { message, .. } => message,
+        })?
+    };
+    serde_json::from_slice(&response).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    /// An element that reads a key each second until `stalls_after`, and needs 1,000. Also returns the seconds taken.
+    async fn hash_slowly(stalls_after: u64) -> (Result<ElementHash, String>, u64) {
+        let began = Instant::now();
+        let keys = || began.elapsed().as_secs().min(stalls_after);
+        let hash = || ready(Ok((keys() >= 1000).then(|| (7, "hash".to_owned()))));
+        (await_hash(hash, || ready(Ok(keys()))).await, began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hash_may_take_any_time_while_it_advances() {
+        assert_eq!(hash_slowly(u64::MAX).await, (Ok((7, "hash".to_owned())), 1000));
+        assert_eq!(hash_slowly(300).await, (Err("no hash, and no progress for 120 s".to_owned()), 420));
     }
 }

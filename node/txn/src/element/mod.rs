@@ -154,6 +154,12 @@ impl Default for Options {
     }
 }
 
+/// The hashing of an element's rows for one `Checkpoint` command.
+struct HashJob {
+    keys_read: Arc<AtomicU64>,
+    result: Option<RowsHash>,
+}
+
 /// The logical hash of all rows of an element at one position of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowsHash {
@@ -201,7 +207,7 @@ pub struct ReplicaSet {
     state: Mutex<State>,
     log: OnceLock<Arc<dyn ReplicaLog>>,
     router: OnceLock<Arc<dyn SetRouter>>,
-    hashes: Arc<Mutex<BTreeMap<u64, Option<RowsHash>>>>,
+    hashes: Arc<Mutex<BTreeMap<u64, HashJob>>>,
     raft_state: Mutex<RaftState>,
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
@@ -403,7 +409,12 @@ impl ReplicaSet {
     /// The row hash for the `Checkpoint` command with this nonce. `None` until it is computed here, and also if the
     /// command is old or was applied by an earlier process.
     pub fn checkpoint_rows_hash(&self, nonce: u64) -> Option<RowsHash> {
-        self.hashes.lock().get(&nonce).copied().flatten()
+        self.hashes.lock().get(&nonce)?.result
+    }
+
+    /// The number of keys that have been read so far for [`Self::checkpoint_rows_hash`].
+    pub fn checkpoint_progress(&self, nonce: u64) -> u64 {
+        self.hashes.lock().get(&nonce).map_or(0, |job| job.keys_read.load(Ordering::Relaxed))
     }
 
     /// The element's current status.
@@ -578,9 +589,10 @@ impl ReplicaSet {
 
     /// Starts to hash the current rows in the background.
     fn hash_rows(&self, nonce: u64, index: LogIndex) {
+        let keys_read = Arc::new(AtomicU64::new(0));
         {
             let mut hashes = self.hashes.lock();
-            hashes.insert(nonce, None);
+            hashes.insert(nonce, HashJob { keys_read: keys_read.clone(), result: None });
             if hashes.len() > HASHES_MAX {
                 let other = hashes.keys().copied().find(|key| *key != nonce);
                 hashes.remove(&other.expect("there are several"));
@@ -592,6 +604,7 @@ impl ReplicaSet {
             if closed.load(Ordering::Acquire) {
                 return ControlFlow::Break(());
             }
+            keys_read.fetch_add(1, Ordering::Relaxed);
             let (hash, rows, damaged) = &mut *visit_progress.lock();
             match VersionHead::split(version) {
                 None => *damaged = true,
@@ -619,7 +632,7 @@ impl ReplicaSet {
                 Ok(()) if !damaged => {
                     let hash = RowsHash { index, rows: *rows, hash: hash.digest() };
                     if let Some(entry) = hashes.lock().get_mut(&nonce) {
-                        *entry = Some(hash);
+                        entry.result = Some(hash);
                     }
                 }
                 Ok(()) => on_fatal(&FatalError::Store(malformed)),
