@@ -14,10 +14,11 @@ from harness.process import HarnessError, exit_on_signals
 from harness.servers import Database
 
 from . import known, script
-from .comparison import Comparison, Verdict
+from .comparison import Comparison
 from .reference import Reference
 from .stage import Stage
 from .sweep import PATIENT, Sweep
+from .verdict import Verdict
 
 KNOWN = Path(__file__).with_name("known_differences.txt")
 DATABASE = "schedules"

@@ -2,19 +2,12 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from enum import Enum
 
 from .difference import Difference, agrees
 from .reference import Reference, Trace
 from .script import COMMITS, Schedule
 from .stage import WAITS, Stage, Tick
-
-
-class Verdict(Enum):
-    EQUAL = "equal"
-    RETRIED = "equal if statements start after their wait"
-    DEADLOCK = "equal up to a deadlock"
-    ROW_ORDER = "equal if PostgreSQL stores the rows in reverse order"
+from .verdict import Verdict, exclusion
 
 
 def _starts_with(trace: Trace, actual: list[Tick]) -> bool:
@@ -54,6 +47,8 @@ class Comparison:
                     return Verdict.ROW_ORDER
                 shown = replace(schedule, steps=schedule.steps[: len(actual)])
                 difference = Difference(shown, trace.ticks[: len(actual)], actual[-1], self._quorate.messages)
+                if excluded := exclusion(difference):
+                    return excluded
                 return replace(difference, ends_alike=difference.is_in_waits and self._ends_alike(difference, patience))
 
     def _ends_alike(self, difference: Difference, patience: float) -> bool:

@@ -16,11 +16,11 @@ _SERIALIZATION_FAILURE = "40001"
 def agrees(expected: Tick, actual: Tick) -> bool:
     if DEADLOCK in expected.values():
         # The victim may see no error, because Quorate retries the first statement of a transaction.
-        return not any(map(_is_breakdown, actual.values())) and any(state != WAITS for state in actual.values())
+        return not any(map(is_breakdown, actual.values())) and any(state != WAITS for state in actual.values())
     return expected == actual
 
 
-def _is_breakdown(state: str) -> bool:
+def is_breakdown(state: str) -> bool:
     """A hang, a lost connection, or a system or internal error."""
     return state == HANGS or (not _is_result(state) and state[:2] in ("08", "58", "XX"))
 
@@ -69,14 +69,25 @@ class Difference:
         return sorted(index for index, state in self.ticks[-1].items() if state != self.last_tick[index])
 
     @property
-    def _main(self) -> int:
+    def main(self) -> int:
         """A deadlock's victim is the cause of all else in its tick. Otherwise the newest step is."""
         return max(self._differing, key=lambda index: (self.last_tick[index] == DEADLOCK_DETECTED, index))
 
     @property
+    def outcomes(self) -> tuple[str, str]:
+        """Those of the main step, on PostgreSQL and on Quorate."""
+        return self.ticks[-1][self.main], self.last_tick[self.main]
+
+    @property
     def is_silent(self) -> bool:
         """Whether Quorate has succeeded with another result than PostgreSQL."""
-        return _is_result(self.last_tick[self._main]) and _is_result(self.ticks[-1][self._main])
+        return all(map(_is_result, self.outcomes))
+
+    @property
+    def has_further_wrong_outcome(self) -> bool:
+        """Whether a step beside the main one has broken down, or has succeeded with another result."""
+        others = ((self.ticks[-1][it], self.last_tick[it]) for it in self._differing if it != self.main)
+        return any(is_breakdown(actual) or (_is_result(actual) and _is_result(expected)) for expected, actual in others)
 
     @property
     def is_in_waits(self) -> bool:
@@ -86,15 +97,15 @@ class Difference:
     @property
     def may_be_stall(self) -> bool:
         """Whether a stalled machine could be the cause: it delays steps, and may cost a transaction its locks."""
-        actual, expected = self.last_tick[self._main], self.ticks[-1][self._main]
+        expected, actual = self.outcomes
         return actual in (WAITS, HANGS, _SERIALIZATION_FAILURE) or (_is_result(actual) and expected == WAITS)
 
     @property
     def kind(self) -> str:
-        actual, expected = (_state_kind(tick[self._main]) for tick in (self.last_tick, self.ticks[-1]))
+        expected, actual = map(_state_kind, self.outcomes)
         outcome = "another result" if self.is_silent else f"{actual} instead of {expected}"
         ending = ", same results" if self.ends_alike else ""
-        return f"{_statement_kind(self.schedule.steps[self._main])}: {outcome}{ending}"
+        return f"{_statement_kind(self.schedule.steps[self.main])}: {outcome}{ending}"
 
     @property
     def signature(self) -> str:

@@ -82,7 +82,11 @@ class Stage:
         self._reset()
         if not self._move_leaders:
             setup = [without_distribution(sql) for sql in setup]
-        answer = self._control.command("; ".join(("DROP SCHEMA public CASCADE", "CREATE SCHEMA public", *setup)))
+        script = "; ".join(("DROP SCHEMA public CASCADE", "CREATE SCHEMA public", *setup))
+        answer = self._control.command(script)
+        # On a stalled machine, a leader may fail over meanwhile.
+        if answer.sqlstate == "40001":
+            answer = self._control.command(script)
         if answer.sqlstate:
             server = "Quorate" if self._move_leaders else "PostgreSQL"
             raise SetupError(f"the setup fails on {server} with {answer.sqlstate}: {answer.message}")

@@ -3,12 +3,12 @@
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
 
-from .comparison import Verdict
 from .difference import Difference
 from .generator import generate
 from .script import Schedule
 from .shrink import shrink
 from .stage import SetupError
+from .verdict import Verdict
 
 # Seconds after which an unexpected wait counts. The short time keeps the run fast, and the long one decides.
 QUICK, PATIENT = 0.3, 2.0

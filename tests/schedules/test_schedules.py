@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.process import HarnessError
 
 from . import known
-from .comparison import Comparison, Verdict
+from .comparison import Comparison
 from .difference import Difference, agrees
 from .generator import generate
 from .reference import DEADLOCK, Trace, reverse_rows
@@ -17,6 +17,7 @@ from .script import Schedule, Step, parse, render, without_distribution
 from .shrink import shrink
 from .stage import HANGS, WAITS, has_cycle
 from .sweep import Sweep
+from .verdict import Verdict, exclusion
 
 # B waits for A's row.
 CONFLICT = parse("A: UPDATE t SET id = 2\nB: UPDATE t SET n = 1\nA: COMMIT")
@@ -143,6 +144,51 @@ class ComparisonTest(unittest.TestCase):
     def test_a_chain_of_waits_is_no_cycle(self):
         self.assertFalse(has_cycle({"B": {"A"}, "C": {"B"}}))
         self.assertTrue(has_cycle({"A": {"B"}, "B": {"A"}, "C": {"B"}}))
+
+
+class ExclusionTest(unittest.TestCase):
+    def verdict(self, script, expected, actual, message=""):
+        """The last step has the two outcomes."""
+        schedule = parse(script.replace("; ", "\n"))
+        *earlier, last = range(len(schedule.steps))
+        ticks = [*({index: "done"} for index in earlier), {last: expected}]
+        return exclusion(Difference(schedule, ticks, {last: actual}, {last: message}))
+
+    def test_a_changed_table_excuses_only_its_own_error_at_repeatable_read(self):
+        begin, move, update = "A: BEGIN ISOLATION LEVEL REPEATABLE READ", "grid: ALTER TABLE t DUPLICATE", "A: UPDATE t"
+        changed = ("UPDATE 1", "40001", 'table "t" was changed by a concurrent transaction')
+        self.assertEqual(self.verdict(f"{begin}; {move}; {update}", *changed), Verdict.CHANGED_TABLE)
+        self.assertIsNone(self.verdict(f"{move}; {begin}; {update}", *changed))
+        self.assertIsNone(self.verdict(f"A: BEGIN; {move}; {update}", *changed))
+        self.assertIsNone(self.verdict(f"{begin}; {move}; {update}", "UPDATE 1", "40001", "concurrent update"))
+        self.assertIsNone(self.verdict(f"{begin}; {move}; {update}", "UPDATE 1", "UPDATE 0"))
+
+    def test_a_cursor_may_fail_only_after_a_change_of_a_key(self):
+        script = "B: BEGIN; B: UPDATE t SET {} = 5; A: BEGIN; B: COMMIT; A: FETCH r"
+        self.assertEqual(self.verdict(script.format("id"), "[]", "40001"), Verdict.MOVED_ROW)
+        self.assertIsNone(self.verdict(script.format("n"), "[]", "40001"))
+        self.assertIsNone(self.verdict(script.format("id"), "[(5,)]", "[]"))
+
+    def test_a_cursor_that_was_read_ahead_excuses_only_further_locks_in_its_table(self):
+        declare = "A: BEGIN; A: DECLARE r CURSOR FOR SELECT * FROM t FOR UPDATE"
+        script = declare + "; A: {}; B: SELECT id FROM {} ORDER BY id FOR SHARE SKIP LOCKED"
+        self.assertEqual(self.verdict(script.format("DELETE FROM t", "t"), "[(1,)]", "[]"), Verdict.LOCKED_AHEAD)
+        self.assertIsNone(self.verdict(script.format("DELETE FROM t", "t"), "[]", "[(1,)]"))
+        self.assertIsNone(self.verdict(script.format("DELETE FROM t", "c"), "[(1,)]", "[]"))
+        self.assertIsNone(self.verdict(script.format("FETCH r", "t"), "[(1,)]", "[]"))
+
+    def test_a_change_of_the_unique_column_excuses_one_row_for_key_share(self):
+        script = "A: BEGIN; A: UPDATE t SET k = 5; B: SELECT id FROM t ORDER BY id FOR {} SKIP LOCKED"
+        self.assertEqual(self.verdict(script.format("KEY SHARE"), "[]", "[(1,)]"), Verdict.UNIQUE_COLUMN)
+        self.assertIsNone(self.verdict(script.format("KEY SHARE"), "[]", "[(1,), (2,)]"))
+        self.assertIsNone(self.verdict(script.format("SHARE"), "[]", "[(1,)]"))
+
+    def test_no_exclusion_covers_a_breakdown_or_the_result_of_another_step(self):
+        self.assertEqual(self.verdict("A: TRUNCATE t", "55006", "TRUNCATE"), Verdict.OPEN_CURSOR)
+        self.assertIsNone(self.verdict("A: TRUNCATE t", "55006", "XX000"))
+        ticks = [{0: WAITS}, {0: "UPDATE 1", 1: "55006"}]
+        schedule = parse("B: UPDATE t\nA: TRUNCATE t")
+        self.assertIsNone(exclusion(Difference(schedule, ticks, {0: "UPDATE 0", 1: "TRUNCATE"}, {})))
 
 
 class ShrinkTest(unittest.TestCase):
