@@ -1,6 +1,7 @@
 """The command line of `make specs`: PostgreSQL's isolation specs on both servers, at READ COMMITTED.
 
-A permutation agrees if each step waits on both servers or on neither, and gives the same rows or SQLSTATE.
+A permutation agrees if each step waits on both servers or on neither, and gives the same rows or SQLSTATE. Quorate
+may retry a statement after its wait, so the results that PostgreSQL gives if such steps start then are counted apart.
 """
 
 import argparse
@@ -10,7 +11,7 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import wait
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness import servers
@@ -30,9 +31,10 @@ BLOCKED_MAX = 1.5
 UNSUPPORTED = {"0A000", "42601", "42704", "42883", "42P01", "55P02"}
 # Specs set this to choose the victim of a deadlock. Quorate has no such setting.
 DEADLOCK_TIMEOUT = re.compile(r"SET deadlock_timeout = '\w+';?")
+DEADLOCK_DETECTED = "40P01"
 # Without the grant, steps under another role would agree merely by finding no table.
 RESET_SCHEMA = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC"
-VERDICTS = ("equal", "different", "unsupported")
+VERDICTS = ("equal", "retried", "different", "unsupported")
 
 
 @dataclass
@@ -40,6 +42,8 @@ class Outcome:
     step: str
     waited: bool = False
     result: str = "still waits"
+    last_wait: int = field(default=-1, compare=False)
+    """The position of the last step after which it was waiting."""
 
     def __str__(self) -> str:
         return f"waits, {self.result}" if self.waited else self.result
@@ -58,6 +62,8 @@ class SpecPlayer(Player):
         while self.running:
             if wait([self.running], POLL).done:
                 self._outcome.result = describe(self.finish())
+                # Whether a victim's wait is long enough to be seen depends on `deadlock_timeout`.
+                self._outcome.waited &= self._outcome.result != DEADLOCK_DETECTED
             elif time.monotonic() >= deadline and self.blockers():
                 self._outcome.waited = True
                 return False
@@ -80,6 +86,9 @@ def play_steps(spec: Spec, permutation: Permutation, players: list[SpecPlayer]) 
         # The session that has moved comes first, because it may release the others, and they each other.
         for player in [players[number], *players, *players]:
             player.settle()
+        for outcome in outcomes:
+            if outcome.result == Outcome.result:
+                outcome.last_wait = len(outcomes) - 1
     for player, session in zip(players, spec.sessions, strict=True):
         if player.settle(BLOCKED_MAX):
             for sql in session.teardown:
@@ -103,6 +112,16 @@ def play(spec: Spec, permutation: Permutation, database: Database) -> list[Outco
         return play_steps(spec, permutation, players)
 
 
+def agrees_after_waits(spec: Spec, actual: list[Outcome], expected: list[Outcome], postgres: Database) -> bool:
+    """Whether the same steps wait, and PostgreSQL gives Quorate's results if they start when their waits end."""
+    waits = [outcome.waited for outcome in actual]
+    if not any(waits) or waits != [outcome.waited for outcome in expected]:
+        return False
+    order = sorted(range(len(actual)), key=lambda at: actual[at].last_wait + 1.5 if actual[at].last_wait >= at else at)
+    delayed = play(spec, tuple(actual[at].step for at in order), postgres)
+    return [outcome.result for outcome in delayed] == [actual[at].result for at in order]
+
+
 def score(path: Path, limit: int, quorate: Database, postgres: Database) -> Counter[str]:
     """Counts the verdicts, and prints the first different step of each permutation that has one."""
     counts: Counter[str] = Counter()
@@ -117,6 +136,8 @@ def score(path: Path, limit: int, quorate: Database, postgres: Database) -> Coun
         differences = [(own, theirs) for own, theirs in zip(actual, expected, strict=False) if own != theirs]
         if any(own.result in UNSUPPORTED and own.result != theirs.result for own, theirs in differences):
             counts["unsupported"] += 1
+        elif differences and agrees_after_waits(spec, actual, expected, postgres):
+            counts["retried"] += 1
         elif differences:
             counts["different"] += 1
             own, theirs = differences[0]
@@ -154,7 +175,9 @@ def main() -> None:
                 print(row(name, counts), flush=True)
                 total += counts
     print(row("total", total))
-    print(f"{total['equal'] / max(total['equal'] + total['different'], 1):.1%} of the supported permutations agree.")
+    supported = max(total.total() - total["unsupported"], 1)
+    equal, retried = total["equal"] / supported, total["retried"] / supported
+    print(f"{equal + retried:.1%} of the supported permutations agree; {equal:.1%} without the retried ones.")
 
 
 if __name__ == "__main__":
