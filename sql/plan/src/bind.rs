@@ -22,6 +22,7 @@ pub(crate) mod statement;
 pub(crate) mod writes;
 
 mod chains;
+mod guarded_lists;
 mod init_calls;
 mod name_hints;
 mod stored;

@@ -23,6 +23,7 @@ mod instants;
 mod join_graph;
 mod join_order;
 mod key_path;
+mod late_values;
 mod locking_subqueries;
 mod lower;
 mod merge_append;
@@ -35,6 +36,7 @@ mod shared_groups;
 mod simplify;
 mod subplans;
 mod system_tables;
+mod unused;
 mod window_limits;
 
 use std::collections::{HashMap, HashSet};
@@ -114,7 +116,9 @@ impl<'b, 'a> Optimizer<'b, 'a> {
     /// The cheapest plan of a query, and its result columns.
     fn search_query(&mut self, query: &BoundQuery, goal: Option<f64>) -> Result<(SelectPlan, Vec<Id>), Error> {
         let (rel, output) = self.lower_query(query, &mut lower::Scopes::default())?;
-        let physical = self.plan_branch(&Branch { rel, output }, goal, None)?;
+        let mut branch = Branch { rel, output };
+        self.remove_unused(&mut branch);
+        let physical = self.plan_branch(&branch, goal, None)?;
         Ok((SelectPlan { columns: query.columns.clone(), ..physical.plan }, physical.layout))
     }
 

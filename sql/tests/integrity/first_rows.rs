@@ -32,6 +32,16 @@ const QUERIES: &[(u64, &str)] = &[
         150,
         "SELECT day, l FROM [SELECT *, lead(n) OVER (PARTITION BY day ORDER BY id) l FROM a] q ORDER BY day, id LIMIT 6",
     ),
+    (
+        150,
+        "SELECT day, sum(m) OVER (ORDER BY day) FROM [SELECT *, max(n) OVER (PARTITION BY day) m FROM a] q \
+         ORDER BY day LIMIT 6",
+    ),
+    (
+        150,
+        "SELECT day, sum(r) OVER (ORDER BY day) FROM [SELECT *, row_number() OVER (ORDER BY day, id) r FROM a] q \
+         ORDER BY day LIMIT 6",
+    ),
     (150, "SELECT rn FROM [SELECT row_number() OVER () rn FROM a] q LIMIT 5"),
     (150, "SELECT count(*) FROM (SELECT id FROM [SELECT *, max(n) OVER (PARTITION BY status) FROM b] q LIMIT 5) q"),
     (150, "SELECT EXISTS (SELECT m FROM [SELECT max(n) OVER (PARTITION BY status) m FROM b] q)"),
@@ -42,6 +52,9 @@ const QUERIES: &[(u64, &str)] = &[
     (150, "SELECT count(*) FROM (SELECT DISTINCT n FROM [TABLE ab] q LIMIT 5 OFFSET 2) q"),
     (150, "SELECT count(*) FROM (SELECT DISTINCT id FROM [TABLE p] q LIMIT 5) q"),
     (150, "SELECT count(*) FROM (SELECT * FROM [SELECT n FROM a UNION SELECT n FROM b] q LIMIT 5) q"),
+    (150, "SELECT DISTINCT status FROM [SELECT a.status FROM a JOIN b USING (id)] q LIMIT 1"),
+    (150, "SELECT count(*) FROM (SELECT DISTINCT day FROM [SELECT a.day FROM a JOIN b USING (id)] q LIMIT 3) q"),
+    (4000, "SELECT DISTINCT status FROM [SELECT a.status FROM a JOIN b USING (id)] q LIMIT 2"),
     (4000, "SELECT DISTINCT status FROM [TABLE ab] q LIMIT 2"),
     (150, "SELECT count(*) FROM (SELECT day, max(n) FROM [TABLE a] q GROUP BY day LIMIT 3) q"),
     (220, "SELECT max(day) FROM [TABLE ab] q"),

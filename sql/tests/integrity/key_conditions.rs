@@ -39,6 +39,9 @@ const CONDITIONS: &[(u64, &str)] = &[
     (3, "NOT (id < 1998)"),
     (1, "NOT (local < current_date)"),
     (1, "7 IS NULL OR id = 7"),
+    (1, "7 + 0 IS NULL OR id = 7 + 0"),
+    (1, "nullif(btrim('R7'), '') IS NULL OR ref = 'R7'"),
+    (1, "coalesce('2024-12-13'::timestamptz, NULL) IS NULL OR created = '2024-12-13'"),
     (1, "'2024-12-13'::timestamptz IS NULL OR created = '2024-12-13'"),
     (1, "(NULL::text IS NULL OR status = NULL) AND (7 IS NULL OR weight = 7)"),
     (11, "ref ~ '^R123'"),
@@ -84,6 +87,21 @@ fn conditions_read_about_as_many_rows_as_they_match() {
             }
         }
         assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    });
+}
+
+#[test]
+fn networks_use_their_index_although_they_are_compared_as_addresses() {
+    in_session(async |session| {
+        run(session, ORDERS).await.unwrap();
+        run(session, "ANALYZE").await.unwrap();
+        let sql = "SELECT EXISTS (SELECT FROM orders a JOIN orders b ON b.net = a.net WHERE a.net = '10.0.7.7')";
+        let (read, plan) = analyze(session, sql).await;
+        assert!(read <= 4, "{plan}");
+        let largest = "SELECT max(net) = '10.0.7.208' FROM orders";
+        assert_eq!(answer(session, largest).await.unwrap(), "[[Bool(true)]]");
+        let (read, plan) = analyze(session, largest).await;
+        assert!(read <= 101, "{plan}");
     });
 }
 

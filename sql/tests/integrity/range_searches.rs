@@ -124,6 +124,36 @@ async fn an_exclusion_constraint_refuses_exactly_the_conflicting_rows() {
 }
 
 #[test]
+fn a_skip_scan_finds_the_rows_under_every_leading_value() {
+    in_session(async |session| {
+        let setup =
+            "CREATE EXTENSION btree_gist; CREATE TABLE t (id int PRIMARY KEY, room int, floor text, a int4range);
+            CREATE INDEX ON t USING gist (room, floor, a);
+            INSERT INTO t SELECT g, nullif(g % 2, 0), nullif(repeat('x', g % 3), 'x'), int4range(g / 6, g / 6 + 1)
+                FROM generate_series(1, 6000) g";
+        run(session, setup).await.unwrap();
+        run(session, "ANALYZE").await.unwrap();
+        let correlated = "SELECT g FROM generate_series(998, 1002) g JOIN t ON a @> g";
+        assert_eq!(run(session, correlated).await.unwrap().len(), 13);
+        let (_, plan) = analyze(session, correlated).await;
+        assert!(plan.contains("Index skip scan"), "{plan}");
+        // The second batch has more rooms than the statistics know, and than a skip scan seeks.
+        let rooms = "INSERT INTO t SELECT -g, g, 'y', '[7,8)' FROM generate_series(1, 1100) g";
+        for (change, matches) in [("", 6), (rooms, 1106)] {
+            run(session, change).await.unwrap();
+            for (condition, matches) in
+                [("a @> 7", matches), ("a = '[7,8)'", matches), ("a && (SELECT NULL::int4range)", 0)]
+            {
+                let sql = format!("SELECT id FROM t WHERE {condition}");
+                assert_eq!(run(session, &sql).await.unwrap().len(), matches, "{sql}");
+                let (_, plan) = analyze(session, &sql).await;
+                assert!(plan.contains("Index skip scan"), "{plan}");
+            }
+        }
+    });
+}
+
+#[test]
 fn range_searches_and_exclusion_checks_read_few_entries() {
     in_session(async |session| {
         let setup = "CREATE EXTENSION btree_gist;
@@ -148,6 +178,14 @@ fn range_searches_and_exclusion_checks_read_few_entries() {
         ] {
             let (read, plan) = analyze(session, sql).await;
             assert!(read <= 50, "{sql} read {read} rows:\n{plan}");
+        }
+        // The in-memory storage answers the seek for each room with a page of 100 entries.
+        for sql in [
+            "SELECT * FROM booking WHERE during && '[2021-06-01,2021-06-08)'",
+            "SELECT * FROM booking WHERE during = '[2021-06-01,2021-06-02)'",
+        ] {
+            let (read, plan) = analyze(session, sql).await;
+            assert!(read <= 250, "{sql} read {read} rows:\n{plan}");
         }
     });
 }

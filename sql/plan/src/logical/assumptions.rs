@@ -96,6 +96,27 @@ pub(crate) fn record(subject: String, assumption: impl FnOnce() -> Assumption) {
     });
 }
 
+/// Whether `operand` is a constant that passes `test`, or a parameter whose value the plan may assume to pass it.
+/// `subject` must identify the test.
+pub(crate) fn is_known_to_satisfy(
+    operand: &Expr,
+    subject: &str,
+    test: impl Fn(&Value) -> bool + Send + Sync + 'static,
+) -> bool {
+    let number = match operand {
+        Expr::Constant(value) => return test(value),
+        Expr::Parameter(number) => *number,
+        _ => return false,
+    };
+    let passes = move |values: &[Value]| values.get(number).is_some_and(&test);
+    let assumed = values().is_some_and(|values| passes(&values));
+    record(format!("{subject} {number}"), || Assumption::Fact {
+        assumed: Some(Value::Bool(assumed)),
+        measure: Box::new(move |scope| Some(Value::Bool(passes(scope.parameters)))),
+    });
+    assumed
+}
+
 impl Expr {
     /// Whether it contains a parameter outside its subqueries.
     pub(crate) fn has_parameters(&self) -> bool {

@@ -66,7 +66,7 @@ pub fn has_same_key_encoding(column: &Type, other: &Type) -> bool {
 }
 
 /// Whether a cast of a key of type `ty` keeps its encoding. A `cidr` is compared as an `inet`.
-fn keeps_encoding(cast: &Cast, ty: &Type) -> bool {
+pub(crate) fn keeps_encoding(cast: &Cast, ty: &Type) -> bool {
     *ty == Extended::Cidr.ty() && cast.to == Extended::Inet.ty()
 }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::Optimizer;
+use super::build::ROUND_TRIP;
 use super::implied::implied_conditions;
 use super::key_path::choose_path;
 use super::selectivity::{Distribution, Estimator, table_rows};
@@ -35,6 +36,8 @@ const FETCH: f64 = 4.0;
 const UNFILTERED: f64 = 1.1;
 /// Finding the beginning of a range.
 const SEEK: f64 = 8.0;
+/// A value that a skip scan finds: one request, and a seek for each class of range lengths.
+const SKIP: f64 = ROUND_TRIP + 8.0 * SEEK;
 /// An index scan that is expected to find up to this many entries is [short](crate::storage::Scan::short).
 const SHORT_ROWS: f64 = 1000.0;
 
@@ -181,6 +184,15 @@ impl Optimizer<'_, '_> {
                 }
                 continue;
             }
+            if let Some(path) = path.skipping(&conditions) {
+                let share = path.selectivity(table, rows, &estimator);
+                selectivity = selectivity.min(share);
+                let keys = &path.bound.keys[..path.skipped];
+                let values: f64 = keys.iter().map(|key| estimator.of(key).distinct_values()).product();
+                let estimate = cost(values * SKIP + path.cost(share, rows, FETCH));
+                let path = Path::Index(Arc::new(path));
+                candidates.push(Candidate { path, remaining: None, ordered: 0, reverse: false, estimate });
+            }
             has_index |= path.is_bounded() || !path.search.is_empty();
             path.covering =
                 access.lock.is_none() && (is_primary || (!access.with_xmin && path.covers(table, &access.columns)));
@@ -226,7 +238,7 @@ impl Optimizer<'_, '_> {
         candidates
     }
 
-    fn usable_indexes(&self, table: &Table) -> Vec<BoundIndex> {
+    pub(super) fn usable_indexes(&self, table: &Table) -> Vec<BoundIndex> {
         let primary = table.row_index();
         let secondary = table
             .indexes

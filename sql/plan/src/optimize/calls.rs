@@ -106,6 +106,11 @@ impl Optimizer<'_, '_> {
         found
     }
 
+    /// Whether an expression must be evaluated even if its value is not read.
+    pub(super) fn must_run(&self, expr: &Expr) -> bool {
+        self.is_volatile(expr) || self.has_effects(expr)
+    }
+
     /// Computes the operands of equalities that call routines on the side of the join that they depend on, so that the
     /// join can hash or look up their values. An operand that depends only on an outer row is computed once per run.
     /// `sides` are the input of a filter, or both inputs of a join.

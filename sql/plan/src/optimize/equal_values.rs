@@ -5,13 +5,15 @@
 
 use super::Optimizer;
 use super::rel::Columns;
-use crate::functions::{BinaryFn, COLLATION_KEY};
+use crate::functions::{BinaryFn, BinaryOp, COLLATION_KEY};
 use crate::key;
+use crate::logical::assumptions;
 use crate::logical::expression::Expr;
 use crate::types::{Category, Extended, Type};
+use crate::value::Value;
 
 /// Whether equal values of a type are identical.
-fn has_one_form(ty: &Type) -> bool {
+pub(super) fn has_one_form(ty: &Type) -> bool {
     use Extended::{Cidr, DateRange, Hstore, Inet, Int4Range, Int8Range, Ltree, TsRange, TsTzRange, TsVector};
     let ty = ty.element().unwrap_or(ty);
     key::is_exact(ty)
@@ -24,6 +26,23 @@ fn has_one_form(ty: &Type) -> bool {
 /// Whether an operator has the same result for equal operands.
 fn respects_equality(function: &BinaryFn) -> bool {
     function.op.is_comparison() || matches!(function.op.symbol(), "@>" | "<@" | "&&" | "?" | "?|" | "?&")
+}
+
+/// Whether a pattern match on a `bpchar`, which sees trailing blanks, has the same result with any number of them. It
+/// does if the pattern requires a character that is not a blank, and accepts anything after it.
+fn ignores_trailing_blanks(function: &BinaryFn, pattern: &Expr) -> bool {
+    fn is_literal(character: char) -> bool {
+        character.is_alphanumeric() || matches!(character, '-' | '/' | ':' | '@')
+    }
+    let test: fn(&str) -> bool = match (&function.left, function.op) {
+        (Type::Char(_), BinaryOp::Like) => |like| like.strip_suffix('%').is_some_and(|it| it.ends_with(is_literal)),
+        (Type::Char(_), BinaryOp::Match) => {
+            |regex| regex.strip_prefix('^').is_some_and(|it| it.chars().all(is_literal))
+        }
+        _ => return false,
+    };
+    let subject = format!("trailing blanks for {:?}", function.op);
+    assumptions::is_known_to_satisfy(pattern, &subject, move |pattern: &Value| pattern.as_str().is_some_and(test))
 }
 
 /// Whether `operand` is one of `columns`, perhaps in a conversion that keeps equal values equal.
@@ -54,6 +73,11 @@ impl Optimizer<'_, '_> {
                     return;
                 }
                 Expr::Binary(binary) if respects_equality(&binary.0) => vec![&binary.1, &binary.2],
+                Expr::Binary(binary)
+                    if is_one_of(&binary.1, &inexact) && ignores_trailing_blanks(&binary.0, &binary.2) =>
+                {
+                    vec![&binary.1]
+                }
                 Expr::Quantified(any) if respects_equality(&any.op) => vec![&any.operand, &any.array],
                 Expr::IsNull { operand, .. } => vec![&**operand],
                 Expr::In { operand, list, .. } => {

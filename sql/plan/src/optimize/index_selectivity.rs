@@ -73,7 +73,7 @@ impl IndexPath {
             .map(|(value, _)| value)
             .chain(self.pattern.iter().map(|(value, _)| value));
         let mut values = self.equal.iter().flatten().flat_map(KeyValues::expressions).chain(bounds);
-        let known = !self.is_row_comparison && !values.any(Expr::needs_execution);
+        let known = !self.is_row_comparison && self.skipped == 0 && !values.any(Expr::needs_execution);
         let spans = known.then(|| self.spans(table, &Scope::of(context)))?.ok()?;
         let prefix: [u8; STORAGE_ID_LENGTH] = key::storage_prefix(self.bound.index.storage_id);
         let keys = quantiles.iter().map(|quantile| Bytes::from([&prefix, &quantile[..]].concat()));

@@ -8,7 +8,7 @@ use super::rel::{Columns, Id, Rel};
 use super::rewrite::replace;
 use super::{Optimizer, grow_stack};
 use crate::functions::{BinaryOp, resolve_binary};
-use crate::logical::conditions::{conjunction, conjuncts, has_same_key_encoding, is_row_independent};
+use crate::logical::conditions::{conjunction, conjuncts, has_same_key_encoding, is_row_independent, same};
 use crate::logical::expression::{Expr, Scope};
 use crate::physical::operator::JoinType;
 use crate::types::Type;
@@ -56,6 +56,51 @@ impl JoinGraph {
         let named = self.relations.iter().enumerate().filter(|(_, relation)| !relation.columns.is_disjoint(columns));
         named.map(|(ordinal, _)| 1 << ordinal).sum()
     }
+
+    /// For each relation: the one-time filters within the other relations, without which the join has no rows.
+    fn shared_one_time_filters(&self) -> Vec<Vec<Expr>> {
+        let own = Vec::from_iter(self.relations.iter().map(|relation| one_time_filters(&relation.rel)));
+        let mut all: Vec<&Expr> = Vec::new();
+        for (relation, filters) in self.relations.iter().zip(&own) {
+            for filter in filters.iter().filter(|_| matches!(relation.join_type, JoinType::Inner | JoinType::Semi)) {
+                if !all.iter().any(|known| same(known, filter)) {
+                    all.push(filter);
+                }
+            }
+        }
+        let missing = |own: &Vec<&Expr>| {
+            all.iter().copied().filter(|filter| !own.iter().any(|known| same(known, filter))).cloned().collect()
+        };
+        own.iter().map(missing).collect()
+    }
+}
+
+/// The conditions without columns that must hold for `rel` to have any row.
+fn one_time_filters(rel: &Rel) -> Vec<&Expr> {
+    let (mut filters, mut pending) = (Vec::new(), vec![rel]);
+    while let Some(rel) = pending.pop() {
+        match rel {
+            Rel::Filter { input, conditions } => {
+                filters.extend(conditions.iter().filter(|condition| is_row_independent(condition)));
+                pending.push(input);
+            }
+            Rel::Map { input, .. }
+            | Rel::ProjectSet { input, .. }
+            | Rel::Window { input, .. }
+            | Rel::Unique { input, .. }
+            | Rel::Sort { input, .. }
+            | Rel::Limit { input, .. } => pending.push(input),
+            Rel::Group { input, grouping } if grouping.sets.is_none() && !grouping.keys.is_empty() => {
+                pending.push(input)
+            }
+            Rel::Join { left, right, join_type: JoinType::Inner | JoinType::Semi, .. } => {
+                pending.extend([&**left, right])
+            }
+            Rel::Join { left, join_type: JoinType::Left | JoinType::Anti, .. } => pending.push(left),
+            _ => {}
+        }
+    }
+    filters
 }
 
 impl Optimizer<'_, '_> {
@@ -71,7 +116,7 @@ impl Optimizer<'_, '_> {
         for (class, members) in classes.iter().enumerate() {
             self.derive_equalities(&graph, class, members, &mut conditions);
         }
-        let mut local = vec![Vec::new(); graph.relations.len()];
+        let mut local = graph.shared_one_time_filters();
         for (expr, class) in conditions {
             let relations = graph.mask(&self.uses([&expr]));
             let ordinal = relations.trailing_zeros() as usize;

@@ -36,6 +36,9 @@ const LARGE_SCAN: f64 = 25_000.0;
 const LARGE_TABLE_SEEK: f64 = 20.0;
 /// The most rows whose keys are expected to fit in a key filter.
 const FILTER_KEYS_MAX: f64 = 500_000.0;
+/// The cost of the first page of a scan. A hash join reads an inner side that is cheaper before its outer side, because
+/// either may be empty and make the other one needless.
+const FIRST_PAGE: f64 = 4096.0;
 
 /// A relation that is filtered by its join condition, with the columns of the outer row as arguments.
 struct Lookup {
@@ -457,6 +460,15 @@ impl Optimizer<'_, '_> {
             _ => false,
         };
         let filtered = is_filtered.then_some(side);
+        let builds_first = match filtered {
+            Some(side) => side == JoinSide::Outer,
+            None => {
+                !join_type.keeps_outer()
+                    && inner.estimate().total <= FIRST_PAGE.min(outer.estimate().total)
+                    && !inner.plan.is_volatile()
+                    && !outer.plan.is_volatile()
+            }
+        };
         let memory = outer.memory + inner.memory + self.bytes(&inner);
         let added = if matches!(join_type, JoinType::Semi | JoinType::Anti) { Vec::new() } else { inner.layout };
         let (inner, condition, keeps_order) = (inner.plan, conjunction(rest), outer.ordered > 0);
@@ -469,6 +481,7 @@ impl Optimizer<'_, '_> {
                 condition,
                 join_type,
                 filtered,
+                builds_first,
                 keeps_order,
             })
         };

@@ -489,21 +489,16 @@ impl Optimizer<'_, '_> {
         if matches!(kind, SubqueryKind::Exists) {
             (rel, output) = (self.for_existence(rel), Vec::new());
         }
-        let rel = rel.map(casts);
+        let mut query = Branch { rel: rel.map(casts), output };
+        self.remove_unused(&mut query);
         let operands = || kind.members().iter().map(|member| &member.operand);
-        let uses = &self.free_columns(&rel) | &self.uses(operands());
-        let is_volatile = self.rel_is_volatile(&rel) || operands().any(|operand| self.is_volatile(operand));
+        let uses = &self.free_columns(&query.rel) | &self.uses(operands());
+        let is_volatile = self.rel_is_volatile(&query.rel) || operands().any(|operand| self.is_volatile(operand));
         let id = self.new_column("", &subquery.ty);
         self.columns[id].subquery = Some(self.subqueries.len());
         let has_effects = self.binder.catalog.has_routines()
             && (subquery.plan.has_effects() || operands().any(|operand| self.has_effects(operand)));
-        self.subqueries.push(LogicalSubquery {
-            kind,
-            query: Rc::new(Branch { rel, output }),
-            uses,
-            is_volatile,
-            has_effects,
-        });
+        self.subqueries.push(LogicalSubquery { kind, query: Rc::new(query), uses, is_volatile, has_effects });
         Ok(id)
     }
 }

@@ -353,6 +353,18 @@ impl Optimizer<'_, '_> {
         &used - &rel.columns()
     }
 
+    /// Whether it is volatile in more than the conditions of its filters. As in PostgreSQL, those are checked only
+    /// until a query has its rows.
+    pub(super) fn has_volatile_values(&self, rel: &Rel) -> bool {
+        let mut found = false;
+        rel.walk(&mut |rel| match rel {
+            Rel::Filter { .. } => {}
+            Rel::Leaf { is_volatile, .. } => found |= is_volatile,
+            _ => found |= rel.expressions().into_iter().any(|expr| self.is_volatile(expr)),
+        });
+        found
+    }
+
     /// Whether reading it twice may return different rows or repeat a side effect.
     pub(super) fn rel_is_volatile(&self, rel: &Rel) -> bool {
         let mut found = false;

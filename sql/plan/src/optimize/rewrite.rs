@@ -10,7 +10,7 @@ use super::{Optimizer, grow_stack, instants};
 use crate::functions::COLLATION_KEY;
 use crate::functions::{BinaryOp, resolve_binary};
 use crate::logical::barrier::is_barrier;
-use crate::logical::conditions::{conjuncts, same};
+use crate::logical::conditions::{conjuncts, keeps_encoding, same};
 use crate::logical::expression::{Expr, SpecialForm};
 use crate::logical::relational::{AggregateCall, SetKind, SubqueryKind};
 use crate::physical::operator::JoinType;
@@ -218,7 +218,7 @@ impl Optimizer<'_, '_> {
         match &mut rel {
             Rel::Filter { input, conditions } => {
                 pull(conditions);
-                let input = self.pull_correlated(std::mem::replace(&mut **input, placeholder()), own, pulled);
+                let input = self.pull_correlated(take(input), own, pulled);
                 return with_conditions(input, std::mem::take(conditions));
             }
             Rel::Map { input, .. } => replace(input, |input| self.pull_correlated(input, own, pulled)),
@@ -324,16 +324,23 @@ impl Optimizer<'_, '_> {
         match rel {
             Rel::Map { input, values } if may_follow(&values) => self.limit(*input, limit, offset, ties).map(values),
             mut input => {
-                let count = limit.as_ref().filter(|_| ties.is_empty()).and_then(|it| rows_read(it, offset.as_ref()));
-                match (&mut input, count) {
-                    (Rel::Sort { input, keys }, Some(count)) => {
+                let late = match limit {
+                    Some(_) => self.take_late_values(&mut input, ties.iter().copied().collect()),
+                    None => Vec::new(),
+                };
+                match (&mut input, limit.as_ref().and_then(|limit| rows_read(limit, offset.as_ref()))) {
+                    (Rel::Sort { input, keys }, Some(count)) if ties.is_empty() => {
                         self.limit_branches(input, keys, &count);
-                        self.limit_window_input(input, keys, &count);
+                        self.limit_window_input(input, keys, &count, false);
                     }
-                    (unsorted, Some(count)) => self.limit_window_input(unsorted, &[], &count),
-                    (_, None) => {}
+                    (Rel::Sort { input, keys }, Some(count)) => {
+                        let tied = keys.iter().take_while(|key| ties.contains(&key.column)).count();
+                        self.limit_window_input(input, &keys[..tied], &count, true);
+                    }
+                    (unsorted, Some(count)) if ties.is_empty() => self.limit_window_input(unsorted, &[], &count, false),
+                    _ => {}
                 }
-                Rel::Limit { input: Box::new(input), limit, offset, ties }
+                late.into_iter().fold(Rel::Limit { input: Box::new(input), limit, offset, ties }, Rel::map)
             }
         }
     }
@@ -366,10 +373,11 @@ impl Optimizer<'_, '_> {
         let ([argument], true) = (&call.arguments[..], is_min_max(call)) else { return None };
         let operand = match argument {
             Expr::Function(function, operands) if function.name == COLLATION_KEY => operands.first()?,
+            Expr::Cast(cast) if keeps_encoding(&cast.0, &cast.0.from) => &cast.1,
             other => other,
         };
         let Expr::Column(column) = operand else { return None };
-        if !input.columns().contains(column) || self.rel_is_volatile(input) {
+        if !input.columns().contains(column) || self.has_volatile_values(input) {
             return None;
         }
         let not_null = Expr::IsNull { operand: Box::new(Expr::Column(*column)), negated: true };
@@ -478,10 +486,11 @@ fn substitute(expr: &Expr, values: &[(Id, Expr)]) -> Expr {
     expr
 }
 
-fn placeholder() -> Rel {
-    Rel::WorkTable { table: 0, columns: Vec::new() }
+/// Moves `rel` out of a place that the caller then overwrites or drops.
+pub(super) fn take(rel: &mut Rel) -> Rel {
+    std::mem::replace(rel, Rel::WorkTable { table: 0, columns: Vec::new() })
 }
 
 pub(super) fn replace(rel: &mut Rel, change: impl FnOnce(Rel) -> Rel) {
-    *rel = change(std::mem::replace(rel, placeholder()));
+    *rel = change(take(rel));
 }

@@ -125,13 +125,6 @@ impl Optimizer<'_, '_> {
             Rel::Group { input, grouping } => self.plan_group(input, grouping, required),
             Rel::With { ctes, input } => self.plan_with(ctes, input, required),
             Rel::Sort { input, keys } => self.plan_sort(input, keys, required),
-            Rel::Window { input, calls }
-                if ids(calls).all(|id| !required.columns.contains(&id))
-                    && self.order_within(required.order, &input.columns()).len() == required.order.len()
-                    && !rel.expressions().into_iter().any(|expr| self.is_volatile(expr)) =>
-            {
-                self.plan(input, required)
-            }
             Rel::Limit { input, limit, offset, .. }
                 if !required.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
             {
@@ -430,7 +423,7 @@ impl Optimizer<'_, '_> {
                 if grouping.is_distinct()
                     && required.order.is_empty()
                     && !is_table(input)
-                    && self.has_only_scans(input) =>
+                    && (self.has_only_scans(input) || self.is_short_join(input, grouping, required.goal)) =>
             {
                 let goal = required.goal.map(|goal| goal * ROWS_PER_GROUP);
                 let rows = Requirements { goal, ..required.all_rows(ids(&grouping.keys).collect()) };
@@ -440,6 +433,27 @@ impl Optimizer<'_, '_> {
             }
             _ => self.plan(rel, required),
         }
+    }
+
+    /// Whether `rel` is a join whose first rows are expected to have `goal` distinct keys. If they do not, the lookups
+    /// that suit the first rows run for all rows.
+    fn is_short_join(&self, rel: &Rel, distinct: &LogicalGrouping, goal: Option<f64>) -> bool {
+        let most_common = |id: Id| {
+            let column = &self.columns[id].distribution;
+            if column.statistics().is_some() {
+                column.largest_fraction().max(1.0 / column.distinct_values())
+            } else {
+                1.0
+            }
+        };
+        let repeats = ids(&distinct.keys).map(most_common).fold(1.0, f64::min);
+        let mut below = rel;
+        while let Rel::Filter { input, .. } | Rel::Map { input, .. } = below {
+            below = input;
+        }
+        matches!(below, Rel::Join { .. })
+            && goal.is_some_and(|goal| (goal - 1.0) * repeats <= 0.5)
+            && !self.rel_is_volatile(rel)
     }
 
     /// Whether `rel` is a table, or passes on the rows of tables through unions and plain expressions.
@@ -504,7 +518,7 @@ impl Optimizer<'_, '_> {
             return Ok(None);
         }
         // Each aggregate gets its own plan of the input.
-        if grouping.aggregates.len() > 1 && input.has_ambiguous_ties() {
+        if grouping.aggregates.len() > 1 && (input.has_ambiguous_ties() || self.rel_is_volatile(input)) {
             return Ok(None);
         }
         let layout: Vec<Id> = whole.columns.intersection(&input.columns()).copied().collect();

@@ -10,7 +10,7 @@ use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::functions::BinaryOp;
 use crate::logical::assumptions::{self, Assumption, TOLERANCE, are_close};
-use crate::logical::conditions::{KeyValues, has_same_key_encoding, is_row_independent};
+use crate::logical::conditions::{KeyValues, has_same_key_encoding, is_row_independent, keeps_encoding};
 use crate::logical::expression::{Expr, Scope};
 use crate::physical::estimate::elements;
 use crate::physical::join_filter::column_of;
@@ -360,8 +360,13 @@ impl Estimator<'_> {
         assumed
     }
 
-    fn of(&self, expr: &Expr) -> Distribution {
-        column_of(expr).map(self.column).unwrap_or_default()
+    pub(super) fn of(&self, expr: &Expr) -> Distribution {
+        match expr {
+            Expr::Cast(cast) if keeps_encoding(&cast.0, &cast.0.from) => {
+                Distribution::with_distinct(self.of(&cast.1).distinct_values())
+            }
+            _ => column_of(expr).map(self.column).unwrap_or_default(),
+        }
     }
 
     /// The value of an expression, if it is known before execution.

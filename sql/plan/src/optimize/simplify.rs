@@ -3,24 +3,20 @@
 //! A simplified condition holds for the same rows. It may evaluate less, but never fails where the original does not.
 
 use super::{Optimizer, grow_stack, instants};
-use crate::functions::Volatility;
-use crate::logical::conditions::conjuncts;
+use crate::logical::conditions::{conjuncts, is_row_independent};
 use crate::logical::expression::{Expr, Scope};
 use crate::value::Value;
 
-/// Whether it consists only of constants and immutable operators, and so has one value for the life of a plan.
+/// Whether it has one value for the life of a plan.
 fn is_constant(expr: &Expr) -> bool {
+    is_row_independent(expr) && !expr.needs_execution() && expr.is_immutable()
+}
+
+/// Whether its value may depend on the session, but is never NULL.
+fn is_never_null(expr: &Expr) -> bool {
     match expr {
-        Expr::Constant(_) => true,
-        Expr::Not(operand) | Expr::IsNull { operand, .. } | Expr::IsTruth { operand, .. } => is_constant(operand),
-        Expr::And(parts) | Expr::Or(parts) | Expr::Coalesce(parts) => parts.iter().all(is_constant),
-        Expr::Cast(cast) => cast.0.is_immutable() && is_constant(&cast.1),
-        Expr::Binary(binary) => {
-            let (function, left, right) = &**binary;
-            function.op.is_comparison()
-                && function.volatility == Volatility::Immutable
-                && (is_constant(left) && is_constant(right))
-        }
+        Expr::Cast(cast) => matches!(cast.1, Expr::Constant(Value::Text(_))) && !cast.0.to.is_record(),
+        Expr::Coalesce(operands) => operands.first().is_some_and(is_never_null),
         _ => false,
     }
 }
@@ -61,11 +57,8 @@ impl Optimizer<'_, '_> {
 
     /// Whether a condition holds, if that is known before execution.
     fn truth(&self, condition: &Expr) -> Option<bool> {
-        // A cast of a literal may depend on the session, but not in whether it is NULL.
         if let Expr::IsNull { operand, negated } = condition
-            && let Expr::Cast(cast) = &**operand
-            && let Expr::Constant(Value::Text(_)) = cast.1
-            && !cast.0.to.is_record()
+            && is_never_null(operand)
         {
             return Some(*negated);
         }

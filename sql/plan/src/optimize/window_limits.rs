@@ -90,20 +90,20 @@ impl Optimizer<'_, '_> {
         let mut ranks = calls.iter().filter(|(_, call)| is_rank(call));
         let bound = ranks.find_map(|(id, _)| conditions.iter().find_map(|condition| upper_bound(condition, *id)));
         if let Some(count) = bound {
-            self.limit_window_input(rel, &[], &count);
+            self.limit_window_input(rel, &[], &count, false);
         }
     }
 
     /// Limits the input of a window operator, of whose rows only the first `count` by `wanted` are read. Without
-    /// `wanted`, they are the first in the window's own order.
-    pub(super) fn limit_window_input(&self, rel: &mut Rel, wanted: &[Key], count: &Expr) {
+    /// `wanted`, they are the first in the window's own order. `with_ties`: so are the rows that tie with them.
+    pub(super) fn limit_window_input(&self, rel: &mut Rel, wanted: &[Key], count: &Expr, with_ties: bool) {
         if let Rel::Map { input, values } = rel {
             if !values.iter().any(|(_, value)| self.is_volatile(value)) {
-                self.limit_window_input(input, wanted, count);
+                self.limit_window_input(input, wanted, count, with_ties);
             }
             return;
         }
-        if !matches!(rel, Rel::Window { .. }) || self.rel_is_volatile(rel) {
+        if !matches!(rel, Rel::Window { .. }) || self.has_volatile_values(rel) {
             return;
         }
         let Rel::Window { input, calls } = rel else { return };
@@ -122,7 +122,10 @@ impl Optimizer<'_, '_> {
         } else {
             lookahead = Some(Lookahead::LastRow);
         }
-        let needs_ties = lookahead > Some(Lookahead::CurrentRow) || wanted.len() > keys.len();
+        if with_ties {
+            keys.truncate(wanted.len());
+        }
+        let needs_ties = with_ties || lookahead > Some(Lookahead::CurrentRow) || wanted.len() > keys.len();
         if agrees(&keys) && !(needs_ties && keys.is_empty()) {
             let ties = if needs_ties { keys.iter().map(|key| key.column).collect() } else { Vec::new() };
             replace(input, |input| self.limit(self.sort(input, keys), Some(count.clone()), None, ties));

@@ -3,19 +3,23 @@
 //! The path finds all rows that satisfy the conditions and possibly more, so the conditions stay in the filter.
 
 mod pattern;
+mod skip_scan;
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use self::pattern::{PatternKind, interval_in, pattern_in};
+pub use self::skip_scan::SkipScan;
 use super::estimate::value_count;
 use crate::catalog::{IndexKey, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::key;
-use crate::logical::conditions::{KeyValues, conjuncts, equal_to, one_of, ordered_bound, ordered_operand, same};
+use crate::logical::conditions::{
+    KeyValues, conjuncts, equal_to, is_key_operand, one_of, ordered_bound, ordered_operand, same,
+};
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::implication::implies;
 use crate::logical::inverted::search::{SearchCondition, TermQuery};
@@ -35,6 +39,8 @@ pub(crate) const LIST_LENGTH_MAX: f64 = 3.0;
 #[derive(Clone, Debug)]
 pub struct IndexPath {
     pub bound: BoundIndex,
+    /// The number of leading parts whose values a [`SkipScan`] finds. Such a path has only a `pattern`.
+    pub skipped: usize,
     /// Values of the first parts; `None` for IS NULL.
     pub equal: Vec<Option<KeyValues>>,
     /// For the next part, each with whether it is inclusive.
@@ -173,7 +179,6 @@ impl IndexPath {
             break;
         }
         Some(IndexPath {
-            bound: bound_index,
             equal,
             lower,
             upper,
@@ -183,9 +188,27 @@ impl IndexPath {
             pattern,
             not_null,
             search,
+            ..IndexPath::whole(bound_index)
+        })
+    }
+
+    /// The path that reads all entries.
+    fn whole(bound: BoundIndex) -> IndexPath {
+        IndexPath {
+            bound,
+            skipped: 0,
+            equal: Vec::new(),
+            lower: None,
+            upper: None,
+            lower_rest: Vec::new(),
+            upper_rest: Vec::new(),
+            is_row_comparison: false,
+            pattern: None,
+            not_null: false,
+            search: Vec::new(),
             covering: false,
             short: false,
-        })
+        }
     }
 
     /// For an inverted index: the terms that the matching rows have.
@@ -232,7 +255,7 @@ impl IndexPath {
     /// The number of leading keys of `order`, which is over whole rows, that it can deliver, and whether it has to be
     /// read backwards for that.
     pub(crate) fn order(&self, table: &Table, order: &[(Expr, SortKey)]) -> (usize, bool) {
-        if !self.search.is_empty() {
+        if !self.search.is_empty() || self.skipped > 0 {
             return (0, false);
         }
         let keys = &self.bound.keys;
@@ -241,8 +264,9 @@ impl IndexPath {
         let mut backwards = None;
         let interval_part = self.bound.index.interval_part();
         let is_in_order = |expr: &Expr, part: usize| {
+            let IndexKey { ty, order, .. } = &self.bound.index.keys[part];
             interval_part != Some(part)
-                && ordered_operand(expr, &self.bound.index.keys[part].order).is_some_and(|it| same(it, &keys[part]))
+                && ordered_operand(expr, order).is_some_and(|it| is_key_operand(it, &keys[part], ty))
         };
         let is_delivered = |(expr, sort): &&(Expr, SortKey)| {
             if (0..keys.len()).any(|part| is_one(&part) && (same(expr, &keys[part]) || is_in_order(expr, part))) {
@@ -260,8 +284,11 @@ impl IndexPath {
         backwards.map_or((0, false), |backwards| (ordered, backwards))
     }
 
-    /// The ranges to read, in the order of the index.
+    /// The ranges to read, in the order of the index. A [`SkipScan`] has none beforehand.
     pub fn spans(&self, table: &Table, scope: &Scope<'_>) -> Result<Vec<Span>, Error> {
+        if self.skipped > 0 {
+            return Ok(Vec::new());
+        }
         let index = &self.bound.index;
         let mut beginnings = vec![Row::new()];
         for part in &self.equal {

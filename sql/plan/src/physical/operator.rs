@@ -100,6 +100,8 @@ pub struct HashJoin {
     pub join_type: JoinType,
     /// The side whose scan is [filtered](super::join_filter) by the keys of the other side, which is read first.
     pub filtered: Option<JoinSide>,
+    /// The inner side is read before the first outer row, and the join ends if it has no rows.
+    pub builds_first: bool,
     /// The plan relies on the order of the outer rows, so the join must keep it even if it spills.
     pub keeps_order: bool,
 }

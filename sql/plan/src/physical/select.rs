@@ -98,7 +98,8 @@ impl SelectPlan {
         self.distinct && self.limit.is_some() && self.grouping.is_none() && self.order_by.is_empty()
     }
 
-    /// Whether its source only passes on the rows of tables, so that reading more than expected costs only more pages.
+    /// Whether its source only passes on the rows of tables and their matches, so that reading more than expected costs
+    /// only more pages.
     pub fn has_only_scans(&self) -> bool {
         let is_scan = |plan: &SelectPlan| plan.is_streaming() && plan.has_only_scans();
         match &self.source {
@@ -108,6 +109,7 @@ impl SelectPlan {
                 Operator::Append(plans) | Operator::Partitions(PartitionScan { plans, .. }) => {
                     plans.iter().all(is_scan)
                 }
+                Operator::NestedLoop(join) => !join.is_lazy && is_scan(&join.outer),
                 _ => false,
             },
             _ => false,

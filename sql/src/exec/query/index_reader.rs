@@ -15,8 +15,8 @@ use crate::catalog::{Index, Table, split_entry_value};
 use crate::error::Error;
 use crate::key;
 use crate::physical::access::{Access, Path};
-use crate::physical::index_path::{IndexPath, Span};
-use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow};
+use crate::physical::index_path::{IndexPath, SkipScan, Span};
+use crate::storage::{Isolation, Placement, RangeScan, ReadMode, Scan, StoredRow};
 
 /// Reads the index entries of several spans, one span after the other. One request fetches the first entries of many
 /// spans.
@@ -135,6 +135,8 @@ pub(crate) struct IndexReader {
     covering: Option<Arc<IndexPath>>,
     /// The searches of inverted indexes. They run before `entries` is read.
     searches: Vec<TermSearch>,
+    /// The skip scan that is still finding the spans of `entries`.
+    skip_scan: Option<Box<SkipScan>>,
     entries: Entries,
     /// Hits whose rows have not been fetched yet.
     unfetched: std::vec::IntoIter<Hit>,
@@ -168,12 +170,16 @@ impl IndexReader {
                 None => spans.extend(path.spans(&access.table, scope)?),
             }
         }
+        let skip_scan = match &access.path {
+            Path::Index(path) => SkipScan::new(path, &access.table, scope)?.map(Box::new),
+            _ => None,
+        };
         if paths.len() > 1 {
             spans.sort_by_key(|span| !span.single);
         }
         // Rows that are likely to fail the filter are not locked before it is checked. Below SERIALIZABLE that holds
         // for all rows, because only those that match in the statement's snapshot may be waited for.
-        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
+        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison && path.skipped == 0)
             && frame.context.settings.isolation() == Isolation::Serializable;
         let is_single = matches!(spans[..], [Span { single: true, .. }]);
         let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
@@ -195,6 +201,7 @@ impl IndexReader {
         Ok(IndexReader {
             covering,
             searches,
+            skip_scan,
             entries: Entries::new(spans, scan),
             unfetched: Vec::new().into_iter(),
             seen: matches!(access.path, Path::Union(_)).then(HashSet::new),
@@ -204,11 +211,29 @@ impl IndexReader {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.unfetched.len() == 0 && self.searches.is_empty() && self.entries.is_done()
+        self.unfetched.len() == 0 && self.searches.is_empty() && self.skip_scan.is_none() && self.entries.is_done()
+    }
+
+    /// Seeks the next value of a skip scan, and adds its spans to those that will be read.
+    async fn seek(&mut self, mut scan: Box<SkipScan>, table: &Table, storage: &mut Reader<'_>) -> Result<(), Error> {
+        let ranges = vec![(scan.rest.placement, scan.rest.range.clone())];
+        let first = RangeScan { rows_max: 1, ..RangeReader::batch(&self.entries.scan, ranges) };
+        let found = storage.scan_ranges(first).await?.pop().unwrap_or_default();
+        match found.rows.first() {
+            Some(entry) => self.entries.spans.extend(scan.advance(table, &entry.key)?),
+            None if found.complete => return Ok(()),
+            // A batch that is shared with other runs may have had no room for the entry.
+            None => {}
+        }
+        self.skip_scan = (!scan.rest.range.is_empty()).then_some(scan);
+        Ok(())
     }
 
     /// The next hits, perhaps none; `None` at the end.
     async fn hits(&mut self, table: &Table, storage: &mut Reader<'_>) -> Result<Option<Vec<Hit>>, Error> {
+        if let Some(scan) = self.skip_scan.take() {
+            return Box::pin(self.seek(scan, table, storage)).await.map(|()| Some(Vec::new()));
+        }
         let Some(search) = self.searches.last_mut() else {
             return Ok(self.entries.next(storage).await?.map(|entries| entries.into_iter().map(Hit::Stored).collect()));
         };

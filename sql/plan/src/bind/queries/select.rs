@@ -195,6 +195,7 @@ impl Binder<'_> {
             let feature = "an outer column in the LIMIT or OFFSET of a query that locks rows";
             return Err(Error::unsupported(feature, "Lock the rows in the outer query."));
         }
+        self.guard_lists(&mut filter);
 
         let mut windows = std::mem::take(&mut self.level.windows);
         let mut sets = std::mem::take(&mut self.level.srf_calls);

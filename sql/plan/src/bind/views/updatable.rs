@@ -30,10 +30,12 @@ use crate::parse::privileges::Privileges;
 
 const WITH_CHECK_OPTION_VIOLATION: SqlState = SqlState::new("44000");
 
-/// Keeps an expression that is used twice from being turned into a join, which would discard its subquery's InitPlan.
+/// Keeps an expression that is used twice from being turned into a join or guarded, which would change its
+/// subquery's InitPlan.
 fn prevent_semi_join(expr: Expr) -> Expr {
     match expr {
         Expr::And(parts) => Expr::And(parts.into_iter().map(prevent_semi_join).collect()),
+        Expr::Not(operand) => Expr::Not(Box::new(prevent_semi_join(*operand))),
         Expr::Quantified(any) if any.array.needs_execution() => Expr::Coalesce(vec![Expr::Quantified(any)]),
         other => other,
     }

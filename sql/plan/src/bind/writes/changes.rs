@@ -442,6 +442,7 @@ impl Binder<'_> {
         let address = (self.reads_xmin && table.has_storage()).then(|| self.level.key_ordinal(0));
         let mut filter = conjuncts(filter);
         filter.iter_mut().for_each(|condition| self.any_to_semi_join(condition));
+        self.guard_lists(&mut filter);
         let (mut node, layout) = self.join_tree(others.sources, others.tree, filter)?;
         let (joined, mut shared_rows) = (node.types(), others.shared_rows);
         let joined_width = joined.len();
@@ -521,6 +522,7 @@ impl Binder<'_> {
         }
 
         let mut filter = conjuncts(filter);
+        self.guard_lists(&mut filter);
         filter.splice(0..0, policies);
         Ok(BoundChange {
             target: self.routed_target(table)?,

@@ -13,7 +13,7 @@ use crate::extended::ltree::{LabelPath, PathPattern};
 use crate::extended::network::Inet;
 use crate::functions::{BinaryOp, is_postgres_regex};
 use crate::key;
-use crate::logical::assumptions::{self, Assumption};
+use crate::logical::assumptions;
 use crate::logical::conditions::{is_key_operand, is_row_independent, same};
 use crate::logical::expression::{Expr, SpecialForm};
 use crate::types::{Extended, Type};
@@ -88,9 +88,10 @@ pub(super) fn pattern_in(condition: &Expr, key: &Expr, part: &IndexKey) -> Optio
     let is_selective = match (kind, pattern) {
         (PatternKind::Subtree | PatternKind::Subnet | PatternKind::Interval(_), _)
         | (_, Expr::Constant(Value::Null)) => true,
-        (_, Expr::Constant(pattern)) => kind.fixed_prefix(pattern).is_ok_and(|prefix| !prefix.is_empty()),
         // Most of these have no fixed prefix, and reading a whole index is slower than a scan.
-        (PatternKind::Regex | PatternKind::PathQuery, _) => kind.is_assumed_to_have_prefix(pattern),
+        (PatternKind::Regex | PatternKind::PathQuery, _) | (_, Expr::Constant(_)) => {
+            kind.is_known_to_have_prefix(pattern)
+        }
         (PatternKind::Like(_) | PatternKind::StartsWith, _) => true,
     };
     is_selective.then(|| (pattern.clone(), kind))
@@ -155,18 +156,9 @@ impl PatternKind {
         }
     }
 
-    /// Whether the parameter values that the statement is being optimized for give `pattern` a fixed prefix.
-    fn is_assumed_to_have_prefix(self, pattern: &Expr) -> bool {
-        let &Expr::Parameter(number) = pattern else { return false };
-        let has_prefix = move |values: &[Value]| {
-            values.get(number).is_some_and(|value| self.fixed_prefix(value).is_ok_and(|prefix| !prefix.is_empty()))
-        };
-        let assumed = assumptions::values().is_some_and(|values| has_prefix(&values));
-        assumptions::record(format!("prefix of {self:?} {number}"), || Assumption::Fact {
-            assumed: Some(Value::Bool(assumed)),
-            measure: Box::new(move |scope| Some(Value::Bool(has_prefix(scope.parameters)))),
-        });
-        assumed
+    fn is_known_to_have_prefix(self, pattern: &Expr) -> bool {
+        let has_prefix = move |pattern: &Value| self.fixed_prefix(pattern).is_ok_and(|prefix| !prefix.is_empty());
+        assumptions::is_known_to_satisfy(pattern, &format!("prefix of {self:?}"), has_prefix)
     }
 
     /// The text, or the path, with which all matches begin.

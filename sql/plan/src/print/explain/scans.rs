@@ -174,6 +174,7 @@ impl Describer<'_> {
         let (node_type, kind) = match (index.is_row_index(), path.covering) {
             (true, _) => ("Index Scan", "Range scans"),
             _ if index.is_inverted() => ("Bitmap Heap Scan", "Inverted index scan"),
+            _ if path.skipped > 0 => ("Index Scan", "Index skip scan"),
             (_, true) => ("Index Only Scan", "Index only scan"),
             _ => ("Index Scan", "Index scan"),
         };
@@ -222,7 +223,7 @@ impl Describer<'_> {
                 None => key.shown.push(format!("{part} IS NULL")),
             }
         }
-        let Some(rest @ [next, ..]) = parts.get(path.equal.len()..) else { return key };
+        let Some(rest @ [next, ..]) = parts.get(path.skipped + path.equal.len()..) else { return key };
         for (bound, more, operators) in
             [(&path.lower, &path.lower_rest, [">", ">="]), (&path.upper, &path.upper_rest, ["<", "<="])]
         {

@@ -32,7 +32,7 @@ pub(crate) struct State {
 }
 
 enum Inner {
-    /// The inner side has not been read yet. Without a key filter, it is read when the first outer row needs it.
+    /// The inner side has not been read yet. Unless the plan says otherwise, the first outer row reads it.
     Unread,
     Table(RowTable),
     Spilled(Box<SpilledJoin>),
@@ -54,7 +54,7 @@ impl State {
         demand: usize,
     ) -> Pulled {
         match (&self.inner, plan.filtered) {
-            (Inner::Unread, Some(JoinSide::Outer)) => Box::pin(self.filter_outer(plan, frame, reader)).await?,
+            (Inner::Unread, _) if plan.builds_first => Box::pin(self.build_first(plan, frame, reader)).await?,
             (Inner::Unread, Some(JoinSide::Inner)) => Box::pin(self.filter_inner(plan, frame, reader)).await?,
             _ => {}
         }
@@ -106,15 +106,15 @@ impl State {
         Ok(())
     }
 
-    /// Builds the hash table, and filters the outer side by its keys.
-    async fn filter_outer(&mut self, plan: &HashJoin, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<(), Error> {
+    /// Builds the hash table before any outer row is read. Its keys may filter the outer side.
+    async fn build_first(&mut self, plan: &HashJoin, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<(), Error> {
         self.build(SelectStream::start(&plan.inner, frame, None)?, plan, frame, reader).await?;
         let Inner::Table(table) = &self.inner else { return Ok(()) };
         if table.rows.is_empty() {
             self.inner = Inner::Done;
             return Ok(());
         }
-        for (number, key) in plan.outer_keys.iter().enumerate() {
+        for (number, key) in plan.outer_keys.iter().enumerate().filter(|_| plan.filtered.is_some()) {
             if let Some((ordinal, filter)) =
                 column_of(key).and_then(|column| Some((column, KeyFilter::new(table.key_column(number))?)))
             {

@@ -1,0 +1,47 @@
+//! Keeps the subquery of `IN` or `NOT IN` from running if a condition without columns excludes all rows.
+//!
+//! Such a subquery is an InitPlan, which runs before the first row. It gets the other condition as a filter of its own.
+//! Its result then differs only where the whole `WHERE` is not true anyway.
+
+use super::binder::Binder;
+use crate::logical::conditions::is_row_independent;
+use crate::logical::expression::Expr;
+use crate::logical::init_plan::BoundInitPlan;
+use crate::logical::query::BoundQuery;
+use crate::logical::relational::Node;
+
+/// The number of the InitPlan with whose elements `condition` compares a row.
+fn compared_list(condition: &mut Expr) -> Option<&mut usize> {
+    let any = match condition {
+        Expr::Not(operand) => return compared_list(operand),
+        Expr::Quantified(any) if any.operand.uses_columns() => any,
+        _ => return None,
+    };
+    let array = match &mut any.array {
+        Expr::Cast(cast) => &mut cast.1,
+        array => array,
+    };
+    if let Expr::InitPlan(number) = array { Some(number) } else { None }
+}
+
+impl Binder<'_> {
+    /// Guards the lists among the conjuncts of a `WHERE`. Those that become semi joins must have done so already.
+    pub(crate) fn guard_lists(&mut self, conjuncts: &mut [Expr]) {
+        if self.init_plans.is_empty() {
+            return;
+        }
+        let guards = Vec::from_iter(conjuncts.iter().filter(|it| is_row_independent(it)).cloned());
+        for number in conjuncts.iter_mut().filter(|_| !guards.is_empty()).filter_map(compared_list) {
+            match std::mem::replace(&mut self.init_plans[*number], BoundInitPlan::Unused) {
+                BoundInitPlan::List(query, element) if !query.is_volatile() && !query.locks_rows() => {
+                    let columns = query.columns.clone();
+                    let guarded = Node::Filter { input: Box::new(query.into_node()), conditions: guards.clone() };
+                    // InitPlans run in order, and the guards may read later ones.
+                    *number = self.init_plans.len();
+                    self.init_plans.push(BoundInitPlan::List(Box::new(BoundQuery::of_node(guarded, columns)), element));
+                }
+                other => self.init_plans[*number] = other,
+            }
+        }
+    }
+}
