@@ -133,7 +133,7 @@ impl Clause {
     /// 0A000 unless a set-returning function may be called here.
     pub(crate) fn check_srf_allowed(self) -> Result<(), Error> {
         match self {
-            Clause::Output => Ok(()),
+            Clause::Output | Clause::GroupBy => Ok(()),
             _ => Err(self.not_allowed_error(SqlState::FEATURE_NOT_SUPPORTED, "set-returning")),
         }
     }

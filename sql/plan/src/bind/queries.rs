@@ -17,4 +17,5 @@ mod grouping;
 mod inlined_functions;
 mod json_table;
 mod recursion;
+mod set_returning;
 mod stages;

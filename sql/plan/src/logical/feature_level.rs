@@ -36,6 +36,10 @@ pub(crate) const MORE_CLAUSES: u32 = 5;
 pub(crate) const OUTER_GROUPING: u32 = 5;
 /// A locking clause applies to the tables of a subquery.
 pub(crate) const SUBQUERY_LOCKS: u32 = 5;
+/// A set-returning function is a grouping key, or an argument of another one.
+pub(crate) const SET_RETURNING_STAGES: u32 = 5;
+/// A later source of a join refers to a source before the comma that precedes the join.
+pub(crate) const LATERAL_ACROSS_JOINS: u32 = 5;
 
 fn of_cast(cast: &Cast) -> u32 {
     cast.from.feature_level().max(cast.to.feature_level())

@@ -3,6 +3,7 @@
 use sqlparser::ast;
 
 use super::output::Output;
+use super::set_returning::{SrfCalls, calls_read_by};
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Level;
 use crate::bind::level::{OUTER_AGGREGATES, OUTER_GROUPINGS};
@@ -146,19 +147,25 @@ impl Binder<'_> {
             }
         };
         let (mut aggregated, mut windowed) = (false, false);
-        let mut set = false;
-        key.expr.walk(&mut |part| {
-            set |= matches!(part, Expr::Element(_));
-            aggregated |= matches!(part, Expr::Aggregate(_));
-            windowed |= matches!(part, Expr::Window(_));
-        });
-        if aggregated || key.expr.columns().iter().any(|ordinal| *ordinal >= OUTER_AGGREGATES) {
+        let srf_calls = calls_read_by([&key.expr], &self.level.srf_calls, |_| {});
+        for expr in srf_calls.values().map(|(array, _)| array).chain([&key.expr]) {
+            aggregated |= expr.columns().iter().any(|ordinal| *ordinal >= OUTER_AGGREGATES);
+            expr.walk(&mut |part| {
+                aggregated |= matches!(part, Expr::Aggregate(_));
+                windowed |= matches!(part, Expr::Window(_));
+            });
+        }
+        if aggregated {
             let error = Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in GROUP BY");
             return Err(self.locate(error, expr));
         }
-        if set {
-            let error = Error::unsupported("GROUP BY a set-returning function", "Put it into a FROM subquery.");
-            return Err(self.locate(error, expr));
+        if !srf_calls.is_empty() {
+            self.require_level_to_store(feature_level::SET_RETURNING_STAGES, "GROUP BY a set-returning function")?;
+        }
+        // Equal volatile calls count as different ones, so the select list would not find this key.
+        if ordinal.is_none() && srf_calls.values().any(|(array, _)| array.is_volatile()) {
+            let feature = "GROUP BY a call of a volatile set-returning function";
+            return Err(self.locate(Error::unsupported(feature, "Group by the number of its output column."), expr));
         }
         if windowed {
             let error = Error::new(SqlState::WINDOWING_ERROR, "window functions are not allowed in GROUP BY");
@@ -187,7 +194,8 @@ impl Binder<'_> {
         Ok(TypedExpr::new(Expr::Outer { levels, ordinal }, Type::Int32))
     }
 
-    /// The grouping, if there is any; output, HAVING and window functions are rewritten to refer to its rows.
+    /// The grouping, if there is any; output, HAVING and window functions are rewritten to refer to its rows. Also
+    /// returns the set-returning calls that run before it, and those that run after it.
     ///
     /// # Errors
     /// 42803 for a column that is neither grouped nor aggregated.
@@ -197,14 +205,14 @@ impl Binder<'_> {
         having: &mut Option<Expr>,
         output: &mut Output,
         windows: &mut [WindowCall],
-        elements: &mut [(Expr, Type)],
-    ) -> Result<Option<Grouping>, Error> {
+    ) -> Result<(Option<Grouping>, [SrfCalls; 2]), Error> {
+        let srf_calls = std::mem::take(&mut self.level.srf_calls);
         let aggregates = std::mem::take(&mut self.level.aggregates);
         if keys.is_none() && aggregates.is_empty() && having.is_none() && !self.level.grouping {
-            return Ok(None);
+            return Ok((None, [SrfCalls::new(), srf_calls.into_iter().enumerate().collect()]));
         }
         let keys = keys.unwrap_or_default();
-        let written_keys = keys.exprs.len();
+        let (written_keys, of_keys) = (keys.exprs.len(), calls_read_by(&keys.exprs, &srf_calls, |_| {}));
         let mut above = GroupedExprRewriter {
             functionally_dependent: self.functionally_dependent(&keys),
             level: &self.level,
@@ -226,7 +234,7 @@ impl Binder<'_> {
             call.expressions(&mut |expr| above.rewrite(expr));
             call.frame = frame;
         }
-        elements.iter_mut().for_each(|(expr, _)| above.rewrite(expr));
+        let mut elements = calls_read_by(&output.exprs, &srf_calls, |array| above.rewrite(array));
         let in_subqueries = Vec::from_iter(self.level.groupings_in_subqueries.iter().map(|it| above.grouping_of(it)));
         let GroupedExprRewriter { mut keys, ungrouped, groupings, misplaced, .. } = above;
         // A subquery can refer only to columns, so without grouping sets the result 0 becomes a key.
@@ -258,7 +266,7 @@ impl Binder<'_> {
             output.exprs.iter_mut().for_each(&mut *change);
             having.iter_mut().for_each(&mut *change);
             windows.iter_mut().for_each(|call| call.expressions(change));
-            elements.iter_mut().for_each(|(expr, _)| change(expr));
+            elements.values_mut().for_each(|(expr, _)| change(expr));
         };
         each(&mut |expr| {
             expr.map_columns(&mut |ordinal| match ordinal {
@@ -280,7 +288,7 @@ impl Binder<'_> {
         });
         let Keys { exprs, types, sets, .. } = keys;
         let groupings = if with_sets { groupings } else { Vec::new() };
-        Ok(Some(Grouping { keys: exprs, types, sets, aggregates, groupings, having: None }))
+        Ok((Some(Grouping { keys: exprs, types, sets, aggregates, groupings, having: None }), [of_keys, elements]))
     }
 
     /// The relations that are grouped by their whole primary key: their other columns are determined too.

@@ -15,6 +15,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::BinaryOp;
 use crate::logical::conditions::conjuncts;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::{JoinKind, Node};
 use crate::parse::fold;
@@ -133,24 +134,33 @@ impl Binder<'_> {
             self.level.star.extend(star);
             *tree = Some(match tree.take() {
                 None => right,
-                Some(left) => self.cross_join(left, right),
+                Some(left) => self.cross_join(left, right, sources)?,
             });
         }
         self.level.require_unique_names(0)
     }
 
-    /// If `right` begins with a lateral relation, `left` is joined to that one first, which gives the same rows.
-    fn cross_join(&self, left: FromTree, right: FromTree) -> FromTree {
-        let mut first = &right;
-        while let FromTree::Join { left, kind: JoinKind::Inner | JoinKind::Left, .. } = first {
-            first = left;
-        }
-        let begins_lateral = matches!(first, FromTree::Relation(first) if self.level.lateral.contains(first));
-        match right {
-            FromTree::Join { left: inner, right, kind, on } if begins_lateral => {
-                join(self.cross_join(left, *inner), *right, kind, on)
+    /// If a lateral relation in `right` refers to `left`, `left` moves below the inner and left joins of `right`, which
+    /// gives the same rows.
+    fn cross_join(&self, left: FromTree, right: FromTree, sources: &[BoundSource]) -> Result<FromTree, Error> {
+        let refers_to_left = |relation: &usize| {
+            let BoundSource::Relational(node) = &sources[*relation] else { return false };
+            let is_of_left = |ordinal: usize| self.level.used.get(ordinal).is_some_and(|it| left.contains(it.relation));
+            node.references().iter().any(|(levels, ordinal)| *levels == 1 && is_of_left(*ordinal))
+        };
+        let first_referring = self.level.lateral.iter().find(|it| right.contains(**it) && refers_to_left(it));
+        match (right, first_referring) {
+            (
+                FromTree::Join { left: inner, right, kind: kind @ (JoinKind::Inner | JoinKind::Left), on },
+                Some(first),
+            ) => {
+                if right.contains(*first) {
+                    let feature = "a LATERAL reference from inside a join to a table outside it";
+                    self.require_level_to_store(feature_level::LATERAL_ACROSS_JOINS, feature)?;
+                }
+                Ok(join(self.cross_join(left, *inner, sources)?, *right, kind, on))
             }
-            right => join(left, right, JoinKind::Inner, Vec::new()),
+            (right, _) => Ok(join(left, right, JoinKind::Inner, Vec::new())),
         }
     }
 

@@ -198,8 +198,7 @@ impl Binder<'_> {
         self.guard_lists(&mut filter);
 
         let mut windows = std::mem::take(&mut self.level.windows);
-        let mut sets = std::mem::take(&mut self.level.srf_calls);
-        let grouping = self.grouping(keys, &mut having, &mut output, &mut windows, &mut sets)?;
+        let (grouping, [key_srf_calls, sets]) = self.grouping(keys, &mut having, &mut output, &mut windows)?;
         let grouped_relationally = grouping.as_ref().is_some_and(|grouping| {
             grouping.sets.is_some()
                 || (matches!(&sources[..], [BoundSource::Cte(scan)] if scan.header.is_sorted)
@@ -214,6 +213,7 @@ impl Binder<'_> {
             || matches!(sources.first(), Some(BoundSource::Relational(_)))
             || !windows.is_empty()
             || !sets.is_empty()
+            || !key_srf_calls.is_empty()
             || on.is_some()
             || !ties.is_empty()
             || has_correlated_limit
@@ -240,6 +240,7 @@ impl Binder<'_> {
                 filter,
                 grouping,
                 windows,
+                key_srf_calls,
                 srf_calls: sets,
                 having,
                 output,

@@ -1,6 +1,7 @@
 //! The stages of a query above its FROM, as a tree of relational operators.
 
 use super::joins::FromTree;
+use super::set_returning::{SrfCalls, project_sets};
 use crate::bind::binder::Binder;
 use crate::error::Error;
 use crate::logical::conditions::conjuncts;
@@ -15,7 +16,9 @@ pub(crate) struct Stages {
     pub(crate) filter: Vec<Expr>,
     pub(crate) grouping: Option<Grouping>,
     pub(crate) windows: Vec<WindowCall>,
-    pub(crate) srf_calls: Vec<(Expr, Type)>,
+    /// The set-returning calls of the grouping keys.
+    pub(crate) key_srf_calls: SrfCalls,
+    pub(crate) srf_calls: SrfCalls,
     pub(crate) having: Option<Expr>,
     pub(crate) output: Vec<Expr>,
     pub(crate) types: Vec<Type>,
@@ -59,6 +62,7 @@ impl Binder<'_> {
             filter,
             mut grouping,
             mut windows,
+            mut key_srf_calls,
             srf_calls: mut sets,
             having,
             mut output,
@@ -79,6 +83,7 @@ impl Binder<'_> {
         match &mut grouping {
             Some(grouping) => {
                 grouping.keys.iter_mut().for_each(|key| key.map_columns(&mut ordinal));
+                key_srf_calls.values_mut().for_each(|(expr, _)| expr.map_columns(&mut ordinal));
                 for call in &mut grouping.aggregates {
                     call.expressions(&mut |expr| expr.map_columns(&mut ordinal));
                 }
@@ -88,11 +93,12 @@ impl Binder<'_> {
                 for call in &mut windows {
                     call.expressions(&mut |expr| expr.map_columns(&mut ordinal));
                 }
-                sets.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut ordinal));
+                sets.values_mut().for_each(|(expr, _)| expr.map_columns(&mut ordinal));
             }
         }
-        if let Some(Grouping { keys, types, sets, mut aggregates, groupings, .. }) = grouping {
+        if let Some(Grouping { mut keys, types, sets, mut aggregates, groupings, .. }) = grouping {
             inherit_order(&mut node, &mut aggregates);
+            node = project_sets(node, key_srf_calls, &mut keys);
             let keys = keys.into_iter().zip(types).collect();
             node = Node::Group { input: Box::new(node), keys, sets, aggregates, groupings };
             if let Some(having) = having {
@@ -102,34 +108,24 @@ impl Binder<'_> {
         if !windows.is_empty() {
             let width = node.types().len();
             node = Node::Window { input: Box::new(node), calls: windows };
-            for expr in output.iter_mut().chain(sets.iter_mut().map(|(expr, _)| expr)) {
+            for expr in output.iter_mut().chain(sets.values_mut().map(|(expr, _)| expr)) {
                 expr.rewrite(&mut |part| match part {
                     Expr::Window(n) => Some(Expr::Column(width + n)),
                     _ => None,
                 });
             }
         }
-        if !sets.is_empty() {
-            let mut width = node.types().len();
-            node = match &sets[..] {
-                // As in FROM, it comes row by row, without being held as a whole.
-                [(expr @ Expr::Series(series), ty)] if is_bare && !expr.is_relational() => {
-                    width = 0;
-                    Node::Rows(Box::new(BoundQuery::of_rows(
-                        BoundSource::Series(series.clone()),
-                        Vec::new(),
-                        vec![Column::plain("?column?", ty.clone())],
-                    )))
+        node = match Vec::from_iter(sets.values())[..] {
+            // As in FROM, it comes row by row, without being held as a whole.
+            [(expr @ Expr::Series(series), ty)] if is_bare && !expr.is_relational() => {
+                for expr in &mut output {
+                    expr.rewrite(&mut |part| matches!(part, Expr::Element(_)).then_some(Expr::Column(0)));
                 }
-                _ => Node::ProjectSet { input: Box::new(node), arrays: sets },
-            };
-            for expr in &mut output {
-                expr.rewrite(&mut |part| match part {
-                    Expr::Element(n) => Some(Expr::Column(width + n)),
-                    _ => None,
-                });
+                let columns = vec![Column::plain("?column?", ty.clone())];
+                Node::Rows(Box::new(BoundQuery::of_rows(BoundSource::Series(series.clone()), Vec::new(), columns)))
             }
-        }
+            _ => project_sets(node, sets, &mut output),
+        };
         let shown: Vec<Type> = types.iter().take(visible).cloned().collect();
         let hidden = output.len() > visible;
         let mut order_by = order_by;

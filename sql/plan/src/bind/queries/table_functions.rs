@@ -5,6 +5,7 @@
 use sqlparser::ast::{self, FunctionArg};
 
 use super::from::rename;
+use super::set_returning::elements_in;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::calls::{Arguments, is_set_returning};
 use crate::bind::expressions::collation::Collation;
@@ -291,15 +292,8 @@ impl Binder<'_> {
     /// 0A000 unless a set-returning function may be called here with these arguments.
     pub(crate) fn check_srf_call<'e>(&self, arguments: impl IntoIterator<Item = &'e Expr>) -> Result<(), Error> {
         self.level.scope.clause.check_srf_allowed()?;
-        let mut is_nested = false;
-        for argument in arguments {
-            argument.walk(&mut |part| is_nested |= matches!(part, Expr::Element(_)));
-        }
-        if is_nested {
-            return Err(Error::unsupported(
-                "nesting set-returning functions",
-                "Move the inner call into a subquery in FROM.",
-            ));
+        if arguments.into_iter().any(|argument| !elements_in(argument).is_empty()) {
+            self.require_level_to_store(feature_level::SET_RETURNING_STAGES, "nesting set-returning functions")?;
         }
         Ok(())
     }
