@@ -329,8 +329,7 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         if function.filter.is_some() {
-            let message = format!("FILTER specified, but {name} is not an aggregate function");
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            return Err(self.not_an_aggregate("FILTER", &name, function));
         }
         let arguments = match &function.args {
             FunctionArguments::None => &[][..],
@@ -342,16 +341,10 @@ impl Binder<'_> {
             }
             FunctionArguments::List(list) => {
                 if list.duplicate_treatment.is_some() {
-                    return Err(Error::new(
-                        SqlState::WRONG_OBJECT_TYPE,
-                        format!("DISTINCT specified, but {name} is not an aggregate function"),
-                    ));
+                    return Err(self.not_an_aggregate("DISTINCT", &name, function));
                 }
                 if !list.clauses.is_empty() {
-                    return Err(Error::new(
-                        SqlState::WRONG_OBJECT_TYPE,
-                        format!("ORDER BY specified, but {name} is not an aggregate function"),
-                    ));
+                    return Err(self.not_an_aggregate("ORDER BY", &name, function));
                 }
                 &list.args[..]
             }
@@ -362,6 +355,18 @@ impl Binder<'_> {
             return self.next_value(bound.values, showed_catalog);
         }
         self.named_call(&name, bound)
+    }
+
+    /// The error for a `clause` of aggregates in a call of another function. A misspelt aggregate is reported as such.
+    fn not_an_aggregate(&mut self, clause: &str, name: &str, function: &ast::Function) -> Error {
+        let written = if let FunctionArguments::List(list) = &function.args { &list.args[..] } else { &[] };
+        match self.arguments(written).and_then(|arguments| self.named_call(name, arguments)) {
+            Err(error) if error.code == SqlState::UNDEFINED_FUNCTION => error,
+            _ => {
+                let message = format!("{clause} specified, but {name} is not an aggregate function");
+                Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+            }
+        }
     }
 
     /// Binds the arguments of a call.
