@@ -17,6 +17,7 @@ mod domains;
 mod drop;
 mod exclusions;
 mod extensions;
+mod fixed_objects;
 mod grants;
 mod indexes;
 mod inheritance;
@@ -126,6 +127,7 @@ pub(crate) async fn run(
             }
             editor.notice_ignored(feature);
         }
+        Change::DropFixed { objects, if_exists } => editor.drop_fixed_objects(objects, *if_exists)?,
         Change::Analyze(names) => editor.analyze(&names.tables).await?,
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,

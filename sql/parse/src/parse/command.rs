@@ -35,6 +35,11 @@ impl Reader<'_> {
             _ => {}
         }
         self.parser.next_token();
+        if first == "DROP"
+            && let Some(statement) = self.drop_fixed_objects()?
+        {
+            return Ok(statement);
+        }
         match first.as_str() {
             "BEGIN" => {
                 self.optional_work();

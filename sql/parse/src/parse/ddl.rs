@@ -3,6 +3,7 @@
 
 mod collation;
 mod comment;
+mod fixed_objects;
 mod hints;
 mod index_method;
 mod partition;
@@ -17,6 +18,7 @@ mod view;
 use std::sync::Arc;
 
 pub use collation::{CollationAction, CollationSource, CollationStatement};
+pub use fixed_objects::{CatalogKind, FixedObject};
 pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
@@ -99,6 +101,11 @@ pub enum Change {
         name: TableName,
         /// REINDEX TABLE, and not INDEX.
         is_table: bool,
+    },
+    /// DROP for a kind of object that users cannot create.
+    DropFixed {
+        objects: Vec<FixedObject>,
+        if_exists: bool,
     },
     /// A statement that only tunes PostgreSQL, such as CLUSTER. The table that it names must exist.
     Hint {

@@ -71,6 +71,7 @@ impl Editor<'_> {
             | Change::Routine(_)
             | Change::Publication(_)
             | Change::Collation(_)
+            | Change::DropFixed { .. }
             | Change::Comment(CommentTarget::Publication(_) | CommentTarget::Collation(_), _)
             | Change::CreateView(_)
             | Change::Comment(CommentTarget::Routine(_), _)

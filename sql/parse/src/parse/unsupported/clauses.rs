@@ -177,7 +177,7 @@ mod tests {
     fn valid_postgresql_is_refused_by_name() {
         for (text, name) in [
             ("alter subscription s disable", "ALTER SUBSCRIPTION"),
-            ("drop operator class c using btree", "a user-defined operator class or family"),
+            ("alter operator class c using btree rename to d", "a user-defined operator class or family"),
             ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),
             ("create table s.t of pair", "CREATE TABLE … OF type"),

@@ -26,7 +26,7 @@ impl<'a> Binder<'a> {
     }
 
     /// As [`Binder::type_named`], with the id of the domain if it names one.
-    pub(crate) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
+    pub fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
         let named = self.or_built_in_cstring(type_or_reference(written)?);
         self.require_open_level_to_store(named.feature_level(), format_args!("the type {named}"))?;
         let found = self.catalog_type(&named)?;
