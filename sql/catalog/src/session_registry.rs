@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::cancel::CancelHandle;
 use crate::statistics::traces::{Trace, Tracer, Traces};
 use crate::statistics::{
-    Activity, DatabaseCounters, RequestCounts, SessionActivity, StatementStats, Statements, TableCounters,
+    Activity, DatabaseCounters, RequestCounts, SessionActivity, SessionEncryption, StatementStats, Statements,
+    TableCounters,
 };
 use crate::table_statistics::StatisticsCache;
 
@@ -114,6 +115,8 @@ pub enum RegistryRequest {
     StatementsWithRequests,
     /// Whether a session exists. Needs feature level 4.
     SessionExists(SessionToken),
+    /// The encryption of each session. Release 0.4 does not answer it.
+    Encryption,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -128,6 +131,7 @@ pub enum RegistryResponse {
     DatabaseCounters(DatabaseCounters),
     Traces(Vec<Trace>),
     StatementsWithRequests(Vec<(Option<RequestCounts>, StatementStats)>),
+    Encryption(Vec<SessionEncryption>),
 }
 
 /// The locks that a session holds or waits for.
@@ -383,6 +387,16 @@ impl SessionRegistry {
                     |session: &Arc<SessionEntry>| session.activity().snapshot(session.process_id, &session.user);
                 // A session without a process id is internal.
                 RegistryResponse::Activity(
+                    self.sessions().iter().filter(|session| session.process_id > 0).map(shown).collect(),
+                )
+            }
+            RegistryRequest::Encryption => {
+                let shown = |session: &Arc<SessionEntry>| SessionEncryption {
+                    process_id: session.process_id,
+                    user: session.user.to_string(),
+                    tls: session.activity().tls.clone(),
+                };
+                RegistryResponse::Encryption(
                     self.sessions().iter().filter(|session| session.process_id > 0).map(shown).collect(),
                 )
             }

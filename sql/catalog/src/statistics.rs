@@ -56,6 +56,8 @@ struct CurrentStatement {
 /// The activity of one session.
 pub struct Activity {
     pub client: Option<SocketAddr>,
+    /// `None` if the connection is not encrypted.
+    pub tls: Option<TlsConnection>,
     pub application_name: String,
     /// By the ids of tables, and of indexes, of which only scans are counted.
     pub tables: BTreeMap<u32, TableCounters>,
@@ -84,6 +86,24 @@ pub struct SessionActivity {
     pub cpu_time: Duration,
 }
 
+/// The encryption of a client's connection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TlsConnection {
+    pub version: String,
+    pub cipher: String,
+    pub bits: u16,
+    /// The common names of the client's certificate and of its authority, if the client presented one.
+    pub certificate: Option<(String, String)>,
+}
+
+/// A row of `pg_stat_ssl`, as it is sent to other sessions.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SessionEncryption {
+    pub process_id: i32,
+    pub user: String,
+    pub tls: Option<TlsConnection>,
+}
+
 /// A statement that exceeded the threshold of the slow statement log.
 #[derive(Clone, Debug)]
 pub struct SlowStatement {
@@ -104,6 +124,7 @@ impl Activity {
         let now = Instant::now();
         Activity {
             client: None,
+            tls: None,
             application_name: String::new(),
             tables: BTreeMap::new(),
             database: DatabaseCounters { sessions: 1, ..DatabaseCounters::default() },

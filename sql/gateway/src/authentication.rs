@@ -115,7 +115,7 @@ impl Client {
         let role = roles.all.get(user);
         // Revocation is checked only now, because the revoked keys become known together with the roles.
         let certificate =
-            self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.is_revoked(&shown.key)));
+            self.certificate.as_ref().filter(|shown| config.credentials.iter().all(|own| !own.is_revoked(&shown.key)));
         let has_certificate = certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user);
         if !has_certificate {
             let made_up = mock_verifier(seed, user);

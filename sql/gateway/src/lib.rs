@@ -33,8 +33,9 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::format::Charset;
 use quorate_sql::scratch::Scratch;
 use quorate_sql::session::{Environment, Session, Timer};
+use quorate_sql::statistics::TlsConnection;
 use quorate_sql::storage::Database;
-use quorate_tls::Credentials;
+use quorate_tls::{Credentials, Negotiated};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -351,6 +352,12 @@ impl Gateway {
             _ => return,
         };
         let (socket, encryption) = client.stream.into_parts();
+        let tls = encryption.as_deref().map(Negotiated::of).map(|Negotiated { version, cipher, bits }| TlsConnection {
+            version: version.to_owned(),
+            cipher: cipher.to_owned(),
+            bits,
+            certificate: client.certificate.map(|subject| (subject.name, subject.issuer)),
+        });
         let endpoints =
             socket.local_addr().ok().map(|server| Endpoints { client: address, server, server_started: self.started });
         let socket = Arc::new(socket);
@@ -382,6 +389,7 @@ impl Gateway {
                 let port = endpoints.map_or(0, |endpoints| endpoints.server.port());
                 session.describe_instance(self.config.max_connections, port, self.config.credentials.is_some());
                 session.set_client_info(endpoints);
+                session.set_tls(tls);
                 Connection::new(io, session, handle, self.metrics.clone(), priority, replicates)
                     .run(FINAL_MESSAGE_TIMEOUT)
                     .await;

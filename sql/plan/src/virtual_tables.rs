@@ -233,6 +233,10 @@ mod tests {
             Ok(vec![crate::statistics::Activity::new().snapshot(1, "ann")])
         }
 
+        fn encryption(&self) -> Result<Vec<crate::statistics::SessionEncryption>, Error> {
+            Ok(vec![crate::statistics::SessionEncryption { process_id: 1, user: "ann".to_owned(), tls: None }])
+        }
+
         fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
             Ok(vec![SessionDefault { role: None, name: "timezone".to_owned(), value: "UTC".to_owned() }])
         }

@@ -9,7 +9,7 @@ use quorate_levels::Feature;
 use super::Coordination;
 use crate::session_registry::{Lock, RegistryRequest, RegistryResponse};
 use crate::statistics::traces::Trace;
-use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
+use crate::statistics::{DatabaseCounters, SessionActivity, SessionEncryption, StatementStats, TableCounters};
 
 impl Coordination {
     async fn collect_responses(&self, request: &RegistryRequest) -> Vec<RegistryResponse> {
@@ -34,6 +34,11 @@ impl Coordination {
         }
         all.sort_by_key(|session| session.process_id);
         all
+    }
+
+    pub(crate) async fn encryption(&self) -> Vec<SessionEncryption> {
+        let responses = self.collect_responses(&RegistryRequest::Encryption).await.into_iter();
+        responses.flat_map(|it| if let RegistryResponse::Encryption(all) = it { all } else { Vec::new() }).collect()
     }
 
     /// The statistics of all statements, by user and text.

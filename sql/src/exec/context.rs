@@ -497,6 +497,11 @@ impl virtual_tables::Gateways for StatementContext {
             .map(Option::unwrap_or_default)
     }
 
+    fn encryption(&self) -> Result<Vec<crate::statistics::SessionEncryption>, Error> {
+        self.awaited(Request::Encryption, async |this| Ok(this.session_state.coordination.encryption().await))
+            .map(Option::unwrap_or_default)
+    }
+
     fn session_defaults(&self) -> Result<Vec<crate::session_registry::SessionDefault>, Error> {
         self.awaited(Request::SessionDefaults, async |this| this.session_state.coordination.stored_defaults().await)
             .map(Option::unwrap_or_default)

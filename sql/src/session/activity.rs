@@ -9,7 +9,7 @@ use super::api::TransactionStatus;
 use super::prepared::CompiledStatement;
 use crate::context::Endpoints;
 use crate::session_registry::SessionEntry;
-use crate::statistics::{SlowStatement, State};
+use crate::statistics::{SlowStatement, State, TlsConnection};
 
 /// Reads a session's activity from any thread.
 #[derive(Clone)]
@@ -69,6 +69,11 @@ impl Session {
         let client = endpoints.map(|endpoints| self.identity.endpoints.get_or_init(|| endpoints).client);
         let (name, mut activity) = (self.application_name(), self.registry_entry().activity());
         (activity.client, activity.application_name) = (client.or(activity.client), name);
+    }
+
+    /// Records the encryption of the client's connection.
+    pub fn set_tls(&self, tls: Option<TlsConnection>) {
+        self.registry_entry().activity().tls = tls;
     }
 
     pub(super) fn count_transaction(&self, has_committed: bool) {

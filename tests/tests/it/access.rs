@@ -425,6 +425,18 @@ async fn clients_authenticate_and_no_secret_is_exposed() {
         let output = command.stdin(Stdio::null()).output().await.unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{url}: {output:?}");
     }
+    let encryption = "SELECT ssl, version, bits >= 128 AND cipher LIKE 'TLS\\_%', client_dn, issuer_dn IS NULL
+        FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+    for (options, expected) in [
+        ("", "t|TLSv1.3|t||t\n"),
+        (shown.as_str(), "t|TLSv1.3|t|/CN=ann|f\n"),
+        ("&ssl_max_protocol_version=TLSv1.2", "t|TLSv1.2|f||t\n"),
+    ] {
+        let mut command = tokio::process::Command::new("psql");
+        command.args(["-XwAt", &(url("localhost", "ann") + options), "-c", encryption]).env("PGPASSWORD", PASSWORD);
+        let output = command.stdin(Stdio::null()).output().await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{options}: {output:?}");
+    }
 
     let (mut superuser, backup) = (grid.session(1), grid.folder().join("backup"));
     std::fs::create_dir(&backup).unwrap();

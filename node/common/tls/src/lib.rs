@@ -11,6 +11,7 @@
 pub mod authority;
 mod credentials;
 mod files;
+mod negotiated;
 pub mod postgres;
 mod stream;
 mod subject;
@@ -20,6 +21,7 @@ mod verifiers;
 use std::path::PathBuf;
 
 pub use credentials::{Accepted, Credentials, Protocol, TrustRoots};
+pub use negotiated::Negotiated;
 pub use stream::{Encryption, Stream};
 pub use subject::{Kind, Subject};
 

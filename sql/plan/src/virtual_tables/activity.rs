@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::{Definition, TableContext, system_table};
 use crate::error::Error;
 use crate::session_registry::{Lock, LockTarget};
-use crate::statistics::{SessionActivity, State, TableCounters};
+use crate::statistics::{SessionActivity, SessionEncryption, State, TableCounters};
 use crate::value::{Numeric, Value};
 
-pub(super) const TABLES: &[&Definition] = &[&ACTIVITY, &LOCKS, &STATEMENTS, &USER_TABLES, &ALL_TABLES];
+pub(super) const TABLES: &[&Definition] = &[&ACTIVITY, &SSL, &LOCKS, &STATEMENTS, &USER_TABLES, &ALL_TABLES];
 
 const HIDDEN: &str = "<insufficient privilege>";
 /// The size of a block in PostgreSQL.
@@ -45,6 +45,28 @@ impl TableContext<'_> {
             locks.iter().find(|lock| !lock.is_granted && lock.process_id == session.process_id).map(kind)
         };
         Ok(sessions.iter().map(|session| (session.clone(), awaited(session))).collect())
+    }
+
+    /// Each with whether the role may see its encryption, which is left out otherwise.
+    fn encryption(&self) -> Result<Vec<(SessionEncryption, bool)>, Error> {
+        let shown = |session: SessionEncryption| {
+            let is_visible = self.may_see(&session.user);
+            (SessionEncryption { tls: session.tls.filter(|_| is_visible), ..session }, is_visible)
+        };
+        Ok(self.gateways.encryption()?.into_iter().map(shown).collect())
+    }
+}
+
+system_table! {
+    SSL = "pg_catalog"."pg_stat_ssl"(12249), |sources| sources.encryption()?, |(session, is_visible)| {
+        "pid" "int4" = session.process_id;
+        "ssl" "bool" = is_visible.then_some(session.tls.is_some());
+        "version" "text" = session.tls.as_ref().map(|tls| tls.version.as_str());
+        "cipher" "text" = session.tls.as_ref().map(|tls| tls.cipher.as_str());
+        "bits" "int4" = session.tls.as_ref().map(|tls| i32::from(tls.bits));
+        "client_dn" "text" = session.tls.as_ref().and_then(|tls| Some(format!("/CN={}", tls.certificate.as_ref()?.0)));
+        "client_serial" "numeric" = Value::Null;
+        "issuer_dn" "text" = session.tls.as_ref().and_then(|tls| Some(format!("/CN={}", tls.certificate.as_ref()?.1)));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::parse::privileges::ObjectKind;
 use crate::session_registry::{Lock, SessionDefault};
 use crate::settings::SettingsSnapshot;
 use crate::statistics::advice::PlacementAdvice;
-use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
+use crate::statistics::{DatabaseCounters, SessionActivity, SessionEncryption, StatementStats, TableCounters};
 use crate::storage::Epoch;
 use crate::types::Type;
 use crate::value::Value;
@@ -52,6 +52,7 @@ pub struct Selection {
 /// Collects data from all gateways of the database.
 pub trait Gateways {
     fn sessions(&self) -> Result<Vec<SessionActivity>, Error>;
+    fn encryption(&self) -> Result<Vec<SessionEncryption>, Error>;
     /// The settings of ALTER DATABASE and ALTER ROLE.
     fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
     fn locks(&self) -> Result<Vec<Lock>, Error>;

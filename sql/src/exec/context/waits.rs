@@ -29,6 +29,7 @@ pub(crate) enum Request {
     TableSample(u32),
     DatabaseOwners,
     Sessions,
+    Encryption,
     SessionDefaults,
     Locks,
     Statements,
