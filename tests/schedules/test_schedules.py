@@ -184,11 +184,12 @@ class ExclusionTest(unittest.TestCase):
         self.assertIsNone(self.verdict(script.format("SHARE"), "[]", "[(1,)]"))
 
     def test_no_exclusion_covers_a_breakdown_or_the_result_of_another_step(self):
-        self.assertEqual(self.verdict("A: TRUNCATE t", "55006", "TRUNCATE"), Verdict.OPEN_CURSOR)
-        self.assertIsNone(self.verdict("A: TRUNCATE t", "55006", "XX000"))
-        ticks = [{0: WAITS}, {0: "UPDATE 1", 1: "55006"}]
-        schedule = parse("B: UPDATE t\nA: TRUNCATE t")
-        self.assertIsNone(exclusion(Difference(schedule, ticks, {0: "UPDATE 0", 1: "TRUNCATE"}, {})))
+        script = "A: BEGIN; A: DECLARE r CURSOR FOR TABLE t; B: UPDATE t; A: TRUNCATE t"
+        self.assertEqual(self.verdict(script, "55006", "TRUNCATE"), Verdict.OPEN_CURSOR)
+        self.assertIsNone(self.verdict(script, "55006", "XX000"))
+        self.assertIsNone(self.verdict("A: BEGIN; A: TRUNCATE t", "55006", "TRUNCATE"))
+        schedule, ticks = parse(script.replace("; ", "\n")), [{}, {}, {2: WAITS}, {2: "UPDATE 1", 3: "55006"}]
+        self.assertIsNone(exclusion(Difference(schedule, ticks, {2: "UPDATE 0", 3: "TRUNCATE"}, {})))
 
 
 class ShrinkTest(unittest.TestCase):

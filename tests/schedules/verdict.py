@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from enum import Enum
 
 from .difference import Difference, is_breakdown
+from .schema import BY_REFERENCE
 from .script import Step
 
 _DDL = ("ALTER", "CREATE", "COMMENT", "TRUNCATE")
@@ -36,9 +37,11 @@ def exclusion(difference: Difference) -> Verdict | None:
     (expected, actual), step = difference.outcomes, difference.schedule.steps[difference.main]
     if difference.has_further_wrong_outcome:
         return None
-    if expected == "55006" and not is_breakdown(actual):
+    has_cursor = any(sql.startswith("DECLARE") for sql in _open_block(difference.schedule.steps, step.session))
+    if expected == "55006" and has_cursor and not is_breakdown(actual):
         return Verdict.OPEN_CURSOR
-    if {expected, actual} == {"23503", "23505"}:
+    # A row that is distributed by reference needs its parent for its key, so the parent is checked first.
+    if (expected, actual) == ("23505", "23503") and any(BY_REFERENCE in sql for sql in _statements(difference)):
         return Verdict.TWO_VIOLATIONS
     if actual == "40001" and _follows_table_change(difference):
         return Verdict.CHANGED_TABLE
@@ -60,6 +63,10 @@ def _probe_exclusion(difference: Difference, table: str) -> Verdict | None:
     if table == "t" and "KEY SHARE" in probe.sql and actual > expected and len(actual - expected) <= changes:
         return Verdict.UNIQUE_COLUMN
     return None
+
+
+def _statements(difference: Difference) -> list[str]:
+    return [*difference.schedule.setup, *(step.sql for step in difference.schedule.steps)]
 
 
 def _rows(result: str) -> set[str]:
