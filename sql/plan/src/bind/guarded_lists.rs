@@ -7,8 +7,10 @@ use super::binder::Binder;
 use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::BoundInitPlan;
-use crate::logical::query::BoundQuery;
+use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
+use crate::response::Column;
+use crate::types::Type;
 
 /// The number of the InitPlan with whose elements `condition` compares a row.
 fn compared_list(condition: &mut Expr) -> Option<&mut usize> {
@@ -29,6 +31,15 @@ impl Binder<'_> {
     pub(crate) fn guard_lists(&mut self, conjuncts: &mut [Expr]) {
         if self.init_plans.is_empty() {
             return;
+        }
+        // A subquery evaluates its conditions later than the list, when a routine may have changed a setting.
+        if !self.outer.is_empty() && conjuncts.iter_mut().any(|it| compared_list(it).is_some()) {
+            for guard in conjuncts.iter_mut().filter(|it| is_row_independent(it) && !it.is_immutable()) {
+                let output = vec![std::mem::replace(guard, Expr::InitPlan(self.init_plans.len()))];
+                let one_row =
+                    BoundQuery::of_source(BoundSource::OneRow, [Column::plain("?column?", Type::Bool)].into());
+                self.init_plans.push(BoundInitPlan::Scalar(Box::new(BoundQuery { output, ..one_row })));
+            }
         }
         let guards = Vec::from_iter(conjuncts.iter().filter(|it| is_row_independent(it)).cloned());
         for number in conjuncts.iter_mut().filter(|_| !guards.is_empty()).filter_map(compared_list) {
