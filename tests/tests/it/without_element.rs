@@ -51,25 +51,31 @@ async fn commits_need_no_catalog_read_and_copies_are_read_nearby() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_replicas_filter_the_rows_of_an_update_or_delete() {
     let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
-    let grid = Grid::start_with(options).await;
-    let mut session = grid.session(grid.leader(2).await);
-    // As whole rows, the table is 30 pages long.
+    let grid = Grid::start_with(Options { proxied: true, ..options }).await;
+    let gateway = grid.leader(2).await;
+    // The table has 30 MB.
     let schema = "CREATE TABLE t (id int PRIMARY KEY, n int, at timestamptz, filler text) DISTRIBUTE BY HOME (0);
         INSERT INTO t SELECT i, i, '2020-01-01 20:00Z', repeat('x', 10000) FROM generate_series(1, 3000) i";
     grid.session(grid.leader(1).await).batch(schema).await.unwrap();
-    session.batch("SET TIME ZONE 'Asia/Tokyo'").await.unwrap();
 
     for level in ["serializable", "repeatable read", "read committed"] {
         for (change, rows) in [
             ("UPDATE t SET n = 0 WHERE n % 1000 = 0 AND extract(day FROM at) = 2", 3),
             ("DELETE FROM t WHERE n % 1000 = 0 AND id + random() < 2500", 2),
         ] {
-            session.batch(&format!("BEGIN ISOLATION LEVEL {level}")).await.unwrap();
-            let plan = session.value(&format!("EXPLAIN (ANALYZE, FORMAT JSON) {change}")).await.unwrap();
-            let round_trips = serde_json::from_str::<serde_json::Value>(&plan).unwrap()[0]["Round Trips"].as_u64();
-            assert!(round_trips.unwrap() <= 10, "{level}: {plan}");
-            assert_eq!(session.number("SELECT 3000 - count(*) FROM t WHERE n > 0").await.unwrap(), rows, "{level}");
-            session.batch("ROLLBACK").await.unwrap();
+            // Each instance also samples the new table once, in the background.
+            eventually("only the matching rows travel", SETTLE, async || {
+                let mut session = grid.session(gateway);
+                session.batch(&format!("BEGIN ISOLATION LEVEL {level}; SET TIME ZONE 'Asia/Tokyo'")).await?;
+                let before = grid.network().bytes_sent();
+                session.batch(change).await?;
+                let bytes = grid.network().bytes_sent() - before;
+                assert_eq!(session.number("SELECT 3000 - count(*) FROM t WHERE n > 0").await?, rows, "{level}");
+                session.batch("ROLLBACK").await?;
+                anyhow::ensure!((10_000..1_000_000).contains(&bytes), "{level}, {change}: {bytes} bytes");
+                Ok(())
+            })
+            .await;
         }
     }
     grid.finish().await;

@@ -11,6 +11,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -59,26 +60,36 @@ pub struct Network {
     links: Links,
     counts: Counts,
     pids: Pids,
+    bytes_sent: Arc<AtomicU64>,
     proxies: Vec<JoinHandle<()>>,
 }
 
 impl Network {
     /// A network without instances; all links are open.
     pub fn new() -> Network {
-        Network { links: Links::default(), counts: Counts::default(), pids: Pids::default(), proxies: Vec::new() }
+        let (links, counts, pids, bytes_sent) = Default::default();
+        Network { links, counts, pids, bytes_sent, proxies: Vec::new() }
     }
 
     /// Puts a proxy that listens at `listen` in front of `instance`, which itself listens at `target`.
     pub async fn add(&mut self, instance: usize, listen: SocketAddr, target: SocketAddr) -> io::Result<()> {
         let listener = TcpListener::bind(listen).await?;
         let (links, counts, pids) = (self.links.clone(), self.counts.clone(), self.pids.clone());
+        let bytes_sent = self.bytes_sent.clone();
         self.proxies.push(tokio::spawn(async move {
             while let Ok((near, peer)) = listener.accept().await {
-                let (links, counts, pids) = (links.clone(), counts.clone(), pids.clone());
-                tokio::spawn(async move { connection(near, peer, target, instance, &links, &counts, &pids).await });
+                let (links, counts, pids, sent) = (links.clone(), counts.clone(), pids.clone(), bytes_sent.clone());
+                tokio::spawn(
+                    async move { connection((near, peer), target, instance, &links, &counts, &pids, &sent).await },
+                );
             }
         }));
         Ok(())
+    }
+
+    /// The bytes that have entered all links so far.
+    pub fn bytes_sent(&self) -> u64 {
+        self.bytes_sent.load(Ordering::Relaxed)
     }
 
     /// Says which process is `instance` from now on.
@@ -162,13 +173,13 @@ impl Drop for ConnectionGuard {
 
 /// Serves one connection until either end or a refused link closes it.
 async fn connection(
-    near: TcpStream,
-    peer: SocketAddr,
+    (near, peer): (TcpStream, SocketAddr),
     target: SocketAddr,
     to: usize,
     links: &Links,
     counts: &Counts,
     pids: &Pids,
+    bytes_sent: &AtomicU64,
 ) {
     let candidates = pids.lock().expect("no holder panics").clone();
     let Ok(dialled) = near.local_addr() else { return };
@@ -193,13 +204,13 @@ async fn connection(
     let (far_read, far_write) = far.into_split();
     // When one direction ends, so does the other: half-open connections are not tested here.
     tokio::select! {
-        () = pump(near_read, far_write, there) => {}
-        () = pump(far_read, near_write, back) => {}
+        () = pump(near_read, far_write, there, bytes_sent) => {}
+        () = pump(far_read, near_write, back, bytes_sent) => {}
     }
 }
 
 /// Carries bytes one way, as the link allows.
-async fn pump<R, W>(mut from: R, mut to: W, mut link: watch::Receiver<Link>)
+async fn pump<R, W>(mut from: R, mut to: W, mut link: watch::Receiver<Link>, bytes_sent: &AtomicU64)
 where
     R: AsyncReadExt + Unpin,
     W: AsyncWriteExt + Unpin,
@@ -209,6 +220,7 @@ where
     let read = async {
         let mut buffer = vec![0; CHUNK_BYTES];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
+            bytes_sent.fetch_add(length as u64, Ordering::Relaxed);
             if queue.send((Instant::now(), buffer[..length].to_vec())).await.is_err() {
                 break;
             }
