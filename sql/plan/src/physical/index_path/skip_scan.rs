@@ -47,7 +47,7 @@ impl SkipScan {
     /// `None` if `path` is no skip scan, or if it can find nothing.
     ///
     /// # Errors
-    /// Those of evaluating the operand.
+    /// Errors from evaluating the operand.
     pub fn new(path: &Arc<IndexPath>, table: &Table, scope: &Scope<'_>) -> Result<Option<SkipScan>, Error> {
         let (1.., Some((operand, PatternKind::Interval(operator)))) = (path.skipped, &path.pattern) else {
             return Ok(None);
