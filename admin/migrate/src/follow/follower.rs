@@ -55,11 +55,26 @@ pub(super) async fn run(
         }
     };
     match interruptible(follow).await {
-        Err(Error::TakenOver) => {
-            print_line("Another run has taken over, or the copy was renamed or dropped.");
-            Ok(())
-        }
-        outcome => outcome,
+        Err(Error::TakenOver) => {}
+        // The run that has taken over may remove the record, the slot or the database in the middle of any step here.
+        Err(error) if error.code().is_some() && is_taken_over(migration, run).await => {}
+        outcome => return outcome,
+    }
+    print_line("Another run has taken over, or the copy was renamed or dropped.");
+    Ok(())
+}
+
+async fn is_taken_over(migration: &Migration<'_>, run: &str) -> bool {
+    let check = async || {
+        let mut target = migration.connect_to_apply().await?;
+        let position = state::position(&mut target, run).await;
+        target.close().await;
+        position
+    };
+    match check().await {
+        Ok(_) => false,
+        // The record may vanish during the check too, but only once.
+        Err(_) => matches!(check().await, Err(Error::TakenOver)),
     }
 }
 
