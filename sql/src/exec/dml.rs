@@ -20,6 +20,7 @@ mod partition_writer;
 pub(crate) mod parts;
 mod referenced_partitions;
 mod referential_actions;
+mod repeated_targets;
 pub(crate) mod row_limits;
 pub(crate) mod row_writer;
 mod statement_end;

@@ -13,7 +13,7 @@ use super::dml::copy::{CopyInState, CopyOutState};
 use super::dml::deferred::set_constraints;
 use super::dml::merge::merge;
 use super::dml::parts::run_parts;
-use super::dml::write::{change, insert};
+use super::dml::write::{Written, change, insert};
 use super::query::{Frame, Reader, Run, SelectStream, evaluate};
 use super::rows::memory;
 use super::table_locks::lock_tables;
@@ -56,6 +56,8 @@ pub(crate) enum Outcome {
     Rows(Vec<Row>, Option<Box<SelectStream>>),
     /// All result rows of a finished statement, such as those of RETURNING, and its command tag.
     Written(Vec<Row>, CommandTag),
+    /// The same, if not all rows fit into memory.
+    Spilled(Box<Written>, CommandTag),
     Done(CommandTag),
     /// The statement is complete except for an index, which is built after the commit.
     Building(CommandTag, Build),
@@ -64,8 +66,24 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    fn of_write(command: &'static str, written: Written) -> Outcome {
+        let tag = CommandTag::counted(command, written.count);
+        if written.spilled.is_some() {
+            Outcome::Spilled(Box::new(written), tag)
+        } else {
+            Outcome::Written(written.rows, tag)
+        }
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
-        matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
+        matches!(
+            self,
+            Outcome::Rows(_, None)
+                | Outcome::Written(..)
+                | Outcome::Spilled(..)
+                | Outcome::Done(_)
+                | Outcome::Building(..)
+        )
     }
 }
 
@@ -257,7 +275,7 @@ pub(crate) async fn perform(
         let database = run.context.database.clone();
         let written = Box::pin(run_parts(run, &*database, transaction)).await?;
         if !matches!(run.plan.body, Body::CopyOut(..) | Body::Utility(_)) {
-            return Ok(Outcome::Written(written.rows, CommandTag::counted(run.plan.body.command(), written.count)));
+            return Ok(Outcome::of_write(run.plan.body.command(), written));
         }
     } else if !run.plan.init_plans.is_empty() {
         let database = run.context.database.clone();
@@ -296,15 +314,15 @@ pub(crate) async fn perform(
         }
         Body::Insert(plan) => {
             let written = Box::pin(insert(plan, run, transaction, None)).await?;
-            Ok(Outcome::Written(written.rows, CommandTag::counted("INSERT", written.count)))
+            Ok(Outcome::of_write("INSERT", written))
         }
         Body::Change(update) => {
             let written = Box::pin(change(update, run, transaction, None)).await?;
-            Ok(Outcome::Written(written.rows, CommandTag::counted(plan.body.command(), written.count)))
+            Ok(Outcome::of_write(plan.body.command(), written))
         }
         Body::Merge(plan) => {
             let written = Box::pin(merge(plan, run, transaction, None)).await?;
-            Ok(Outcome::Written(written.rows, CommandTag::counted("MERGE", written.count)))
+            Ok(Outcome::of_write("MERGE", written))
         }
         Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
         Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),

@@ -4,11 +4,10 @@
 //! If a concurrent transaction has updated or deleted one of those rows, the chosen action may be wrong. That is a
 //! serialization conflict, after which READ COMMITTED retries the statement with the locks that it has.
 
-use std::collections::HashSet;
-
 use bytes::Bytes;
 
 use super::input_spool::InputSpool;
+use super::repeated_targets::TargetKeys;
 use super::statement_end::StatementEnd;
 use super::write::{Changes, Written};
 use crate::cancel::{check_interrupt, yield_now};
@@ -43,14 +42,14 @@ pub async fn merge(
     let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
     let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
-    let (mut spool, mut seen) = (InputSpool::default(), HashSet::new());
+    let (mut spool, mut seen) = (InputSpool::default(), TargetKeys::new(run, is_row_by_row));
     let mut stream = SelectStream::new(&plan.rows, run)?;
     while let Some(rows) = stream.next(&plan.rows, run, transaction).await? {
         for row in rows.into_iter().filter(|row| action_of(row) != RowAction::Nothing) {
             // The rows of a view with INSTEAD OF triggers have no keys.
             if action_of(&row) != RowAction::Insert && table.has_storage() {
                 let key = key_of(&row)?;
-                if !seen.insert(key.clone()) {
+                if !seen.accept(&key, run)? {
                     return Err(affected_twice_error());
                 }
                 if changes.has_triggers() {
@@ -67,7 +66,10 @@ pub async fn merge(
         }
         yield_now().await;
     }
-    drop((stream, seen));
+    drop(stream);
+    if !seen.finish()?.is_empty() {
+        return Err(affected_twice_error());
+    }
     apply(plan, spool, &mut changes, transaction).await?;
     changes.finish(transaction, end).await
 }

@@ -74,7 +74,7 @@ pub async fn run_parts(
         }
         let slot = match init_plan {
             PlannedInitPlan::Part(part) if part.is_read => {
-                ExecParam::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.rows.into())
+                ExecParam::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.into_rows()?.into())
             }
             PlannedInitPlan::Part(part) => {
                 unread.push(&part.body);
@@ -113,7 +113,7 @@ async fn run_body(
                 quorate_budget::check()?;
                 yield_now().await;
             }
-            Ok(Written { count: rows.len() as u64, rows })
+            Ok(Written { count: rows.len() as u64, rows, spilled: None })
         }
         Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => Ok(Written::default()),
     }

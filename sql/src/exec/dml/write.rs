@@ -1,7 +1,7 @@
 //! INSERT, UPDATE and DELETE: finds the rows to change, and computes their new values. [`RowWriter`] writes them.
 //!
 //! A statement never reads its own writes. If its input could include them, it first reads the whole input into an
-//! [`InputSpool`]. The rows of RETURNING count against `work_memory` (53200).
+//! [`InputSpool`]. The rows of RETURNING spill to disk.
 //!
 //! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
 //! those writes. A write mark, taken when the statement begins, then hides those writes from the statement's own reads.
@@ -22,6 +22,7 @@ use super::current_of::is_current_row_deleted;
 use super::input_spool::InputSpool;
 use super::integrity::PendingConstraintChecks;
 use super::partition_writer::PartitionWriter;
+use super::repeated_targets::{LateRepetitions, TargetKeys};
 use super::row_writer::{KeyCheck, RowWriter, complete};
 use super::statement_end::StatementEnd;
 use super::triggers::{Triggers, already_modified};
@@ -38,6 +39,7 @@ use crate::exec::query::select::filter_rows;
 use crate::exec::query::source::{FoundRow, KEYS_MAX, TableReader, fetch, lock};
 use crate::exec::query::{Frame, Reader, Run, SelectStream};
 use crate::exec::rows::BATCH_ROWS;
+use crate::exec::spill::Spool;
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Calls;
 use crate::logical::statement::CheckStage;
@@ -54,12 +56,27 @@ use crate::value::{Row, Value, row_memory};
 const LOCKED_ROWS_MIN: u64 = 4096;
 
 /// The result of an INSERT, UPDATE, DELETE or MERGE.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Written {
     /// Rows inserted, updated or deleted.
     pub count: u64,
-    /// RETURNING's rows.
+    /// RETURNING's first rows.
     pub rows: Vec<Row>,
+    /// Its further rows, if there are more than fit into `work_memory`.
+    pub(crate) spilled: Option<Box<Spool>>,
+}
+
+impl Written {
+    /// All rows of RETURNING. They count against the session's memory (53200).
+    pub(crate) fn into_rows(mut self) -> Result<Vec<Row>, Error> {
+        let Some(spilled) = self.spilled else { return Ok(self.rows) };
+        let mut reader = spilled.into_reader();
+        while let Some(rows) = reader.next_batch()? {
+            self.rows.extend(rows);
+            quorate_budget::check()?;
+        }
+        Ok(self.rows)
+    }
 }
 
 /// The changes of one statement, and its result so far.
@@ -316,12 +333,23 @@ impl<'a> Changes<'a> {
                 let (frame, storage) = (&Frame::new(run), &mut Reader::Direct(transaction));
                 Box::pin(evaluate_for_row(&returning.computed, &row, frame, storage)).await?
             };
-            // The RETURNING rows of a CTE count only against the session's memory, not `work_memory`, so that one
-            // statement can move all rows of a table into another.
-            self.returning_bytes += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
-            self.written.rows.push(output);
+            self.push_returned(output)?;
         }
-        run.check_memory(self.returning_bytes + self.writer().buffered_bytes())
+        run.check_memory(self.writer().buffered_bytes())
+    }
+
+    fn push_returned(&mut self, row: Row) -> Result<(), Error> {
+        // A statement whose parts share tables gives its rows to another part, which reads them from memory.
+        if self.run.plan.shared_storage.is_none() && self.returning_bytes > self.run.work_memory() {
+            return self
+                .written
+                .spilled
+                .get_or_insert_with(|| Box::new(Spool::on_disk(self.run.spool_space())))
+                .push(row);
+        }
+        self.returning_bytes += row_memory(&row);
+        self.written.rows.push(row);
+        Ok(())
     }
 
     async fn insert(
@@ -366,6 +394,7 @@ impl<'a> Changes<'a> {
         {
             Box::pin(self.finish_part(changed, transaction, end)).await?;
         }
+        self.written.spilled = self.written.spilled.take().map(|spool| spool.seal().map(Box::new)).transpose()?;
         Ok(std::mem::take(&mut self.written))
     }
 
@@ -703,32 +732,34 @@ async fn change_from_query(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
     let key_of = |row: &Row| storage_key_of(table, row, row.last());
-    let (mut found, mut seen) = (InputSpool::default(), HashSet::new());
     let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
+    let (mut found, mut seen) = (InputSpool::default(), TargetKeys::new(run, is_row_by_row));
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
         for row in rows {
             let key = key_of(&row)?;
-            if !seen.insert(key.clone()) {
+            if !seen.accept(&key, run)? {
                 continue;
             }
             // Check before locking, which would skip a row that a routine or a trigger has changed.
             changes.refuse_modified(&key, plan.is_update(), transaction)?;
             found.push(row, run)?;
             if is_row_by_row {
-                lock_and_change(plan, std::mem::take(&mut found), changes, transaction).await?;
+                lock_and_change(plan, std::mem::take(&mut found), &LateRepetitions::default(), changes, transaction)
+                    .await?;
             }
         }
         yield_now().await;
     }
-    drop((stream, seen));
-    lock_and_change(plan, found, changes, transaction).await
+    drop(stream);
+    lock_and_change(plan, found, &seen.finish()?, changes, transaction).await
 }
 
-/// Locks and changes the rows that the statement's query has found.
+/// Locks and changes the rows that the statement's query has found, except the `repetitions` among them.
 async fn lock_and_change(
     plan: &ChangePlan,
     found: InputSpool,
+    repetitions: &LateRepetitions,
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
@@ -749,9 +780,13 @@ async fn lock_and_change(
         let lock = RowLock::for_change(!plan.is_update());
         exist_by_part.push(lock_read_rows(&plan.access, lock, &keys, &seen, run, storage).await?);
     }
+    let mut positions = 0..;
     for (part, exists) in parts.into_iter().zip(exist_by_part) {
-        for (mut row, _) in part.rows()?.into_iter().zip(exists).filter(|(_, exists)| *exists) {
+        for ((mut row, exists), position) in part.rows()?.into_iter().zip(exists).zip(&mut positions) {
             check_interrupt()?;
+            if !exists || repetitions.contains(position) {
+                continue;
+            }
             let key = key_of(&row)?;
             let joined = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));

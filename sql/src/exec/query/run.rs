@@ -81,6 +81,11 @@ impl Run {
         self.context.settings.work_memory().map_or(self.work_memory, |bytes| bytes.min(self.work_memory))
     }
 
+    /// The most bytes of an intermediate result that need not spill.
+    pub(crate) fn work_memory(&self) -> usize {
+        self.work_memory
+    }
+
     pub(crate) fn spool_space(&self) -> &Arc<SpoolSpace> {
         let scratch = &self.context.session_state.scratch;
         self.materialized.space.get_or_init(|| SpoolSpace::new(scratch.clone(), self.spill_threshold()))

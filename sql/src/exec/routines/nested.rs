@@ -413,7 +413,11 @@ impl Invocation<'_> {
         has_own_view: bool,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
         let plan = run.plan.clone();
-        let (rows, tag, stream) = match self.start(&mut run, wanted).await? {
+        let outcome = match self.start(&mut run, wanted).await? {
+            Outcome::Spilled(written, tag) => Outcome::Written(written.into_rows()?, tag),
+            outcome => outcome,
+        };
+        let (rows, tag, stream) = match outcome {
             Outcome::Rows(_, Some(mut stream)) => {
                 let (rows, count, is_done) = self.collect(&run, &mut stream, wanted).await?;
                 (rows, CommandTag::counted("SELECT", count), (!is_done).then_some(stream))
