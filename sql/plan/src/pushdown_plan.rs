@@ -3,7 +3,7 @@
 //! A pushdown plan filters rows, projects them, and may group them and compute partial aggregates. The gateway encodes
 //! it from a physical plan, as bytes that only this module reads. An element runs it over the rows of one page
 //! ([`Runner`]) without a session, a catalog or a clock, so expressions that need one are not pushed down (see
-//! `physical::pushdown_expr`); only a predicate read may include a time zone. The gateway decodes the output with
+//! `physical::pushdown_expr`); a plan may include the time zone. The gateway decodes the output with
 //! [`rows`] and [`groups`]. Both ends run the same code for expressions and aggregates, so values and errors do not
 //! depend on where a row is processed.
 //!
@@ -100,8 +100,7 @@ pub struct PushdownSpec<'a> {
     pub filter: &'a [Expr],
     pub output: OutputSpec<'a>,
     pub limit: Option<u64>,
-    /// Encoded after the rest. Only for the conditions of predicate reads: an instance of feature level 1 would ignore
-    /// it.
+    /// Encoded after the rest. An instance of feature level 1 would ignore it.
     pub time_zone: Option<&'a TimeZone>,
     /// Follows the time zone. Binaries below feature level 3 neither read nor send it, so its absence identifies them.
     pub ctype: Ctype,

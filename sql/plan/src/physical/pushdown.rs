@@ -66,6 +66,11 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, eval_co
         && Analysis { old: replicas, columns }.correction(&expr).is_none()
 }
 
+/// The session's state that a query sends to replicas with these semantics. Older ones have other rules for some zones.
+pub fn session_inputs(replicas: Semantics) -> SessionInputs {
+    if replicas.includes(Correction::TimeZoneRules) { SessionInputs::TimeZone } else { SessionInputs::Nothing }
+}
+
 /// The part of a query that is pushed down to replicas with the semantics `replicas`; `None` if there is none.
 pub fn pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: ConstEvaluator<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
@@ -80,10 +85,10 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
     if access.lock.is_some() || access.with_key || !matches!(access.path, Path::Range(_)) {
         return None;
     }
-    let all = conditions(&plan.filter);
+    let (all, session_inputs) = (conditions(&plan.filter), session_inputs(replicas));
     let mut agree = |expr: &Expr| replicas_agree(expr, access, replicas, eval_const);
     let pushed =
-        all.iter().take_while(|part| pushdown_expr::can_push_down(part, SessionInputs::Nothing) && agree(part)).count();
+        all.iter().take_while(|part| pushdown_expr::can_push_down(part, session_inputs) && agree(part)).count();
     let mut used = vec![false; access.columns.len()];
     for condition in &all[pushed..] {
         mark_used(condition, &mut used);
@@ -95,10 +100,7 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
             groups = pushed == all.len()
                 && grouping.sets.is_none()
                 && grouping.groupings.is_empty()
-                && grouping
-                    .keys
-                    .iter()
-                    .all(|key| pushdown_expr::can_push_down(key, SessionInputs::Nothing) && agree(key))
+                && grouping.keys.iter().all(|key| pushdown_expr::can_push_down(key, session_inputs) && agree(key))
                 && grouping.aggregates.iter().all(|call| {
                     pushdown_expr::can_push_down_aggregate(call)
                         && Semantics::of_level(call.function.feature_level) <= replicas
@@ -119,10 +121,7 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
         && (plan.grouping.is_none() && !plan.distinct && !plan.order_by.is_empty())
         && !(access.ordered || access.reverse || projection.is_empty())
         && plan.limit.as_ref().is_some_and(is_row_independent)
-        && plan
-            .order_by
-            .iter()
-            .all(|key| pushdown_expr::can_push_down(&plan.output[key.ordinal], SessionInputs::Nothing));
+        && plan.order_by.iter().all(|key| pushdown_expr::can_push_down(&plan.output[key.ordinal], session_inputs));
     Some(Pushdown { conditions: pushed, groups, top_n, projection })
 }
 

@@ -10,7 +10,7 @@ use crate::corrections::Correction;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::physical::access::Access;
-use crate::physical::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree};
+use crate::physical::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree, session_inputs};
 use crate::physical::pushdown_expr::{self, SessionInputs};
 use crate::physical::select::{SelectPlan, Source};
 use crate::pushdown_plan::{self, KeyFilter, OutputSpec, PushdownSpec};
@@ -199,13 +199,14 @@ fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, frame: &Frame<'_>
     // The replicas end a page at the limit, which helps only if no later stage needs all rows.
     let may_stop = plan.is_streaming() || plan.stops_after_distinct_rows();
     let limit = limit.filter(|_| may_stop && spec.conditions == all.len());
+    let has_zone = session_inputs(frame.context.grid_semantics()) == SessionInputs::TimeZone;
     let parts = PushdownSpec {
         codec: &access.codec,
         stored_ordinals: &access.stored_ordinals,
         filter: &all[..spec.conditions],
         output,
         limit,
-        time_zone: None,
+        time_zone: has_zone.then_some(&frame.context.format.time_zone),
         ctype: frame.context.ctype(),
         stemmers: frame.context.stemmers(),
     };
