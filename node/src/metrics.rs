@@ -77,7 +77,11 @@ metrics! {
             "Writing transactions that this instance committed in two phases, because they were large or used \
              several replica sets.";
         BULK_LOADED: counter quorate_bulk_loaded_rows_total()
-            "Rows and index entries that restores and index builds on this instance loaded in sorted batches.";
+            "Rows and index entries that restores, index builds and table moves on this instance loaded in sorted \
+             batches.";
+        INGESTED: counter quorate_ingested_rows_total()
+            "Rows and index entries that the leaders on this instance replicated as sorted files, which bypass the \
+             stores' write buffers.";
         ERRORS: counter quorate_errors_total(sqlstate)
             "Failed statements, by SQLSTATE.";
         REFUSED_CONNECTIONS: counter quorate_refused_connections_total(sqlstate)

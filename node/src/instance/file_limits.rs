@@ -8,8 +8,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// The maximum number of pending connections of each kind.
 const PENDING_CONNECTIONS_MAX: usize = 100;
 
-/// The maximum number of files that a store keeps open.
-const STORE_FILES_MAX: usize = 256;
+/// The maximum number of files that a store keeps open: a terabyte, in files of the usual size.
+const STORE_FILES_MAX: usize = 16 << 10;
 
 /// Stores get half of the reserve, divided by this number of elements. More elements rarely all reach their limits.
 const ELEMENTS: usize = 8;

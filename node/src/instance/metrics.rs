@@ -189,6 +189,7 @@ impl Monitor {
         text.counter(metrics::TWO_PHASE_COMMITS, quorate_txn::coordinator::totals::TWO_PHASE_COMMITS.get());
         text.counter(metrics::BULK_LOADED, quorate_txn::coordinator::totals::BULK_LOADED.get());
         text.counter(metrics::BACKUP_UPLOADED, quorate_backup::uploaded_bytes());
+        text.counter(metrics::INGESTED, quorate_txn::element::ingested_rows());
         text.counter(metrics::COMPARED_ROWS, quorate_txn::store::compared_rows());
         let (samples, sampling_time) = quorate_data::sampling_totals();
         text.counter(metrics::TABLE_SAMPLES, samples);

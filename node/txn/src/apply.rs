@@ -7,6 +7,7 @@
 //! Any error is a [`FatalError`]: the replica can no longer be trusted, and its process must end.
 
 mod epoch_rollback;
+mod ingest;
 mod staged;
 
 use std::collections;
@@ -26,6 +27,8 @@ use crate::store::kv::{Batch, Family, PutHandle};
 use crate::store::ledger::EpochRecord;
 use crate::store::record::{self, LoggedWrite, OutcomeKind, PrepareRecord, StagedRecord, VersionHead};
 use crate::store::{ReplicatedState, Store, StoreError};
+
+pub(crate) use staged::BACKLOG_MAX;
 
 type HashMap<K, V> = collections::HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -126,6 +129,8 @@ pub(crate) struct Applier<'a> {
     rows: HashMap<Bytes, PutHandle>,
     outcomes: HashMap<TxnId, Outcome>,
     prepared: HashMap<TxnId, PrepareRecord>,
+    /// Set if `batch` changes a load, with the key ranges of the loads that it commits.
+    changed_loads: Option<Vec<Range<Bytes>>>,
     effects: Vec<Effect>,
     /// A reusable buffer for the version that a write replaces.
     old_version: Vec<u8>,
@@ -146,6 +151,7 @@ impl<'a> Applier<'a> {
             rows: HashMap::default(),
             outcomes: HashMap::default(),
             prepared: HashMap::default(),
+            changed_loads: None,
             effects: Vec::new(),
             old_version: Vec::new(),
         }
@@ -178,6 +184,9 @@ impl<'a> Applier<'a> {
                 } else {
                     let applied = self.apply_command(entry.term, number, command, publish)?;
                     self.replicated.partial_commands = number as u32 + 1;
+                    if self.changed_loads.is_some() {
+                        self.write_batch(publish)?;
+                    }
                     applied
                 };
                 entry_replies.push(applied.encode());
@@ -196,7 +205,10 @@ impl<'a> Applier<'a> {
     fn write_batch(&mut self, publish: Publish<'_>) -> Result<(), FatalError> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.put_position(self.replicated);
-        self.store.write(batch)?;
+        match self.changed_loads.take() {
+            Some(committed) => self.store.write_with_loads(batch, &self.replicated.loads.open, &committed)?,
+            None => self.store.write(batch)?,
+        }
         self.store.set_backlog(&self.replicated.backlog);
         self.rows.clear();
         self.outcomes.clear();
@@ -226,6 +238,8 @@ impl<'a> Applier<'a> {
             Command::Commit { txn, writes } => self.commit(txn, at, writes)?,
             Command::Prepare { txn, record } => self.prepare(txn, record, publish)?,
             Command::Stage { txn, batch, writes } => self.stage(txn, batch, writes)?,
+            Command::Ingest { txn, batch: Some(batch), file } => self.stage_file(txn, batch, &file, publish)?,
+            Command::Ingest { txn, batch: None, file } => self.commit_file(txn, at, &file, publish)?,
             Command::Resolve { txn, outcome } => self.resolve(txn, outcome, None, at, publish)?,
             Command::ResolveOrphan { txn, replacement_count, outcome } => {
                 self.resolve(txn, outcome, Some(replacement_count), at, publish)?

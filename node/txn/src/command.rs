@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::clock::Timestamp;
 use crate::codec::{self, DecodeError, Reader};
 use crate::protocol::{Epoch, GatewayId, Hold, Outcome, SetReplacement, Term, TxnId};
+use crate::store::loads::SortedFile;
 use crate::store::record::{self, LoggedWrite, PrepareRecord};
 
 /// Version of the encoding; the first byte of every command.
@@ -41,6 +42,13 @@ pub(crate) enum Command {
         txn: TxnId,
         batch: u32,
         writes: Vec<LoggedWrite>,
+    },
+    /// New rows as a sorted file: the staged batch with this number, or without one a whole transaction, which commits
+    /// at the command's timestamp.
+    Ingest {
+        txn: TxnId,
+        batch: Option<u32>,
+        file: SortedFile,
     },
     Resolve {
         txn: TxnId,
@@ -170,6 +178,11 @@ impl LoggedCommand {
                 put_kind(&mut out, 39, *txn);
                 codec::put_varint(&mut out, u64::from(*writes));
             }
+            Command::Ingest { txn, batch, file } => {
+                put_kind(&mut out, 40, *txn);
+                codec::put_varint(&mut out, batch.map_or(0, |batch| u64::from(batch) + 1));
+                [&file.first, &file.last, &file.bytes].into_iter().for_each(|bytes| codec::put_bytes(&mut out, bytes));
+            }
         }
         out.into()
     }
@@ -220,6 +233,11 @@ impl LoggedCommand {
             37 => read_postcard(&mut reader).map(|(name, hold)| Command::HoldEpochs(name, hold))?,
             38 => read_postcard(&mut reader).map(|(since, ranges)| Command::Discard { since, ranges })?,
             39 => Command::Install { txn: txn(&mut reader)?, writes: reader.u32()? },
+            40 => Command::Ingest {
+                txn: txn(&mut reader)?,
+                batch: reader.u32()?.checked_sub(1),
+                file: SortedFile { first: reader.bytes()?, last: reader.bytes()?, bytes: reader.bytes()? },
+            },
             _ => return Err(DecodeError),
         };
         if reader.is_empty() { Ok(LoggedCommand { term, at, command }) } else { Err(DecodeError) }
@@ -232,7 +250,7 @@ impl LoggedCommand {
 pub fn may_skip_fsync(command: &Bytes) -> bool {
     let mut reader = Reader::new(command.clone());
     let head = reader.byte().and_then(|_| reader.varint()).and_then(|_| reader.timestamp());
-    matches!(head.and_then(|_| reader.byte()), Ok(1..=5))
+    matches!(head.and_then(|_| reader.byte()), Ok(1..=5 | 40))
 }
 
 fn put_kind(out: &mut Vec<u8>, kind: u8, txn: TxnId) {
@@ -320,7 +338,10 @@ mod tests {
             incarnations: vec![GatewayId(2)],
         };
         let epoch = Epoch { number: 3, at: Timestamp(4), time_ms: 5, sets: vec![1, 300] };
+        let file = SortedFile { first: write.key.clone(), last: Bytes::from_static(b"l"), bytes: vec![7; 300].into() };
         for command in [
+            Command::Ingest { txn: TxnId(1), batch: Some(0), file: file.clone() },
+            Command::Ingest { txn: TxnId(1), batch: None, file },
             Command::Commit { txn: TxnId(1), writes: vec![write.clone()] },
             Command::Prepare { txn: TxnId(1), record },
             Command::Stage { txn: TxnId(1), batch: 7, writes: vec![write] },

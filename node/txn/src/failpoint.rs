@@ -18,6 +18,7 @@ pub const CRASH_POINTS: &[&str] = &[
     "gateway.after_prepares",
     "gateway.before_outcomes",
     "element.after_stage",
+    "element.after_ingest",
     "element.while_installing",
     "element.before_prepare",
     "element.after_prepare",

@@ -81,6 +81,10 @@ pub struct InjectedFaults {
     pub import_stale_locks: bool,
     /// Grant locks that a transaction prepared under an earlier leader may have held (rule 33, explicit locks).
     pub ignore_lost_locks: bool,
+    /// Ingest a file although some of its keys have versions (rule 34, ingested files).
+    pub ingest_over_versions: bool,
+    /// Leave a key in its transaction's load when the transaction stages it again (rule 34).
+    pub keep_replaced_load_entries: bool,
 }
 
 impl InjectedFaults {

@@ -18,13 +18,13 @@ mod request;
 mod response;
 pub mod stamped;
 
-pub use backfill::Backfill;
+pub use backfill::{BACKFILL_WRITES_MAX, Backfill};
 pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Hold};
 pub use ids::{
     GatewayId, INCARNATION_BITS, LogIndex, NO_INDEX, SetId, SetReplacement, TXN_COUNTER_BITS, Term, TxnId, any_ended,
     surviving_set,
 };
-pub(crate) use keys::SYSTEM_ROWS;
+pub(crate) use keys::{SYSTEM_ROWS, table_prefix};
 pub use keys::{Span, Write, is_system_key, next_key};
 pub use locks::{
     BACKGROUND_AGE, LockMode, LockOptions, LockRelease, LockRequest, LockScanned, LockSessionId, LockedKeys, LockedRow,
@@ -33,6 +33,7 @@ pub use locks::{
 pub use predicate_read::{PredicateRead, ValidatePredicate};
 pub use reads::{RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult};
 pub use request::{
-    COMMIT_BYTES_MAX, GatewayStatus, Operation, Request, STAGED_BATCH_BYTES_MAX, Sender, SenderVote, WRITE_BYTES_MAX,
+    COMMIT_BYTES_MAX, FILE_BYTES_MAX, FILE_BYTES_MIN, FILE_WRITES_MAX, GatewayStatus, Operation, Request,
+    STAGED_BATCH_BYTES_MAX, Sender, SenderVote, WRITE_BYTES_MAX,
 };
 pub use response::{Failure, Outcome, Refusal, Reply, Response, TxnStatus};

@@ -148,6 +148,12 @@ features! {
     /// `dbDistribute -slots`.
     SlotMoves = 4,
 
+    /// Sorted files in the log, and indirect versions in the stores. Older binaries can decode neither.
+    Ingestion = 5,
+    /// The lowest level of a large store is compressed with Zstandard, which older binaries lack.
+    ZstandardStores = 5,
+    /// New databases spread their tables by size. Older binaries would drop that option from the model.
+    SpreadBySize = 5,
     /// A change of a row's key leaves a tombstone beside the old key. Older binaries ask the row's leader instead.
     MoveTombstones = 5,
     /// Every replica set keeps a bound on the values of each sequence. Older binaries would draw values beyond it.

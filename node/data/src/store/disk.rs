@@ -57,6 +57,7 @@ pub struct Disk {
     reserve: AtomicU64,
     /// `spill_limit`.
     spill_limit: u64,
+    spare: AtomicU64,
     space_level: AtomicU8,
     /// See [`Disk::pending_writes`].
     all_pending_writes: parking_lot::Mutex<Vec<Weak<AtomicU64>>>,
@@ -72,6 +73,7 @@ impl Disk {
             configured: reserve,
             reserve: AtomicU64::new(0),
             spill_limit,
+            spare: AtomicU64::new(0),
             space_level: AtomicU8::new(SpaceLevel::Ample as u8),
             all_pending_writes: parking_lot::Mutex::default(),
             compacting: Arc::default(),
@@ -96,6 +98,11 @@ impl Disk {
     /// The reserve, in bytes.
     pub fn reserve(&self) -> u64 {
         self.reserve.load(Ordering::Relaxed)
+    }
+
+    /// The free bytes beyond the reserve, at the last refresh.
+    pub fn spare(&self) -> u64 {
+        self.spare.load(Ordering::Relaxed)
     }
 
     /// Whether `bytes` can be written now, leaving part of the reserve for concurrent work.
@@ -153,6 +160,10 @@ impl Disk {
             .sum();
         let free = free.saturating_sub(owed);
         self.reserve.store(reserve, Ordering::Relaxed);
+        self.spare.store(free.saturating_sub(reserve), Ordering::Relaxed);
+        // Files are sized so that one compaction fits into the reserve. Each further one needs as much beyond it.
+        let compactions = free / if reserve > 0 { reserve } else { RESERVE };
+        quorate_txn::store::limit_compactions(usize::try_from(compactions.saturating_sub(1)).unwrap_or(usize::MAX));
         // The margin keeps a query from making other sessions' writes fail.
         let spare = (free + spilled).saturating_sub(reserve.saturating_add(reserve / 2));
         let (before, now) = (self.space_level(), self.space_level().next_level(reserve, free, spilled));

@@ -39,7 +39,8 @@ const CONCURRENT_SETS: usize = 4;
 /// stall the apply loop.
 const BATCH_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = 64;
-/// Fewer rows are not worth sorted batches. A leader cannot remember many more recent keys than the upper bound.
+/// Fewer rows are not worth sorted batches. Without sorted files, a leader cannot remember many more
+/// recent keys than the upper bound.
 const SORTED_ROWS: Range<usize> = 256..16 << 10;
 /// The position of a set whose restore is complete.
 const RESTORED: u64 = u64::MAX;
@@ -284,9 +285,13 @@ impl<'a> RestoreDestination<'a> {
         txn.commit().await.map(drop)
     }
 
+    fn sends_files(&self) -> bool {
+        self.inner.feature_level() >= Feature::Ingestion.level()
+    }
+
     /// A transaction that has read the set's position, and that position. The progress row is created if need be.
     async fn guard(&self, set: SetId) -> Result<(Transaction, u64), TxnError> {
-        let begin = || self.inner.coordinator.begin(Options::default());
+        let begin = || self.inner.coordinator.begin(Options { sends_files: self.sends_files(), ..Options::default() });
         let mut txn = begin();
         if txn.get(set, &[restored_key()]).await?.pop().flatten().is_none() {
             txn.put(set, restored_key(), Some(progress_row(0)), false).await?;
@@ -309,7 +314,7 @@ impl<'a> RestoreDestination<'a> {
         rows.retain(|(number, _)| *number >= position);
         rows.sort_by(|(_, a), (_, b)| a.key.cmp(&b.key));
         rows.dedup_by(|(_, later), (_, earlier)| later.key == earlier.key);
-        for rows in rows.chunks(SORTED_ROWS.end) {
+        for rows in rows.chunks(if self.sends_files() { usize::MAX } else { SORTED_ROWS.end }) {
             let write =
                 |(_, it): &&NumberedRecord| Write { key: it.key.clone(), value: it.value.clone(), insert: true };
             let (guard, writes) = ((restored_key(), progress_row(position)), rows.iter().map(write).collect());

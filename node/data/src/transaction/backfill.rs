@@ -15,11 +15,13 @@ use super::SessionTransaction;
 use crate::database::errors::require_disk_space;
 use crate::store::catalog::{CatalogSnapshot, table_key};
 
-/// The table's catalog row in `newest`, unless slots have moved since `routing` or the index with this storage id is no
-/// longer being built. The row changes in either case, so it guards against both.
+/// The table's catalog row in `newest`, unless slots have moved since `routing` or the index or shadow table with
+/// this storage id is no longer being built. The row changes in either case, so it guards against both.
 fn guard_in(newest: &CatalogSnapshot, routing: u64, table: u32, storage_id: u32) -> Option<Bytes> {
-    let indexes = &newest.catalog.table_by_id(table)?.indexes;
-    let is_building = indexes.iter().any(|index| index.building && index.storage_id == storage_id);
+    let Table { indexes, shadow_table, .. } = &**newest.catalog.table_by_id(table)?;
+    let mut indexes = indexes.iter().chain(shadow_table.iter().flat_map(|shadow| &shadow.indexes));
+    let is_building = indexes.any(|index| index.building && index.storage_id == storage_id)
+        || shadow_table.as_ref().is_some_and(|shadow| shadow.storage_id == storage_id);
     newest.rows.get(&table).filter(|_| is_building && newest.map.routing_version == routing).cloned()
 }
 

@@ -25,7 +25,7 @@ pub(super) const CHUNK_WRITES: usize = 8192;
 
 /// The most transactions in the backlog, since every read searches it. If it is full, one transaction's writes are
 /// installed or dropped before another transaction joins.
-const BACKLOG_MAX: usize = 32;
+pub(crate) const BACKLOG_MAX: usize = 32;
 
 /// The fewest writes that are installed with an iterator. For fewer, point lookups are cheaper.
 const SORTED_WRITES_MIN: usize = 64;
@@ -43,24 +43,31 @@ impl Applier<'_> {
         batch: u32,
         writes: Vec<LoggedWrite>,
     ) -> Result<ApplyResult, FatalError> {
-        if let Some(recorded) = self.recorded_result(txn)? {
-            return Ok(recorded);
+        if let Some(result) = self.result_unless_next_batch(txn, batch)? {
+            return Ok(result);
         }
-        let batches = self.replicated.staged.get(&txn).map_or(0, |staged| staged.batches);
-        if batch < batches {
-            return Ok(ApplyResult::Done);
-        }
-        if batch > batches || writes.is_empty() {
-            return Ok(ApplyResult::Ignored);
-        }
-        let first = writes.iter().map(|write| &write.key).min().expect("there is at least one write").clone();
-        let last = writes.iter().map(|write| &write.key).max().expect("there is at least one write").clone();
-        let (first, last) = (Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&last));
+        let keys = || writes.iter().map(|write| &write.key);
+        let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(ApplyResult::Ignored) };
         self.install_before_staging(&writes)?;
+        self.remove_from_load(txn, &writes)?;
         for LoggedWrite { key, value } in &writes {
             let entry = |out: &mut Vec<u8>| record::put_staged(out, txn, value.as_deref());
             self.batch.put_with(Family::Staged, |out| out.extend_from_slice(key), entry);
         }
+        self.record_batch(txn, first, last);
+        Ok(ApplyResult::Done)
+    }
+
+    /// The result of a batch that must not be applied: a duplicate, one after a gap, or one of an ended transaction.
+    pub(super) fn result_unless_next_batch(&self, txn: TxnId, batch: u32) -> Result<Option<ApplyResult>, FatalError> {
+        let batches = self.replicated.staged.get(&txn).map_or(0, |staged| staged.batches);
+        let out_of_turn = if batch < batches { ApplyResult::Done } else { ApplyResult::Ignored };
+        Ok(self.recorded_result(txn)?.or((batch != batches).then_some(out_of_turn)))
+    }
+
+    /// Counts the transaction's next batch, whose lowest and highest key are given.
+    pub(super) fn record_batch(&mut self, txn: TxnId, first: &[u8], last: &[u8]) {
+        let (first, last) = (Bytes::copy_from_slice(first), Bytes::copy_from_slice(last));
         let staged = match self.replicated.staged.get(&txn) {
             None => StagedRecord { batches: 1, first, last },
             Some(old) => StagedRecord {
@@ -72,7 +79,6 @@ impl Applier<'_> {
         self.batch.put_staged_record(txn, &staged);
         self.replicated.staged.insert(txn, staged);
         self.effects.push(Effect::Staged);
-        Ok(ApplyResult::Done)
     }
 
     /// Makes all writes of a committed transaction visible. Returns the keys of its unstaged `writes`, and the span of
@@ -95,12 +101,20 @@ impl Applier<'_> {
                 self.batch.delete(Family::Staged, key);
             }
         }
-        self.move_to_backlog(head.txn, backlog_entry)?;
+        if self.end_load(head.txn, Some(head)) {
+            self.remove_staged_record(head.txn);
+        } else {
+            self.move_to_backlog(head.txn, backlog_entry)?;
+        }
         Ok((keys, Some(span)))
     }
 
     pub(super) fn drop_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<(), FatalError> {
         let Some(backlog_entry) = self.begin_backlog_entry(txn, publish)? else { return Ok(()) };
+        if self.end_load(txn, None) {
+            self.remove_staged_record(txn);
+            return Ok(());
+        }
         if self.overlaps_other_staged(txn, &backlog_entry.start, &backlog_entry.end) {
             return self.move_to_backlog(txn, backlog_entry);
         }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next_key};
+use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next_key, table_prefix};
 
 /// The most spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
@@ -21,11 +21,6 @@ pub(super) const SPANS_SEARCHED_MAX: usize = 256;
 pub(super) const SMALL_SPANS_MAX: usize = 64;
 /// The most bytes of the spans' keys in a commit, which needs space for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
-
-/// The leading bytes that all keys of one table or index share.
-pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
-    &key[..key.len().min(4)]
-}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SpanSet {

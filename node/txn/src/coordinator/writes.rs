@@ -19,7 +19,7 @@ use bytes::Bytes;
 use crate::protocol::Write;
 
 /// The bytes accounted for a buffered write or an image, besides its key and value.
-const OVERHEAD: usize = 192;
+pub(super) const OVERHEAD: usize = 192;
 
 #[derive(Clone, Debug)]
 pub(crate) struct BufferedWrite {
@@ -236,31 +236,19 @@ impl WriteBuffer {
         }
     }
 
-    /// Removes the unpinned writes, and returns them in key order, in batches of about `limit` bytes. Skips the keys
-    /// for which `keep_buffered` is true.
-    pub(crate) fn take(&mut self, limit: usize, keep_buffered: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
-        let (mut batches, mut pinned, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
+    /// Removes the unpinned writes, and returns them in key order. Skips the keys for which `keep_buffered` is true.
+    pub(crate) fn take(&mut self, keep_buffered: impl Fn(&[u8]) -> bool) -> Vec<Write> {
+        let (mut taken, mut pinned) = (Vec::with_capacity(self.writes.len()), Vec::new());
         for (key, buffered) in std::mem::take(&mut self.writes) {
             if buffered.pin_generation == self.generation || keep_buffered(&key.bytes) {
                 pinned.push((key, buffered));
                 continue;
             }
-            let size = accounted_bytes(&key.bytes, &buffered);
-            self.bytes -= size;
-            let write = Write { key: key.bytes, value: buffered.value, insert: buffered.insert };
-            match batches.last_mut().filter(|_| sum + size <= limit) {
-                Some(batch) => {
-                    batch.push(write);
-                    sum += size;
-                }
-                None => {
-                    batches.push(vec![write]);
-                    sum = size;
-                }
-            }
+            self.bytes -= accounted_bytes(&key.bytes, &buffered);
+            taken.push(Write { key: key.bytes, value: buffered.value, insert: buffered.insert });
         }
         self.writes = pinned.into_iter().collect();
-        batches
+        taken
     }
 
     /// A copy of all writes, in key order.
@@ -455,13 +443,13 @@ mod tests {
         put(&mut w, "c", Some("1"), false);
         w.put(b("b"), Some(b("2")), false, Some(1)).expect("no own duplicate");
         w.put(b("c"), Some(b("2")), false, Some(1)).expect("no own duplicate");
-        assert_eq!(w.take(usize::MAX, |_| false).concat(), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
-        assert_eq!((w.take(usize::MAX, |_| false), w.stageable_bytes()), (Vec::new(), 0));
+        assert_eq!(w.take(|_| false), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
+        assert_eq!((w.take(|_| false), w.stageable_bytes()), (Vec::new(), 0));
         w.roll_back_to(1);
-        assert_eq!(w.take(usize::MAX, |_| false).concat(), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
+        assert_eq!(w.take(|_| false), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
         w.put(b("d"), None, false, Some(1)).expect("no own duplicate");
         w.forget_savepoints();
-        assert_eq!(w.take(usize::MAX, |_| false).concat().len(), 1);
+        assert_eq!(w.take(|_| false).len(), 1);
         assert_eq!((w.is_empty(), w.bytes()), (true, 0));
     }
 
@@ -502,7 +490,7 @@ mod tests {
                         assert_eq!(w.to_vec(), before);
                     }
                     _ => {
-                        for write in w.take(500, |_| false).concat() {
+                        for write in w.take(|_| false) {
                             for (_, copy) in &mut copies {
                                 assert!(copy.contains(&write), "no savepoint brings back another value of it");
                                 copy.retain(|other| other.key != write.key);
@@ -516,16 +504,11 @@ mod tests {
     }
 
     #[test]
-    fn take_returns_bounded_batches_and_frees_all_bytes() {
+    fn take_frees_all_bytes() {
         let mut w = WriteBuffer::default();
         for i in 0..100u8 {
             w.put(Bytes::from(vec![i]), Some(Bytes::from(vec![0; 1000])), false, None).expect("no own duplicate");
         }
-        let mut seen = 0;
-        for piece in w.take(10_000, |_| false) {
-            assert!((1..=9).contains(&piece.len()), "{}", piece.len());
-            seen += piece.len();
-        }
-        assert_eq!((seen, w.bytes()), (100, 0));
+        assert_eq!((w.take(|_| false).len(), w.bytes()), (100, 0));
     }
 }

@@ -5,17 +5,22 @@
 //! An entry whose key has no version therefore still matches its row. A backfill skips every key that another
 //! transaction uses. A transaction that conflicts with a backfill in flight waits for it instead of failing.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::ReplicaSet;
 use super::commit::{EndsTxn, bytes_of, reply_for};
+use super::ingest::BuiltFile;
 use super::locks::OUTCOME_TIMEOUT;
 use super::read::{check_timestamp, leader};
 use super::state::{State, Wait, WaitResult};
 use super::validate::{ValidationPurpose, ValidationRequest};
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command};
-use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, Write, next_key};
+use crate::protocol::{
+    BACKFILL_WRITES_MAX, Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, Write, next_key,
+};
 use crate::store::kv::Family;
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::Proposal;
@@ -40,6 +45,10 @@ enum RoundResult {
     Stale,
 }
 
+fn unused<'a>(writes: &'a [Write], keys: &'a [KeyState]) -> impl Iterator<Item = &'a Write> {
+    writes.iter().zip(keys).filter(|(_, key)| **key == KeyState::Unused).map(|(write, _)| write)
+}
+
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::Backfill`].
     pub(super) async fn backfill(&self, request: &Backfill) -> Result<Reply, Failure> {
@@ -62,7 +71,7 @@ impl ReplicaSet {
         if let Some(applied) = self.recorded_result(txn)? {
             return reply_for(applied);
         }
-        let reads = [Span::key(guard.clone())];
+        let (reads, mut file) = ([Span::key(guard.clone())], None);
         for _ in 0..ROUNDS_MAX {
             let (max_timestamp, staged_changes) =
                 self.lock_leader_state().map(|state| (state.max_timestamp, state.staged_changes))?;
@@ -70,6 +79,12 @@ impl ReplicaSet {
                 return Err(Failure::Refused(Refusal::Conflict { key: Some(guard.clone()), with: None }));
             }
             let mut key_states = self.stored_states(&request.writes)?;
+            let unused = if key_states.iter().all(|key| *key == KeyState::Unused) {
+                request.writes.clone()
+            } else {
+                Arc::new(unused(&request.writes, &key_states).cloned().collect())
+            };
+            file = self.build_file(txn, &unused, file)?;
             let validation = ValidationRequest {
                 txn: Some(txn),
                 snapshot: max_timestamp,
@@ -77,8 +92,9 @@ impl ReplicaSet {
                 writes: &[],
                 purpose: ValidationPurpose::Committing,
             };
-            let propose =
-                |state: &mut State| self.propose_unused(state, request, &validation, staged_changes, &mut key_states);
+            let propose = |state: &mut State| {
+                self.propose_unused(state, (request, file.as_ref()), &validation, staged_changes, &mut key_states)
+            };
             match self.validate_then(Some(term), &validation, propose)? {
                 RoundResult::Proposed(at, proposal) => match self.await_txn_proposal(term, txn, at, proposal).await? {
                     ApplyResult::Ended(Outcome::Committed(_)) => {}
@@ -115,11 +131,11 @@ impl ReplicaSet {
     }
 
     /// Proposes the writes to unused keys. First marks a key as used if it has changed since the store was read, or has
-    /// an intent or a lock.
+    /// an intent or a lock. `file` has the writes whose keys were unused in the store.
     fn propose_unused(
         &self,
         state: &mut State,
-        Backfill { txn, snapshot, writes, .. }: &Backfill,
+        (Backfill { txn, snapshot, writes, .. }, file): (&Backfill, Option<&BuiltFile>),
         validation: &ValidationRequest<'_>,
         staged_changes: u64,
         keys: &mut [KeyState],
@@ -155,31 +171,33 @@ impl ReplicaSet {
             let count = writes[from..].partition_point(|write| span.contains(&write.key));
             keys[from..from + count].fill(KeyState::Used);
         }
-        let mut logged = Vec::with_capacity(writes.len());
-        for (write, key) in writes.iter().zip(keys).filter(|(_, key)| **key == KeyState::Unused) {
-            if leader
-                .locks
-                .write_blocker(&write.key, *txn)
-                .or_else(|| leader.fences.write_blocker(&write.key, *txn))
-                .is_some()
-            {
+        for (write, key) in writes.iter().zip(&mut *keys).filter(|(_, key)| **key == KeyState::Unused) {
+            let fence = || leader.fences.write_blocker(&write.key, *txn);
+            if leader.locks.write_blocker(&write.key, *txn).or_else(fence).is_some() {
                 *key = KeyState::Used;
-            } else {
-                logged.push(LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             }
         }
-        if logged.is_empty() {
+        let count = unused(writes, keys).count();
+        let file = file.filter(|file| file.writes.len() == count);
+        if count == 0 {
             return Ok(RoundResult::NothingToWrite);
         }
-        let (log, intent_keys): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
-        let at = leader.assign_timestamp(&self.clock, validation.snapshot.max(*snapshot));
+        if file.is_none() && count > BACKFILL_WRITES_MAX {
+            return Err(Failure::Refused(Refusal::Conflict { key: None, with: None }));
+        }
+        let (log, at) = (self.log()?, leader.assign_timestamp(&self.clock, validation.snapshot.max(*snapshot)));
+        let command = if let Some(file) = file {
+            leader.in_flight_intents.add_file(*txn, at, file.writes.clone(), validation.reads);
+            file.command(*txn, None)
+        } else {
+            let intent_keys: Vec<Bytes> = unused(writes, keys).map(|write| write.key.clone()).collect();
+            leader.in_flight_intents.add(*txn, at, intent_keys, validation.reads);
+            let logged = |write: &Write| LoggedWrite { key: write.key.clone(), value: write.value.clone() };
+            Command::Commit { txn: *txn, writes: unused(writes, keys).map(logged).collect() }
+        };
         leader.last_used = self.now();
-        leader.in_flight_intents.add(*txn, at, intent_keys, validation.reads);
         leader.backfills.add(*txn, at);
-        Ok(RoundResult::Proposed(
-            at,
-            leader.propose(log, at, Command::Commit { txn: *txn, writes: logged }, Some(*txn)),
-        ))
+        Ok(RoundResult::Proposed(at, leader.propose(log, at, command, Some(*txn))))
     }
 
     /// Like [`ReplicaSet::validate_then`], but first waits for conflicting backfills. Backfills never wait, so there is

@@ -151,6 +151,11 @@ impl ReplicaSet {
         swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_complete.get()
     }
 
+    /// The size of the rows on disk, including garbage.
+    pub fn row_bytes_on_disk(&self) -> u64 {
+        self.store.kv().bytes_on_disk(Family::Rows)
+    }
+
     /// About how many bytes of expired rows and versions the last sweep has left on disk.
     pub fn dead_bytes(&self) -> u64 {
         self.store.kv().dead_bytes()

@@ -6,17 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::protocol::{Span, TxnId};
+use crate::protocol::{Span, TxnId, Write};
 
 const BULK_KEYS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct IntentTable {
     writes: BTreeMap<Bytes, TxnId>,
+    /// The ascending writes of sorted files. They are too many to copy into `writes` under the state's mutex.
+    files: BTreeMap<TxnId, Arc<Vec<Write>>>,
     point_reads: BTreeSet<(Bytes, TxnId)>,
     range_reads: Vec<(Span, TxnId)>,
     owners: BTreeMap<TxnId, Intent>,
@@ -63,8 +66,15 @@ impl IntentTable {
         self.owners.insert(txn, Intent { at, writes, point_reads: points });
     }
 
+    /// [`IntentTable::add`] for the ascending writes of a sorted file.
+    pub(crate) fn add_file(&mut self, txn: TxnId, at: Timestamp, writes: Arc<Vec<Write>>, reads: &[Span]) {
+        self.add(txn, at, Vec::new(), reads);
+        self.files.insert(txn, writes);
+    }
+
     pub(crate) fn remove(&mut self, txn: TxnId) {
         let Some(intent) = self.owners.remove(&txn) else { return };
+        self.files.remove(&txn);
         if self.is_bulk(&intent.writes) {
             self.writes.retain(|_, owner| *owner != txn);
         } else {
@@ -101,19 +111,21 @@ impl IntentTable {
 
     /// Another transaction that is about to write the key.
     pub(crate) fn writer_of(&self, key: &Bytes, except: TxnId) -> Option<KeyIntent> {
-        self.writes.get(key).filter(|txn| **txn != except).map(|txn| self.key_intent(key, *txn))
+        let has_key = |writes: &[Write]| writes.binary_search_by_key(&key, |write| &write.key).is_ok();
+        let in_file = || self.files.iter().find(|(_, writes)| has_key(writes)).map(|(txn, _)| txn);
+        self.writes.get(key).or_else(in_file).filter(|txn| **txn != except).map(|txn| self.key_intent(key, *txn))
     }
 
     /// A key of the span that another transaction is about to write.
     pub(crate) fn writer_in(&self, span: &Span, except: Option<TxnId>) -> Option<KeyIntent> {
         // A large transaction checks each of its keys, and the table is usually empty.
-        if self.writes.is_empty() {
+        if self.writes.is_empty() && self.files.is_empty() {
             return None;
         }
         self.writers_in(span).find(|key_intent| Some(key_intent.txn) != except)
     }
 
-    /// All keys of the span that are about to be written, in key order.
+    /// All keys of the span that are about to be written, in key order unless some are in files.
     pub(crate) fn writers_in<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = KeyIntent> + 'a {
         let end = match &span.end {
             None => Bound::Included(&span.start[..]),
@@ -123,7 +135,11 @@ impl IntentTable {
         let bounds = (Bound::Included(&span.start[..]), end);
         let empty = span.end.as_ref().is_some_and(|end| *end <= span.start);
         let range = (!empty).then(|| self.writes.range::<[u8], _>(bounds));
-        range.into_iter().flatten().map(|(key, txn)| self.key_intent(key, *txn))
+        let in_files = self.files.iter().flat_map(|(txn, writes)| {
+            let rest = &writes[writes.partition_point(|write| write.key < span.start)..];
+            rest.iter().take_while(|write| span.contains(&write.key)).map(move |write| (&write.key, txn))
+        });
+        range.into_iter().flatten().chain(in_files).map(|(key, txn)| self.key_intent(key, *txn))
     }
 
     /// Another transaction with a read intent on the key.

@@ -20,6 +20,7 @@ mod fences;
 mod freezes;
 mod global_snapshot;
 pub mod held_locks;
+mod ingest;
 mod install_pacing;
 mod intents;
 mod leader;
@@ -58,8 +59,8 @@ use crate::clock::{Clock, Timestamp};
 use crate::failpoint::is_rule_disabled;
 pub use crate::faults::InjectedFaults;
 use crate::protocol::{
-    Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender, SenderVote,
-    SetId, Term, TxnId,
+    FILE_BYTES_MIN, Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender,
+    SenderVote, SetId, Term, TxnId,
 };
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
@@ -68,6 +69,7 @@ use crate::traits::{NoPushdown, PushdownEngine, ReplicaLog, SetRouter};
 pub use discard::ReclaimScope;
 pub use epoch_rollback::RollbackTargets;
 pub use epochs::Retention;
+pub use ingest::ingested_rows;
 use leader::{GatewayInfo, Leader};
 use read_index::QuorumCheck;
 pub use set_loss::SurvivorState;
@@ -112,6 +114,10 @@ pub struct Options {
     /// How long after a commit the installation of its staged writes is delayed, if the backlog has no other
     /// transaction. These writes are still being flushed, and are often read next.
     pub install_delay: Duration,
+    /// How long a staged batch waits at most while the backlog lags. Must be well below the gateway's response timeout.
+    pub backlog_wait_max: Duration,
+    /// The fewest bytes of keys and values for which a batch is ingested as a sorted file.
+    pub file_bytes_min: usize,
     /// Runs the pushdown plans of scans.
     pub pushdown: Arc<dyn PushdownEngine>,
     /// Called when this element can no longer be trusted: the process must end.
@@ -140,6 +146,8 @@ impl Default for Options {
             recent_commits_max: 32_768,
             install_writes: 8192,
             install_delay: Duration::from_secs(2),
+            backlog_wait_max: Duration::from_secs(1),
+            file_bytes_min: FILE_BYTES_MIN,
             pushdown: Arc::new(NoPushdown),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
             checks_invariants: false,
@@ -296,7 +304,9 @@ impl ReplicaSet {
         let mut publish = |replicated: &ReplicatedState, effects: Vec<Effect>| {
             for effect in &effects {
                 match effect {
-                    Effect::Checkpoint { nonce } => self.hash_rows(*nonce, replicated.applied),
+                    Effect::Checkpoint { nonce } => {
+                        self.hash_rows(*nonce, replicated.applied, replicated.max_timestamp)
+                    }
                     Effect::Installed(writes) => {
                         self.record_install_pace(*writes, self.now().saturating_sub(batch_began))
                     }
@@ -588,7 +598,7 @@ impl ReplicaSet {
     }
 
     /// Starts to hash the current rows in the background.
-    fn hash_rows(&self, nonce: u64, index: LogIndex) {
+    fn hash_rows(&self, nonce: u64, index: LogIndex, max_timestamp: Timestamp) {
         let keys_read = Arc::new(AtomicU64::new(0));
         {
             let mut hashes = self.hashes.lock();
@@ -610,6 +620,8 @@ impl ReplicaSet {
                 None => *damaged = true,
                 // Skip deletions, because each replica compacts them at a different time.
                 Some((head, _)) if head.deleted => {}
+                // A load that has committed since the checkpoint.
+                Some((head, _)) if head.changed_at() > max_timestamp => {}
                 Some((head, value)) => {
                     hash.update(&(key.len() as u64).to_be_bytes());
                     hash.update(key);

@@ -96,6 +96,11 @@ impl ReplicaSet {
         self.read_at_safe_snapshot(snapshot, false, wait_policy, reads).await
     }
 
+    /// The approximate compressed size of `[start, end)` on disk.
+    pub fn bytes_in(&self, start: &[u8], end: &[u8]) -> u64 {
+        self.store.kv().row_bytes_in(start, end)
+    }
+
     /// The approximate compressed size of `[start, end)` on disk, as a fraction of the block cache.
     pub fn cache_share(&self, start: &[u8], end: &[u8]) -> f64 {
         self.store.kv().cache_share(start, end)

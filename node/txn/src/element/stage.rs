@@ -11,12 +11,23 @@ use std::sync::Arc;
 
 use super::ReplicaSet;
 use super::commit::{EndsTxn, bytes_of, check_distinct, reply_for};
+use super::ingest::BuiltFile;
 use super::read::leader;
+use super::state::{State, Wait, WaitResult};
 use super::validate::{ValidationPurpose, ValidationRequest};
+use crate::apply::BACKLOG_MAX;
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command};
-use crate::protocol::{Failure, Refusal, Reply, STAGED_BATCH_BYTES_MAX, Term, TxnId, WRITE_BYTES_MAX, Write};
+use crate::protocol::{FILE_BYTES_MAX, Failure, Refusal, Reply, Term, TxnId, WRITE_BYTES_MAX, Write};
 use crate::store::record::LoggedWrite;
+
+/// While the backlog has this many transactions, each batch waits for it to shrink. A full backlog would instead stop
+/// all commits of the set until one transaction is installed.
+const BACKLOG_LAGS_FROM: usize = BACKLOG_MAX / 2;
+
+/// How often the keys of a file are looked up in the store. The commit of another large transaction in between makes
+/// the leader forget its recent commits, and so needs another lookup.
+const FILE_CHECKS_MAX: usize = 4;
 
 impl ReplicaSet {
     pub(super) async fn stage(
@@ -40,7 +51,7 @@ impl ReplicaSet {
         mut writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
         let bytes = bytes_of(&writes);
-        let limit = if writes.len() == 1 { WRITE_BYTES_MAX } else { STAGED_BATCH_BYTES_MAX };
+        let limit = if writes.len() == 1 { WRITE_BYTES_MAX } else { FILE_BYTES_MAX };
         if bytes > limit || writes.is_empty() {
             let refusal = format!("a staged batch of {bytes} bytes; it has at least one write and at most {limit}");
             return Err(Failure::Refused(Refusal::Limit(refusal)));
@@ -53,6 +64,11 @@ impl ReplicaSet {
         if batch < staged {
             return Ok(Reply::Done);
         }
+        // An earlier batch that is still in flight could have staged one of the keys.
+        let mut file = if batch == staged { self.build_file(txn, &writes, None)? } else { None };
+        if file.is_none() {
+            self.wait_for_backlog().await?;
+        }
         let validation = ValidationRequest {
             txn: Some(txn),
             snapshot: Timestamp::ZERO,
@@ -61,22 +77,38 @@ impl ReplicaSet {
             purpose: ValidationPurpose::Staging,
         };
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
-        let proposal = self.validate_awaiting_backfills(Some(term), &validation, |state| {
+        let propose = |state: &mut State, file: Option<&BuiltFile>| {
             if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));
             }
             if state.staged.get(&txn).map_or(0, |staged| staged.batches) != batch {
                 return Err(Failure::Refused(Refusal::Aborted));
             }
+            let command = match file {
+                Some(built) if !built.is_still_unused(state) => return Ok(None),
+                Some(built) => built.command(txn, Some(batch)),
+                None => {
+                    let logged = |write: &Write| LoggedWrite { key: write.key.clone(), value: write.value.clone() };
+                    Command::Stage { txn, batch, writes: writes.iter().map(logged).collect() }
+                }
+            };
             let log = self.log()?;
             let leader = leader(state);
             let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
-            let command = Command::Stage { txn, batch, writes: logged.collect() };
             leader.in_flight_batches.insert(txn, Arc::clone(&writes));
-            Ok((at, leader.propose(log, at, command, Some(txn))))
-        });
-        match proposal.await {
+            Ok(Some((at, leader.propose(log, at, command, Some(txn)))))
+        };
+        let mut checks = 1;
+        let proposal = loop {
+            let proposed =
+                self.validate_awaiting_backfills(Some(term), &validation, |state| propose(state, file.as_ref()));
+            if let Some(proposal) = proposed.await.transpose() {
+                break proposal;
+            }
+            checks += 1;
+            file = if checks <= FILE_CHECKS_MAX { self.build_file(txn, &writes, file)? } else { None };
+        };
+        match proposal {
             Ok((at, proposal)) => {
                 let applied = self.await_txn_proposal(term, txn, at, proposal).await?;
                 if applied == ApplyResult::Done
@@ -92,6 +124,20 @@ impl ReplicaSet {
                 Err(Failure::Refused(refusal))
             }
             Err(failure) => Err(failure),
+        }
+    }
+
+    /// Slows a large transaction down while the installation of earlier ones lags.
+    async fn wait_for_backlog(&self) -> Result<(), Failure> {
+        let until = self.now() + self.options.backlog_wait_max;
+        loop {
+            let next = self.applied() + 1;
+            if self.store.backlog().is_none_or(|backlog| backlog.len() < BACKLOG_LAGS_FROM)
+                || self.now() >= until
+                || self.wait(Wait::Applied(next), until).await? == WaitResult::TimedOut
+            {
+                return Ok(());
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use super::read::{KeyConflict, check_timestamp, leader};
 use super::read_index::QuorumCheck;
 use super::state::{State, Wait, WaitResult};
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
+use crate::protocol::{FILE_WRITES_MAX, Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
 use crate::store::StoreError;
 
 /// The most attempts at a validation. Another attempt is needed when the in-memory state has changed too much since the
@@ -25,7 +25,7 @@ const ROUNDS_MAX: usize = 16;
 /// the staged keys under the mutex. The first attempts do so for up to `LOOKUP_WRITES` writes. After
 /// `ROUNDS_BEFORE_LARGE_LOOKUP` failed attempts, the limit is `LOOKUP_WRITES_MAX`.
 const LOOKUP_WRITES: usize = 64;
-const LOOKUP_WRITES_MAX: usize = 16_384;
+const LOOKUP_WRITES_MAX: usize = FILE_WRITES_MAX;
 const ROUNDS_BEFORE_LARGE_LOOKUP: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -169,19 +169,15 @@ impl ReplicaSet {
         {
             return ValidationResult::Stale;
         }
-        if state.staged_changes != prefetched.staged_changes && !validation.writes.is_empty() {
+        if state.staged_changes != prefetched.staged_changes && may_meet_staged_writes(state, validation) {
             if !may_read_store {
                 return ValidationResult::Stale;
             }
-            for write in validation.writes {
-                match self.store.staged(&write.key) {
-                    Ok(Some((by, _))) if Some(by) != validation.txn => {
-                        return ValidationResult::Invalid(conflict(write.key.clone(), by));
-                    }
-                    Ok(_) => {}
-                    // The next prefetch hits the error again, and reports it.
-                    Err(_) => return ValidationResult::Stale,
-                }
+            let keys = Vec::from_iter(validation.writes.iter().map(|write| &write.key[..]));
+            // The next prefetch hits an error again, and reports it.
+            let Ok(staged) = self.store.find_staged_keys(&keys) else { return ValidationResult::Stale };
+            if let Some((index, by, _)) = staged.into_iter().find(|(_, by, _)| Some(*by) != validation.txn) {
+                return ValidationResult::Invalid(conflict(validation.writes[index].key.clone(), by));
             }
         }
         if let Some(refusal) = conflict_with_others(state, validation) {
@@ -351,6 +347,16 @@ impl ReplicaSet {
         }
         Ok(None)
     }
+}
+
+/// Whether another transaction has staged writes between the lowest and the highest written key.
+fn may_meet_staged_writes(state: &State, validation: &ValidationRequest<'_>) -> bool {
+    let keys = || validation.writes.iter().map(|write| &write.key);
+    let Some((first, last)) = keys().min().zip(keys().max()) else { return false };
+    state
+        .staged
+        .iter()
+        .any(|(txn, staged)| Some(*txn) != validation.txn && staged.first <= last && first <= &staged.last)
 }
 
 /// A conflict with another transaction's intents (prepared or in flight), locks or fences.

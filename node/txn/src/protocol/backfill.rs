@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::{TxnId, Write};
 use crate::clock::Timestamp;
 
+/// The most writes that a backfill commits one by one, which delays the set's other commits by a few milliseconds. A
+/// larger backfill is refused unless it can be ingested as a sorted file.
+pub const BACKFILL_WRITES_MAX: usize = 4096;
+
 /// Commits the writes whose keys no other transaction has written or is about to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {

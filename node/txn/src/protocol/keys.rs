@@ -18,6 +18,11 @@ pub fn is_system_key(key: &[u8]) -> bool {
 pub(crate) static SYSTEM_ROWS: Span =
     Span { start: Bytes::from_static(&[0; 3]), end: Some(Bytes::from_static(&[0, 0, 1])) };
 
+/// The leading bytes that all keys of one table or index share.
+pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(4)]
+}
+
 /// The smallest key that is greater than `key`.
 #[must_use]
 pub fn next_key(key: &[u8]) -> Bytes {

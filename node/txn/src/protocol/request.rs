@@ -15,8 +15,18 @@ use super::{
 use super::{LockMode, Refusal, Reply};
 use crate::clock::Timestamp;
 
-/// The most bytes of keys and values in a staged batch (see `Operation::Stage`), unless it has only one write.
+/// The most bytes of keys and values in an ordinary staged batch (see `Operation::Stage`), unless it has only one
+/// write.
 pub const STAGED_BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The fewest bytes of keys and values for which a sorted file is cheaper than single writes.
+pub const FILE_BYTES_MIN: usize = 256 << 10;
+
+/// The most bytes of keys and values in a batch that is meant to become a sorted file. Needs feature level 5.
+pub const FILE_BYTES_MAX: usize = COMMIT_BYTES_MAX;
+
+/// The most writes in such a batch if it is staged. The leader may have to validate them under its mutex.
+pub const FILE_WRITES_MAX: usize = 32 << 10;
 
 /// The most bytes of key and value in one write. Binaries below feature level 3 accept only [`STAGED_BATCH_BYTES_MAX`].
 pub const WRITE_BYTES_MAX: usize = 16 << 20;

@@ -129,6 +129,7 @@ fn canaries() -> Vec<Canary> {
             coordinator(|f| f.advance_unvalidated = true),
         ),
         canary("24: a write installs the backlog first", 1, &[Staged], element(|f| f.ignore_backlog = true)),
+        canary("34: a file replaces no version", 1, &[Staged], element(|f| f.ingest_over_versions = true)),
         canary("25: old versions are matched too", 48, &[PredicateReads], element(|f| f.skip_predicate_history = true)),
         canary(
             "25: intents are waited for",

@@ -294,6 +294,7 @@ impl World {
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
         options.pushdown = Arc::new(workload::OddWriterPredicate);
         options.install_writes = (seed % 3) as u32;
+        options.file_bytes_min = if seed % 6 >= 3 { 0 } else { usize::MAX };
         options.install_delay = Duration::from_millis(seed % 2 * 20);
         let mut replica_disks = Vec::new();
         for (number, set) in sets.iter().enumerate() {
@@ -651,7 +652,10 @@ impl World {
                 let logged = LoggedCommand::decode(command).expect("the log holds commands");
                 let applied = ApplyResult::decode(applied).expect("apply answers");
                 let (txn, at) = match (logged.command, applied) {
-                    (Command::Commit { txn, .. }, ApplyResult::Ended(Outcome::Committed(at))) => (txn, at),
+                    (
+                        Command::Commit { txn, .. } | Command::Ingest { txn, .. },
+                        ApplyResult::Ended(Outcome::Committed(at)),
+                    ) => (txn, at),
                     (Command::Resolve { txn, .. }, ApplyResult::Ended(Outcome::Committed(at))) => (txn, at),
                     _ => continue,
                 };

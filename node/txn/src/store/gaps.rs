@@ -110,13 +110,15 @@ struct GapIndex {
 }
 
 impl Gaps {
-    /// Records the batch's keys as exceptions, and then calls `write`.
-    pub(super) fn wrap_write<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
+    /// Records the batch's keys as exceptions, forgets the gaps in the ranges of the `loads` that it commits, and then
+    /// calls `write`.
+    pub(super) fn wrap_write<T>(&self, batch: Batch, loads: &[Range<Bytes>], write: impl FnOnce(Batch) -> T) -> T {
         self.is_writing.store(true, Ordering::SeqCst);
         if self.is_non_empty.load(Ordering::SeqCst) {
             let mut index = self.index.lock();
             let puts = batch.changes().filter(|change| matches!(change, (Change::Put, Family::Rows, ..)));
             puts.for_each(|(_, _, key, version)| index.note_write(key, version));
+            loads.iter().for_each(|keys| index.remove_overlapping(keys));
         }
         let written = write(batch);
         self.is_writing.store(false, Ordering::SeqCst);
@@ -367,6 +369,12 @@ impl GapIndex {
 
     fn remove(&mut self, start: &[u8]) {
         self.exception_bytes -= self.gaps.remove(start).map_or(0, |gap| gap.exceptions.bytes);
+    }
+
+    fn remove_overlapping(&mut self, keys: &Range<Bytes>) {
+        while let Some((start, _)) = self.last_gap(Bound::Excluded(&keys.end)).filter(|(_, gap)| gap.end > keys.start) {
+            self.remove(&start.clone());
+        }
     }
 
     fn note_write(&mut self, key: &[u8], version: &[u8]) {

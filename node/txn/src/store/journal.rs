@@ -2,7 +2,8 @@
 //!
 //! Each installed version adds an entry to the `meta` column family in the same write batch. The entry's key is the
 //! version's commit timestamp and row key. The journal is complete above [`Journal::since`], except for staged writes
-//! that are still in the backlog. Changes that the journal does not cover are found by a scan of all rows.
+//! that are still in the backlog. A load adds one entry, whose value is the ranges of its keys. Changes that the journal
+//! does not cover are found by a scan of all rows.
 //!
 //! The journal's state is stored at the end of the `position` record in `meta`. An older binary, which keeps no
 //! journal, rewrites that record without that state and thereby ends the journal.
@@ -14,6 +15,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::kv::{Batch, Family, KeyRange};
+use super::loads::merge_ranges;
+use super::record::{self, VersionHead};
 use super::{ReplicatedState, Store, StoreError, prefixed};
 use crate::clock::Timestamp;
 use crate::protocol::ChangePage;
@@ -21,6 +24,8 @@ use crate::protocol::ChangePage;
 pub(super) const PREFIX_JOURNAL: u8 = b'J';
 /// The length of an entry's prefix and timestamp.
 const KEY_OFFSET: usize = 9;
+/// In the entry of a load, this and the transaction take the place of the row key. No storage id is this high.
+const LOAD_KEY_PREFIX: [u8; 4] = [0xff; 4];
 
 /// The journal restarts if it grows by more than this while the oldest held epoch stays the same.
 const BYTES_MAX: u64 = 256 << 20;
@@ -68,6 +73,15 @@ impl ReplicatedState {
         };
         batch.put_with(Family::Meta, entry, |_| {});
         journal.bytes += (KEY_OFFSET + key.len()) as u64;
+    }
+
+    /// Adds a committed load to the journal, if there is one.
+    pub(crate) fn add_load_to_journal(&mut self, batch: &mut Batch, ranges: &[Range<Bytes>], head: VersionHead) {
+        let Some(journal) = self.journal.as_mut().filter(|journal| head.commit > journal.since) else { return };
+        let entry = [&entry_prefix(head.commit)[..], &LOAD_KEY_PREFIX, &record::txn_key(head.txn)].concat();
+        let value = postcard::to_stdvec(ranges).expect("it has no unserialisable parts");
+        journal.bytes += (entry.len() + value.len()) as u64;
+        batch.put(Family::Meta, entry, value);
     }
 
     /// Starts, trims or ends the journal according to the oldest held epoch. To be called between commands.
@@ -156,6 +170,24 @@ impl Store {
         batch.map_or(Ok(()), |batch| self.kv.write(batch))
     }
 
+    /// Adds the keys in a load's range that have changed since the window's first epoch.
+    fn add_loaded_keys(&self, window: &mut Window, keys: Range<Bytes>) -> Result<(), StoreError> {
+        let (start, end) = (keys.start.max(window.range.start.clone()), keys.end.min(window.range.end.clone()));
+        if start >= end {
+            return Ok(());
+        }
+        self.kv.scan(
+            Family::Rows,
+            KeyRange { start: Some(&start), end: Some(&end), reverse: false },
+            &mut |key, row| {
+                if VersionHead::decode(row).ok_or_else(|| self.malformed(Family::Rows))?.commit > window.epochs[0] {
+                    window.add(key);
+                }
+                Ok(if *key < *window.range.end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            },
+        )
+    }
+
     fn read_window(&self, [since, until]: [Timestamp; 2], range: Range<Bytes>) -> Result<Option<Window>, StoreError> {
         let is_complete = || -> Result<bool, StoreError> {
             let mut stored = ReplicatedState::default();
@@ -178,14 +210,20 @@ impl Store {
                 })?;
             }
         }
+        let mut loaded = Vec::new();
         if since < until {
             let (start, end) = (entry_prefix(since.next()), entry_prefix(until.next()));
             let entries = KeyRange { start: Some(&start), end: Some(&end), reverse: false };
-            self.kv.scan(Family::Meta, entries, &mut |entry, _| {
-                window.add(entry.get(KEY_OFFSET..).ok_or_else(|| self.malformed(Family::Meta))?);
+            self.kv.scan(Family::Meta, entries, &mut |entry, load| {
+                match load {
+                    [] => window.add(entry.get(KEY_OFFSET..).ok_or_else(|| self.malformed(Family::Meta))?),
+                    _ => loaded.extend(postcard::from_bytes::<Vec<_>>(load).map_err(|_| self.malformed(Family::Meta))?),
+                }
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+        merge_ranges(&mut loaded, |_, _| false);
+        loaded.into_iter().try_for_each(|keys| self.add_loaded_keys(&mut window, keys))?;
         // Check again, because the journal may have been trimmed meanwhile.
         Ok(is_complete()?.then_some(window))
     }

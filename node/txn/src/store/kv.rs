@@ -158,6 +158,9 @@ pub(crate) type EntryVisitor = Box<dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 
 /// Called when [`Kv::visit_snapshot`] has finished or failed.
 pub(crate) type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
+/// The ascending keys and values for [`Kv::build_file`].
+pub(crate) type FileRows<'a, 'r> = &'a mut dyn Iterator<Item = (&'r [u8], &'r [u8])>;
+
 /// Writes the initial contents of a new store.
 pub(crate) type InitStore<'a> = &'a dyn Fn(&dyn Kv) -> Result<(), StoreError>;
 
@@ -211,6 +214,13 @@ pub(crate) trait Kv: Send + Sync {
     /// Writes a batch. It is visible at once and durable after a flush.
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
+    /// Builds a file for [`Kv::ingest`] from at least one row. Each value gets `head` before it.
+    fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError>;
+
+    /// Adds a file's entries to [`Family::Rows`]. They are visible and durable at once. If their range has unflushed
+    /// changes, the store is flushed first.
+    fn ingest(&self, file: &Bytes) -> Result<(), StoreError>;
+
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), StoreError>;
 
@@ -242,6 +252,11 @@ pub(crate) trait Kv: Send + Sync {
 
     /// The size of a family's files, including garbage.
     fn bytes_on_disk(&self, _family: Family) -> u64 {
+        0
+    }
+
+    /// The approximate size of a range of rows on disk.
+    fn row_bytes_in(&self, _start: &[u8], _end: &[u8]) -> u64 {
         0
     }
 
@@ -326,7 +341,8 @@ impl MemoryKv {
 
 impl Kv for MemoryKv {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
-        let families = self.current.read();
+        // The callback may read another family.
+        let families = self.current.read_recursive();
         let value = families.get(&family).expect("all families are there from the start").get(key);
         if let Some(value) = value {
             found(value);
@@ -355,6 +371,27 @@ impl Kv for MemoryKv {
                 Change::DeleteRange => entries.retain(|other, _| !(key..rest).contains(&&other[..])),
             }
         }
+        Ok(())
+    }
+
+    fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError> {
+        let entries = Vec::from_iter(rows.map(|(key, value)| (key, [head, value].concat())));
+        Ok(postcard::to_stdvec(&entries).expect("it has no unserialisable parts").into())
+    }
+
+    fn ingest(&self, file: &Bytes) -> Result<(), StoreError> {
+        let entries: Vec<(Bytes, Bytes)> = postcard::from_bytes(file).expect("`build_file` has encoded it");
+        let range = entries[0].0.clone()..=entries[entries.len() - 1].0.clone();
+        let in_range = |families: &Families| {
+            Vec::from_iter(
+                families[&Family::Rows].range(range.clone()).map(|(key, value)| (key.clone(), value.clone())),
+            )
+        };
+        if in_range(&self.current.read()) != in_range(&self.disk.0.lock()) {
+            self.flush()?;
+        }
+        self.disk.0.lock().entry(Family::Rows).or_default().extend(entries.clone());
+        self.current.write().entry(Family::Rows).or_default().extend(entries);
         Ok(())
     }
 

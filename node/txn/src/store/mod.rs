@@ -6,7 +6,7 @@
 //!
 //! [`record`] describes the on-disk format, [`versions`] how rows are read, and [`thresholds`] what compaction drops.
 //! [`ledger`] tracks epochs, [`backlog`] committed writes that are not installed yet, [`gaps`] the ranges that scans
-//! may skip, and [`journal`] the keys that have changed since an epoch.
+//! may skip, [`journal`] the keys that have changed since an epoch, and [`loads`] the rows that arrive as files.
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
@@ -15,17 +15,20 @@ mod gaps;
 pub(crate) mod journal;
 pub(crate) mod kv;
 pub(crate) mod ledger;
+pub(crate) mod loads;
 mod outcome_filter;
 mod page;
 pub(crate) mod predicates;
 pub(crate) mod record;
+mod resolving;
 pub(crate) mod rocks;
+pub(crate) mod staged;
 mod system_rows;
 pub(crate) mod thresholds;
 pub(crate) mod versions;
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -42,10 +45,12 @@ use gaps::Gaps;
 use journal::{Journal, PREFIX_JOURNAL, Windows};
 use kv::{Batch, Family, InitStore, KeyRange, Kv, MemoryDisk, MemoryKv};
 use ledger::EpochLedger;
+use loads::{Loads, PREFIX_ABORTED_LOAD, PREFIX_COMMITTED_LOAD, PREFIX_OPEN_LOAD};
 use outcome_filter::OutcomeFilter;
 use record::{OutcomeKind, PrepareRecord, StagedRecord};
+use resolving::ResolvingKv;
 use rocks::RocksKv;
-pub use rocks::StoreMemory;
+pub use rocks::{StoreMemory, limit_compactions};
 use system_rows::SystemRowCache;
 use thresholds::{DurableThresholds, Thresholds};
 
@@ -104,6 +109,7 @@ pub(crate) struct ReplicatedState {
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
     /// Ended transactions whose staged writes are not yet installed or dropped.
     pub(crate) backlog: Backlog,
+    pub(crate) loads: Loads,
     /// Prepare timestamps of prepared transactions.
     pub(crate) prepared: BTreeMap<TxnId, Timestamp>,
     /// The replica sets that were removed or replaced.
@@ -145,12 +151,16 @@ impl ReplicatedState {
             pinned: self.ledger.pinned(),
             watermarks: self.watermarks.clone(),
             outcomes_released: self.outcomes_released,
+            aborted_loads: self.loads.aborted.keys().copied().collect(),
+            level: self.level,
         }
     }
 }
 
 pub(crate) struct Store {
     kv: Arc<dyn Kv>,
+    /// The same object as `kv`.
+    resolving: Arc<ResolvingKv>,
     path: PathBuf,
     durable_thresholds: Arc<DurableThresholds>,
     system_rows: SystemRowCache,
@@ -186,8 +196,18 @@ impl Store {
             }
         };
         let (system_rows, outcome_filter, gaps, backlog, windows) = Default::default();
-        let store =
-            Store { kv, path, durable_thresholds: durable, system_rows, outcome_filter, gaps, backlog, windows };
+        let resolving = Arc::new(ResolvingKv::new(kv, path.clone()));
+        let store = Store {
+            kv: resolving.clone(),
+            resolving,
+            path,
+            durable_thresholds: durable,
+            system_rows,
+            outcome_filter,
+            gaps,
+            backlog,
+            windows,
+        };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
         store.durable_thresholds.set(replicated.thresholds());
@@ -196,6 +216,7 @@ impl Store {
             store.remove_ended_journal()?;
         }
         store.set_backlog(&replicated.backlog);
+        store.resolving.set_open_loads(&replicated.loads.open);
         let raft_state = store.get(Family::Meta, KEY_RAFT_STATE)?;
         Ok(OpenedStore { store, replicated, prepared, raft_state })
     }
@@ -271,13 +292,22 @@ impl Store {
                     let txn = record::decode_txn(rest).ok_or_else(damaged)?;
                     replicated.backlog.insert(txn, postcard::from_bytes(value).map_err(|_| damaged())?);
                 }
+                Some((&PREFIX_OPEN_LOAD, rest)) => {
+                    let txn = record::decode_txn(rest).ok_or_else(damaged)?;
+                    replicated.loads.open.insert(txn, postcard::from_bytes(value).map_err(|_| damaged())?);
+                }
+                Some((&PREFIX_ABORTED_LOAD, rest)) => {
+                    let txn = record::decode_txn(rest).ok_or_else(damaged)?;
+                    let at = u64::from_be_bytes(value.try_into().map_err(|_| damaged())?);
+                    replicated.loads.aborted.insert(txn, Timestamp(at));
+                }
                 _ => {}
             }
             Ok(ControlFlow::Continue(()))
         };
-        // Skip the journal, which can be large.
+        // Skip the journal and the committed loads, which can be many.
         self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_JOURNAL]).0, &mut visit)?;
-        self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_JOURNAL + 1]).1, &mut visit)?;
+        self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_COMMITTED_LOAD + 1]).1, &mut visit)?;
         let mut prepared = Vec::new();
         self.kv.scan(Family::Prepared, KeyRange::default(), &mut |key, value| {
             let txn = record::decode_txn(key).ok_or_else(|| self.malformed(Family::Prepared))?;
@@ -305,8 +335,17 @@ impl Store {
     }
 
     pub(crate) fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.write_through_caches(batch, &[], |batch| self.kv.write(batch))
+    }
+
+    fn write_through_caches(
+        &self,
+        batch: Batch,
+        committed_loads: &[Range<Bytes>],
+        write: impl FnOnce(Batch) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         self.outcome_filter.record(&batch);
-        self.system_rows.wrap_write(batch, |batch| self.gaps.wrap_write(batch, |batch| self.kv.write(batch)))
+        self.system_rows.wrap_write(batch, |batch| self.gaps.wrap_write(batch, committed_loads, write))
     }
 
     /// Passes the newest version of a row to `found`, and returns whether there is one.

@@ -5,7 +5,7 @@
 //!
 //! | family | key | value |
 //! |---|---|---|
-//! | rows | row key | version |
+//! | rows | row key | version, or indirect version: 4, transaction, value (see [`super::loads`]) |
 //! | history | escaped row key, prepare timestamp inverted | timestamp of the next version's commit, version |
 //! | prepared | transaction | prepare record |
 //! | outcomes | transaction | 0 aborted, or 1 committed and the timestamp; [`OutcomeKind`] is added to the 0 or 1 |
@@ -23,6 +23,9 @@
 //! | meta | `S`, instance | its highest known incarnation |
 //! | meta | `T`, transaction | batches staged, lowest and highest key |
 //! | meta | `B`, transaction | backlog entry: the range of its staged writes, and its timestamps if committed |
+//! | meta | `O`, transaction | open load: the ranges of its files, and their number |
+//! | meta | `K`, transaction | committed load: the head of its versions |
+//! | meta | `A`, transaction | aborted load: when it was aborted |
 //!
 //! `position` holds the index of the last applied entry, the number of commands already applied from the next entry,
 //! and the highest timestamp. The count of superseded bytes and the journal's state may follow.
@@ -38,6 +41,10 @@ use crate::protocol::{Outcome, SetId, SetReplacement, Span, TxnId};
 
 const DELETED: u8 = 1;
 const THREE_TIMESTAMPS: u8 = 2;
+const INDIRECT: u8 = 4;
+
+/// The length of a head with three timestamps.
+pub(crate) const HEAD_BYTES_MAX: usize = 33;
 
 /// A version without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +58,15 @@ pub(crate) struct VersionHead {
 }
 
 impl VersionHead {
+    /// A deletion before all time. It stands for an indirect version whose transaction has not committed.
+    pub(crate) const NEVER_WRITTEN: VersionHead = VersionHead {
+        prepare: Timestamp::ZERO,
+        commit: Timestamp::ZERO,
+        outcome: Timestamp::ZERO,
+        txn: TxnId(0),
+        deleted: true,
+    };
+
     /// The head for a single-set commit.
     pub(crate) fn single(at: Timestamp, txn: TxnId, deleted: bool) -> Self {
         VersionHead { prepare: at, commit: at, outcome: at, txn, deleted }
@@ -77,7 +93,7 @@ impl VersionHead {
         let commit = Timestamp(u64_at(1)?);
         let txn = TxnId(u64_at(9)?);
         let (prepare, outcome, length) = if flags & THREE_TIMESTAMPS != 0 {
-            (Timestamp(u64_at(17)?), Timestamp(u64_at(25)?), 33)
+            (Timestamp(u64_at(17)?), Timestamp(u64_at(25)?), HEAD_BYTES_MAX)
         } else {
             (commit, commit, 17)
         };
@@ -86,7 +102,7 @@ impl VersionHead {
     }
 
     pub(crate) fn encode(&self, value: Option<&[u8]>) -> Vec<u8> {
-        let mut out = Vec::with_capacity(33 + value.map_or(0, <[u8]>::len));
+        let mut out = Vec::with_capacity(HEAD_BYTES_MAX + value.map_or(0, <[u8]>::len));
         self.encode_to(value, &mut out);
         out
     }
@@ -108,6 +124,18 @@ impl VersionHead {
         }
         out.extend_from_slice(value.unwrap_or_default());
     }
+}
+
+/// The bytes before the value in an indirect version.
+pub(crate) fn indirect_head(txn: TxnId) -> Vec<u8> {
+    [&[INDIRECT][..], &txn_key(txn)].concat()
+}
+
+/// The transaction and value of an indirect version; `None` for any other.
+#[inline]
+pub(crate) fn split_indirect(version: &[u8]) -> Option<(TxnId, &[u8])> {
+    let (txn, value) = version.strip_prefix(&[INDIRECT])?.split_first_chunk()?;
+    Some((TxnId(u64::from_be_bytes(*txn)), value))
 }
 
 /// The prefix that all of a row's versions share in history. Prefixes are ordered like the row keys, and none is a

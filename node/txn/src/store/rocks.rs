@@ -5,6 +5,7 @@
 //! Errors name the affected file. Nothing is repaired here, because the element is rebuilt from its peers.
 
 mod cursor;
+mod ingest;
 mod overhead;
 mod reclaim;
 mod row_cache;
@@ -16,8 +17,10 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::{Arc, LazyLock, Weak, mpsc};
 
+use bytes::Bytes;
+use quorate_levels::Feature;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
@@ -34,8 +37,8 @@ use self::row_cache::{CachedRows, RowCache};
 use self::sweep::Sweep;
 use super::StoreError;
 use super::kv::{
-    Batch, Change, Completion, Cursor, EntryVisitor, Family, FoundCallback, InitStore, KeyRange, Kv, ReclaimRequest,
-    Visitor,
+    Batch, Change, Completion, Cursor, EntryVisitor, Family, FileRows, FoundCallback, InitStore, KeyRange, Kv,
+    ReclaimRequest, Visitor,
 };
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
@@ -51,6 +54,16 @@ const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 /// The number of flush threads, which all stores of the process share. A flush mostly waits for the disk, once for each
 /// column family. If a store's flush queued behind those of other stores, that store's writes would stall.
 const FLUSH_THREADS: i32 = 4;
+
+/// The most compactions of one store that run at once, and the cores for each.
+const STORE_COMPACTIONS_MAX: usize = 4;
+const CORES_PER_COMPACTION: usize = 2;
+
+/// The size of a store's rows from which its lowest level is compressed with Zstandard. That saves about a third of the
+/// space, but slows every read that misses the cache, and a small store has nearly all rows in its lowest level.
+const ZSTANDARD_BYTES_MIN: u64 = if cfg!(test) { 256 << 10 } else { 1 << 30 };
+const ZSTANDARD_OPTIONS: [(&str, &str); 2] =
+    [("bottommost_compression", "kZSTD"), ("bottommost_compression_opts", "{level=1;enabled=true}")];
 
 /// Flushes and compactions start writeback after this many bytes. If a whole file reached the disk only with its final
 /// fsync, the Raft log's fsyncs would queue behind it, and so would all commits.
@@ -152,6 +165,21 @@ impl Default for StoreMemory {
     }
 }
 
+fn compactions_by_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| cores.get() / CORES_PER_COMPACTION)
+}
+
+/// Sets how many compactions all stores of the process run at once: as many as its cores allow and `fitting` on the
+/// disk, and at least one.
+pub fn limit_compactions(fitting: usize) {
+    static BY_CORES: LazyLock<usize> = LazyLock::new(compactions_by_cores);
+    // Even on few cores, one long compaction must not stall the writes of all other stores.
+    let threads = fitting.clamp(1, (*BY_CORES).max(2));
+    if let Ok(mut env) = Env::new() {
+        env.set_low_priority_background_threads(i32::try_from(threads).unwrap_or(1));
+    }
+}
+
 pub(crate) struct RocksKv {
     db: DB,
     memory: StoreMemory,
@@ -164,6 +192,7 @@ pub(crate) struct RocksKv {
     sweep: Sweep,
     bytes_since_flush: AtomicUsize,
     has_full_filters: AtomicBool,
+    uses_zstandard: AtomicBool,
     _reservation: Reservation,
     /// A token that lives as long as the store's files are open. It is declared after `db`, and so dropped after it.
     open_files: Arc<()>,
@@ -252,7 +281,8 @@ impl RocksKv {
         options.set_allow_concurrent_memtable_write(false);
         // A limit per store. Under a shared limit, the next store to write would be flushed, however little it holds.
         options.set_db_write_buffer_size(memory.write_buffer_bytes);
-        options.set_max_background_jobs(2);
+        // One of the jobs is the flush.
+        options.set_max_background_jobs(1 + compactions_by_cores().clamp(1, STORE_COMPACTIONS_MAX) as i32);
         options.set_bytes_per_sync(WRITEBACK_BYTES);
         let mut threads = Env::new().map_err(|e| damaged(path, &e))?;
         threads.set_high_priority_background_threads(FLUSH_THREADS);
@@ -278,6 +308,7 @@ impl RocksKv {
             ColumnFamilyDescriptor::new(family.name(), options)
         }));
         let db = DB::open_cf_descriptors(&options, path, families).map_err(|e| damaged(path, &e))?;
+        ingest::remove_temporary_files(path)?;
         let (row_cache, read_options, mut write_options) =
             (CachedRows::new(&memory.rows), ReadOptions::default(), WriteOptions::default());
         write_options.disable_wal(true);
@@ -292,6 +323,7 @@ impl RocksKv {
             sweep: Sweep::default(),
             bytes_since_flush: AtomicUsize::new(0),
             has_full_filters: AtomicBool::new(false),
+            uses_zstandard: AtomicBool::new(false),
             _reservation: memory.overhead.reserve(),
             open_files: Arc::default(),
         })
@@ -333,6 +365,18 @@ impl RocksKv {
         // After an error, the caller looks up the remaining keys one by one. Those lookups report the error again,
         // unless the iterator had only reached its limit of skipped tombstones.
         if iterator.status().is_ok() { keys.len() } else { done }
+    }
+
+    /// Switches to Zstandard once the store is large, and its durable feature level keeps older binaries away.
+    fn choose_compression(&self) {
+        if !self.uses_zstandard.load(Ordering::Relaxed)
+            && self.thresholds.get().level >= Feature::ZstandardStores.level()
+            && self.bytes_on_disk(Family::Rows) >= ZSTANDARD_BYTES_MIN
+        {
+            // After a failure, the next flush tries again.
+            let is_set = self.db.set_options_cf(self.family(Family::Rows), &ZSTANDARD_OPTIONS).is_ok();
+            self.uses_zstandard.store(is_set, Ordering::Relaxed);
+        }
     }
 
     fn damaged(&self, error: &rocksdb::Error) -> StoreError {
@@ -511,7 +555,16 @@ impl Kv for RocksKv {
         self.row_cache.wrap_write(&batch, || self.db.write_opt(out, &self.write_options).map_err(|e| self.damaged(&e)))
     }
 
+    fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError> {
+        self.build_sorted_file(head, rows)
+    }
+
+    fn ingest(&self, file: &Bytes) -> Result<(), StoreError> {
+        self.ingest_sorted_file(file)
+    }
+
     fn flush(&self) -> Result<(), StoreError> {
+        self.choose_compression();
         // The new filter size applies to the write buffers that this flush creates.
         if self.is_flush_due() {
             self.has_full_filters.store(true, Ordering::Relaxed);
@@ -559,9 +612,12 @@ impl Kv for RocksKv {
         bytes.ok().flatten().unwrap_or(0)
     }
 
+    fn row_bytes_in(&self, start: &[u8], end: &[u8]) -> u64 {
+        self.db.get_approximate_sizes_cf(self.family(Family::Rows), &[rocksdb::Range::new(start, end)]).iter().sum()
+    }
+
     fn cache_share(&self, start: &[u8], end: &[u8]) -> f64 {
-        let sizes = self.db.get_approximate_sizes_cf(self.family(Family::Rows), &[rocksdb::Range::new(start, end)]);
-        sizes.iter().sum::<u64>() as f64 / self.memory.cache_bytes.max(1) as f64
+        self.row_bytes_in(start, end) as f64 / self.memory.cache_bytes.max(1) as f64
     }
 
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError> {
@@ -768,6 +824,53 @@ mod tests {
             kv.memory.cache.get_usage()
         });
         assert!(cached[0] > 1_000_000 && cached[4] < 3 * cached[0], "{cached:?}");
+    }
+
+    #[test]
+    fn a_large_store_shrinks_with_zstandard_only_from_its_feature_level_on() {
+        let folder = tempfile::tempdir().unwrap();
+        let (kv, mut batch) = (store_with_many_files(folder.path(), Family::Rows), Batch::default());
+        for row in 0..20_000_u32 {
+            let digits = xxhash_rust::xxh3::xxh3_128(&row.to_be_bytes()).to_string();
+            batch.put(Family::Rows, row.to_be_bytes(), digits);
+        }
+        kv.write(batch).unwrap();
+        let level = Feature::ZstandardStores.level();
+        let [_, before, after] = [level - 1, level - 1, level].map(|level| {
+            kv.thresholds.set(Thresholds { level, ..Thresholds::default() });
+            kv.flush().unwrap();
+            kv.compact().unwrap();
+            kv.bytes_on_disk(Family::Rows)
+        });
+        assert!(after < before / 10 * 8, "{before} and then {after} bytes");
+    }
+
+    /// Each compaction waits in its filter until the other one has begun.
+    #[test]
+    fn two_stores_compact_at_once() {
+        limit_compactions(2);
+        let (folder, begun) = (tempfile::tempdir().unwrap(), Arc::new(AtomicUsize::new(0)));
+        let compact = |name| {
+            let (mut options, begun, met) = (Options::default(), begun.clone(), Arc::new(AtomicBool::new(false)));
+            let (has_met, deadline) = (met.clone(), std::time::Instant::now() + std::time::Duration::from_secs(20));
+            options.create_if_missing(true);
+            options.set_compaction_filter("meet", move |_, _: &[u8], _: &[u8]| {
+                begun.fetch_add(1, Ordering::SeqCst);
+                while begun.load(Ordering::SeqCst) < 2 && std::time::Instant::now() < deadline {
+                    std::thread::yield_now();
+                }
+                met.store(begun.load(Ordering::SeqCst) >= 2, Ordering::SeqCst);
+                Decision::Remove
+            });
+            let db = DB::open(&options, folder.path().join(name)).unwrap();
+            db.put(b"k", b"v").unwrap();
+            db.compact_range(None::<&[u8]>, None::<&[u8]>);
+            has_met.load(Ordering::SeqCst)
+        };
+        std::thread::scope(|scope| {
+            let other = scope.spawn(|| compact("other"));
+            assert!(compact("one") && other.join().unwrap());
+        });
     }
 
     #[test]

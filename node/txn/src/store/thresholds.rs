@@ -5,7 +5,7 @@
 //! outcome, without which a duplicated request would prepare the transaction again. Or it could be a row version that
 //! the replica must serve while it catches up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -26,12 +26,19 @@ pub(crate) struct Thresholds {
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
     /// The outcomes of multi-set commits above this timestamp are kept despite the watermark.
     pub(crate) outcomes_released: Timestamp,
+    /// The transactions whose indirect versions will never be visible.
+    pub(crate) aborted_loads: BTreeSet<TxnId>,
+    /// The store's feature level, which decides the forms that compaction may write.
+    pub(crate) level: u32,
 }
 
 impl Thresholds {
     /// Whether compaction may drop an entry.
     pub(crate) fn is_garbage(&self, family: Family, key: &[u8], value: &[u8]) -> bool {
         match family {
+            Family::Rows if record::split_indirect(value).is_some_and(|(txn, _)| self.aborted_loads.contains(&txn)) => {
+                true
+            }
             // Reads at or above the threshold find no row, whether or not an old deletion is kept. But a pinned epoch
             // may need older versions, which are found only through the deletion's entry.
             Family::Rows => VersionHead::decode(value).is_some_and(|version| {

@@ -15,15 +15,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::kv::{Cursor, Family, KeyRange};
-use super::page::{Page, resume_after};
+use super::page::Page;
 use super::record::{self, VersionHead};
+use super::staged::StagedPage;
 use super::{Store, StoreError};
 use crate::clock::Timestamp;
 use crate::protocol::{LockedRow, RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult, Span, TxnId};
 use crate::traits::PushdownEngine;
-
-/// A page ends after this many staged writes of other transactions. Otherwise each page would scan all remaining ones.
-pub(crate) const FOREIGN_STAGED_MAX: usize = 2048;
 
 /// The scans of one request share a cursor if there are at least this many.
 const SHARED_CURSOR_SCANS: usize = 2;
@@ -244,28 +242,6 @@ impl Store {
         Ok(Ok(page.finish(own.resume)))
     }
 
-    /// The transaction's own staged writes in a range, as many as a page may hold.
-    fn staged_page(&self, own: TxnId, start: &Bytes, end: &Bytes, page: &Page) -> Result<StagedPage, StoreError> {
-        let mut staged = StagedPage::default();
-        let (mut bytes, mut foreign) = (0, 0);
-        let range = KeyRange { start: Some(start), end: Some(end), reverse: page.reverse };
-        self.kv.scan(Family::Staged, range, &mut |key, entry| {
-            let (txn, value) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
-            if txn == own {
-                bytes += key.len() + value.map_or(0, <[u8]>::len);
-                staged.rows.push((Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice)));
-            } else {
-                foreign += 1;
-            }
-            if staged.rows.len() >= page.rows_max || bytes >= page.bytes_max || foreign >= FOREIGN_STAGED_MAX {
-                staged.resume = Some(resume_after(key, page.reverse));
-                return Ok(ControlFlow::Break(()));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(staged)
-    }
-
     /// The newest committed value of a key.
     pub(crate) fn newest(&self, key: &[u8]) -> Result<LockedRow, StoreError> {
         let mut found = None;
@@ -349,52 +325,6 @@ impl Store {
         }
         Ok(found)
     }
-
-    /// The staged write of a key, unless its transaction has ended.
-    pub(crate) fn staged(&self, key: &[u8]) -> Result<Option<(TxnId, Option<Bytes>)>, StoreError> {
-        let (backlog, mut found) = (self.backlog(), None);
-        self.kv.get(Family::Staged, key, &mut |entry| {
-            found = Some(record::decode_staged(entry).map(|(txn, value)| (txn, value.map(Bytes::copy_from_slice))));
-        })?;
-        let found = found.transpose().map_err(|_| self.malformed(Family::Staged))?;
-        Ok(found.filter(|(txn, _)| backlog.is_none_or(|backlog| !backlog.contains_key(txn))))
-    }
-
-    /// [`Store::staged`] for many keys. For each staged key, returns its position, its transaction, and whether it has
-    /// a value.
-    pub(crate) fn find_staged_keys(&self, keys: &[&[u8]]) -> Result<Vec<(usize, TxnId, bool)>, StoreError> {
-        let (backlog, mut found) = (self.backlog(), Vec::new());
-        self.kv.get_many(Family::Staged, keys, &mut |index, entry| match record::decode_staged(entry) {
-            Ok((txn, _)) if backlog.as_ref().is_some_and(|backlog| backlog.contains_key(&txn)) => {}
-            staged => found.push(staged.map(|(txn, value)| (index, txn, value.is_some()))),
-        })?;
-        found.into_iter().map(|staged| staged.map_err(|_| self.malformed(Family::Staged))).collect()
-    }
-
-    /// A key in the span that is staged by a transaction for which `test` is true.
-    pub(crate) fn find_staged_in_span(
-        &self,
-        span: &Span,
-        test: &dyn Fn(TxnId) -> bool,
-    ) -> Result<Option<(Bytes, TxnId)>, StoreError> {
-        let Some(end) = &span.end else {
-            let staged = self.staged(&span.start)?;
-            return Ok(staged.filter(|(txn, _)| test(*txn)).map(|(txn, _)| (span.start.clone(), txn)));
-        };
-        let mut found = None;
-        if span.start < *end {
-            let range = KeyRange { start: Some(&span.start), end: Some(end), reverse: false };
-            self.kv.scan(Family::Staged, range, &mut |key, entry| {
-                let (txn, _) = record::decode_staged(entry).map_err(|_| self.malformed(Family::Staged))?;
-                if test(txn) {
-                    found = Some((Bytes::copy_from_slice(key), txn));
-                    return Ok(ControlFlow::Break(()));
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
-        }
-        Ok(found)
-    }
 }
 
 /// The visibility of an encoded version at a snapshot. `None` if the version is malformed.
@@ -413,10 +343,4 @@ fn visibility(at: ReadAt, version: &[u8]) -> Option<Visibility<'_>> {
         }
     }
     Some(if head.deleted { Visibility::Absent } else { Visibility::Value(value) })
-}
-
-#[derive(Default)]
-struct StagedPage {
-    rows: Vec<(Bytes, Option<Bytes>)>,
-    resume: Option<Bytes>,
 }

@@ -29,8 +29,9 @@ use crate::error::Error;
 use crate::exec::build_progress::{Build, begin_builder, builder_options};
 use crate::exec::context::StatementContext;
 use crate::exec::dml::row_writer::shadow_row;
-use crate::exec::query::source::fetch;
+use crate::exec::query::source::{FoundRow, fetch};
 use crate::logical::expression::Scope;
+use crate::logical::target::{Record, Target};
 use crate::parse::ddl::SequenceOptions;
 use crate::physical::access::Access;
 use crate::storage::system_rows::{SystemRow, encode};
@@ -226,6 +227,18 @@ impl Build {
     }
 }
 
+/// The shadow row of a row and the shadow row's index entries, if the table has a shadow table.
+fn shadow_records(target: &Target, found: &FoundRow, context: &StatementContext) -> Result<Vec<Record>, Error> {
+    let Some(shadow) = &target.shadow_target else { return Ok(Vec::new()) };
+    let ((record, row), mut records) =
+        (shadow_row(shadow, (&found.key, &found.row), Some(found.xmin), context)?, Vec::new());
+    for bound in &shadow.target.indexes {
+        records.extend(bound.entries(&shadow.target.table, &Scope::of(context), &record.key, &row)?);
+    }
+    records.push(record);
+    Ok(records)
+}
+
 async fn add_entries(
     table: &Arc<Table>,
     index: u32,
@@ -241,13 +254,7 @@ async fn add_entries(
         for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
             entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
         }
-        if let Some(shadow) = &target.shadow_target {
-            let (record, row) = shadow_row(shadow, (&found.key, &found.row), Some(found.xmin), context)?;
-            for bound in &shadow.target.indexes {
-                entries.extend(bound.entries(&shadow.target.table, &scope, &record.key, &row)?);
-            }
-            entries.push(record);
-        }
+        entries.extend(shadow_records(&target, &found, context)?);
     }
     let exclusive: Vec<_> =
         entries.iter().filter(|entry| entry.exclusive).map(|entry| (entry.placement, entry.key.clone())).collect();

@@ -104,7 +104,7 @@ pub(crate) fn row_keys_of(
 }
 
 /// The key and placement of the row that an entry of any of the table's indexes points to. A row points to itself.
-fn row_key_of(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
+pub(crate) fn row_key_of(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
     let key = if is_row(table, entry) { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
     Ok((Placement::of_key(table, &key)?, key))
 }

@@ -67,7 +67,7 @@ pub(super) async fn backfill_pass(
         }
     }
     let entries = load.entries_left.max(1);
-    while let Some(left_out) = driver.paced(load.write_chunk(), COMMITS_PER_CHUNK).await? {
+    while let Some(left_out) = driver.paced(load.write_chunk(driver.pacer.is_busy()), COMMITS_PER_CHUNK).await? {
         let rows_left = (load.rows as f64 * load.entries_left as f64 / entries as f64 / 2.0) as u64;
         if !driver.advance(&left_out, done_before + load.rows - rows_left).await? {
             return Ok(PassEnd::TakenOver);

@@ -36,7 +36,11 @@ impl Pacer {
         let by_others = commits.saturating_sub(before + own) as f64;
         self.rate = (self.rate * AVERAGING_SECONDS + by_others) / (AVERAGING_SECONDS + (now - then).as_secs_f64());
         let factor = (self.rate / RATE_OF_EQUAL_PAUSE).min(PAUSE_FACTOR_MAX);
-        (self.rate >= RATE_MIN).then(|| work.mul_f64(factor).min(PAUSE_MAX))
+        self.is_busy().then(|| work.mul_f64(factor).min(PAUSE_MAX))
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.rate >= RATE_MIN
     }
 }
 

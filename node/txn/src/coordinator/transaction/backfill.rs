@@ -1,6 +1,7 @@
 //! Sends sorted index entries, or the rows of a restore, to their sets (rule 29, bulk backfill).
 //!
 //! Each batch is a single-set transaction. Resending it is harmless, so the outcome of a lost one does not matter.
+//! A set's writes are first offered as one sorted file (rule 34, ingested files), and else sent in small batches.
 
 use std::sync::Arc;
 
@@ -9,15 +10,15 @@ use quorate_budget::Charge;
 use tokio::task::JoinSet;
 
 use super::Transaction;
+use super::batching::{size, split_for_files};
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::SetLink;
 use crate::coordinator::shared::{Backoff, CoordinatorState, unexpected};
 use crate::coordinator::totals;
-use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
+use crate::protocol::{BACKFILL_WRITES_MAX, Backfill, FILE_BYTES_MIN, Operation, Reply, SetId, Write};
 
-/// The limits of one batch. Applying it delays the set's other commits by a few milliseconds.
-const BATCH_WRITES: usize = 4096;
+/// The limit of a small batch.
 const BATCH_BYTES: usize = 512 << 10;
 /// The most attempts for one batch. A batch requires its `guard` key to have an expected value, and is retried because
 /// some sets may not have applied that value yet.
@@ -36,10 +37,15 @@ impl Transaction {
         let (mut tasks, mut skipped) = (JoinSet::new(), Vec::new());
         for (set, mut writes) in by_set {
             skipped.extend(writes.extract_if(.., |write| size(write) > BATCH_BYTES));
+            let target =
+                Target { shared: self.shared.clone(), link: self.shared.link(set), snapshot, guard: guard.clone() };
+            if self.options.sends_files && writes.iter().map(size).sum::<usize>() >= FILE_BYTES_MIN {
+                tasks.spawn(Charge::current().drive(target.send_files(writes)));
+                continue;
+            }
             for writes in batches(writes) {
-                let (shared, link, guard) = (Arc::clone(&self.shared), self.shared.link(set), guard.clone());
-                tasks
-                    .spawn(Charge::current().drive(async move { send(&shared, &link, snapshot, guard, writes).await }));
+                let target = target.clone();
+                tasks.spawn(Charge::current().drive(async move { target.send(&Arc::new(writes), ATTEMPTS_MAX).await }));
             }
         }
         while let Some(sent) = tasks.join_next().await {
@@ -49,13 +55,9 @@ impl Transaction {
     }
 }
 
-fn size(write: &Write) -> usize {
-    write.key.len() + write.value.as_ref().map_or(0, Bytes::len)
-}
-
 /// Splits writes into batches of about equal length.
 fn batches(writes: Vec<Write>) -> Vec<Vec<Write>> {
-    let length = writes.len().div_ceil(writes.len().div_ceil(BATCH_WRITES).max(1));
+    let length = writes.len().div_ceil(writes.len().div_ceil(BACKFILL_WRITES_MAX).max(1));
     let (mut batches, mut bytes) = (Vec::<Vec<Write>>::new(), 0);
     for write in writes {
         bytes += size(&write);
@@ -70,31 +72,52 @@ fn batches(writes: Vec<Write>) -> Vec<Vec<Write>> {
     batches
 }
 
-async fn send(
-    shared: &CoordinatorState,
-    link: &SetLink,
+/// The set that batches go to, and the conditions for writing them.
+#[derive(Clone)]
+struct Target {
+    shared: Arc<CoordinatorState>,
+    link: Arc<SetLink>,
     snapshot: Timestamp,
     guard: (Bytes, Bytes),
-    writes: Vec<Write>,
-) -> Result<Vec<Write>, TxnError> {
-    let (mut backoff, writes) = (Backoff::new(), Arc::new(writes));
-    for _ in 0..ATTEMPTS_MAX {
-        let id = shared.ids.begin();
-        let request = Backfill { txn: id.txn(), snapshot, guard: guard.clone(), writes: Arc::clone(&writes) };
-        match shared.request_with_retry(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
-            Ok(Reply::Backfilled { skipped }) => {
-                totals::BULK_LOADED.add(writes.len().saturating_sub(skipped.len()));
-                let skipped: Option<_> =
-                    skipped.into_iter().map(|position| writes.get(position as usize).cloned()).collect();
-                return skipped.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
+}
+
+impl Target {
+    async fn send_files(self, writes: Vec<Write>) -> Result<Vec<Write>, TxnError> {
+        let mut skipped = Vec::new();
+        for writes in split_for_files(writes).into_iter().map(Arc::new) {
+            match self.send(&writes, 1).await {
+                Err(TxnError::Retry { cause, .. }) if cause != RetryCause::SnapshotTooOld => {
+                    for writes in batches(Arc::unwrap_or_clone(writes)) {
+                        skipped.extend(self.send(&Arc::new(writes), ATTEMPTS_MAX).await?);
+                    }
+                }
+                sent => skipped.extend(sent?),
             }
-            // The first response was lost, and with it the list of skipped writes. The next attempt finds that the
-            // committed entries already have their values, and does not report them as skipped.
-            Ok(Reply::Committed(_)) => {}
-            Ok(other) => return Err(unexpected("Backfilled", &other)),
-            Err(TxnError::Retry { cause, .. }) if cause != RetryCause::SnapshotTooOld => backoff.pause().await,
-            Err(error) => return Err(error),
         }
+        Ok(skipped)
     }
-    Err(TxnError::conflict())
+
+    /// Returns the writes that were skipped.
+    async fn send(&self, writes: &Arc<Vec<Write>>, attempts: usize) -> Result<Vec<Write>, TxnError> {
+        let (Target { shared, link, snapshot, guard }, mut backoff) = (self, Backoff::new());
+        for _ in 0..attempts {
+            let id = shared.ids.begin();
+            let request = Backfill { txn: id.txn(), snapshot: *snapshot, guard: guard.clone(), writes: writes.clone() };
+            match shared.request_with_retry(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
+                Ok(Reply::Backfilled { skipped }) => {
+                    totals::BULK_LOADED.add(writes.len().saturating_sub(skipped.len()));
+                    let skipped: Option<_> =
+                        skipped.into_iter().map(|position| writes.get(position as usize).cloned()).collect();
+                    return skipped.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
+                }
+                // The first response was lost, and with it the list of skipped writes. The next attempt finds that the
+                // committed entries already have their values, and does not report them as skipped.
+                Ok(Reply::Committed(_)) => {}
+                Ok(other) => return Err(unexpected("Backfilled", &other)),
+                Err(TxnError::Retry { cause, .. }) if cause != RetryCause::SnapshotTooOld => backoff.pause().await,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(TxnError::conflict())
+    }
 }

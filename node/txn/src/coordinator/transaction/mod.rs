@@ -9,6 +9,7 @@
 
 mod backfill;
 mod batch;
+mod batching;
 mod commit;
 mod explicit_locks;
 mod fetch;
@@ -78,6 +79,8 @@ pub struct Options {
     /// Leaders return the ids of [lock sessions](crate::protocol::LockSessionId), which [`LockParams::is_explicit`]
     /// needs. Lock releases also carry sequence numbers. Needs feature level 4 and `detects_deadlocks`.
     pub lock_sessions: bool,
+    /// Send new rows in batches that are large enough for sorted files. Needs feature level 5.
+    pub sends_files: bool,
     /// The transaction stores its id here as soon as it has one, for monitoring.
     pub id: Option<Arc<AtomicU64>>,
 }
@@ -138,6 +141,8 @@ pub struct Transaction {
     validated: bool,
     /// The task that delivers the batches being staged.
     staging: Option<JoinSet<Result<(), TxnError>>>,
+    /// How many rounds of staging in a row have sent files, with memory to spare.
+    file_rounds: u32,
     /// The transaction can only be rolled back, for example because a staged batch may be lost.
     must_roll_back: bool,
     /// Savepoint numbers, oldest first.
@@ -228,6 +233,7 @@ impl Transaction {
             has_unconfirmed_reads: false,
             validated: true,
             staging: None,
+            file_rounds: 0,
             must_roll_back: false,
             savepoints: Vec::new(),
             irreversible_savepoint: None,

@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::coordinator::spans::table_prefix;
-use crate::protocol::{ReadOp, Write};
+use crate::protocol::{ReadOp, Write, table_prefix};
 
 /// The most ranges. The keys of further tables and indexes widen the last range.
 const RANGES_MAX: usize = 16;
@@ -34,7 +33,12 @@ impl StagedRanges {
 
     /// Whether the key may be staged.
     pub(super) fn contains(&self, key: &Bytes) -> bool {
-        self.0.iter().any(|(low, high)| low <= key && key <= high)
+        self.overlaps_keys(key, key)
+    }
+
+    /// Whether a key of `[first, last]` may be staged.
+    pub(super) fn overlaps_keys(&self, first: &Bytes, last: &Bytes) -> bool {
+        self.0.iter().any(|(low, high)| low <= last && first <= high)
     }
 
     /// Whether the read may cover a staged key.

@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use quorate_budget::Charge;
 use tokio::task::JoinSet;
 
+use super::batching::{ordinary_batches, take_file_batches};
 use super::validate::Validation;
 use super::{LockParams, Transaction, TxnPart};
 use crate::coordinator::RetryCause;
@@ -22,6 +23,10 @@ use crate::protocol::{LockMode, Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, 
 
 /// Staging starts when the stageable writes fill this many batches for each set.
 const BATCHES_BUFFERED: usize = 4;
+/// After this many rounds of staging files, a transaction buffers this many times as much, if the instance has memory
+/// to spare. Larger files leave the stores fewer to open and merge.
+const LARGE_LOAD_ROUNDS: u32 = 16;
+const LARGE_LOAD_FACTOR: usize = 4;
 /// The most keys in one request of [`Transaction::check_inserts`].
 const CHECKED_KEYS_MAX: usize = 4096;
 
@@ -100,7 +105,7 @@ impl Transaction {
             self.lose_marks();
         }
         // The commit would stage writes beyond this limit anyway, so start now, in parallel with the session's work.
-        let stageable_limit = limit.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
+        let stageable_limit = limit.min(self.batches_buffered() * self.shared.config.staged_batch * self.parts.len());
         let stageable: usize = self.parts.iter().map(|part| part.writes.stageable_bytes()).sum();
         if stageable > stageable_limit || (stageable > 0 && self.buffered_bytes() > limit) {
             Box::pin(self.stage(0)).await?;
@@ -110,6 +115,10 @@ impl Transaction {
             Box::pin(self.stage(0)).await?;
         }
         Ok(())
+    }
+
+    fn batches_buffered(&self) -> usize {
+        if self.file_rounds >= LARGE_LOAD_ROUNDS { BATCHES_BUFFERED * LARGE_LOAD_FACTOR } else { BATCHES_BUFFERED }
     }
 
     pub(super) fn buffered_bytes(&self) -> usize {
@@ -125,9 +134,13 @@ impl Transaction {
         let is_marked = |part_id, key: &[u8]| self.marks.iter().any(|mark| mark.has_image(part_id, key));
         let tasks: Vec<StagingTask> = due
             .map(|(part_id, part)| {
-                part.take_for_staging(shared.config.staged_batch, |key| is_unstamped(key) || is_marked(part_id, key))
+                let keep_buffered = |key: &[u8]| is_unstamped(key) || is_marked(part_id, key);
+                part.take_for_staging(shared.config.staged_batch, self.options.sends_files, keep_buffered)
             })
             .collect();
+        let may_grow =
+            tasks.iter().any(|task| task.has_files) && quorate_budget::in_use() < quorate_budget::limit() / 2;
+        self.file_rounds = if may_grow { self.file_rounds + 1 } else { 0 };
         let delivery = async move {
             let shared = &*shared;
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to: None });
@@ -158,6 +171,8 @@ struct StagingTask {
     /// The number of the first batch.
     first: u32,
     batches: Vec<Vec<Write>>,
+    /// Whether some batches are meant for sorted files.
+    has_files: bool,
     /// The staged keys that were read. They are validated once, right after staging, since no other transaction can
     /// write them afterwards (rule 26, validation of staged keys).
     reads: Vec<Span>,
@@ -165,21 +180,29 @@ struct StagingTask {
 
 impl TxnPart {
     /// Takes the stageable writes out of the buffer. From now on, reads and the commit treat them as staged.
-    fn take_for_staging(&mut self, batch_bytes: usize, keep_buffered: impl Fn(&[u8]) -> bool) -> StagingTask {
+    fn take_for_staging(
+        &mut self,
+        batch_bytes: usize,
+        sends_files: bool,
+        keep_buffered: impl Fn(&[u8]) -> bool,
+    ) -> StagingTask {
         if self.lock_registration.is_none() {
             self.lock_registration = Some(LockRegistration::new(&self.link));
         }
-        let (first, batches) = (self.staged, self.writes.take(batch_bytes, keep_buffered));
-        let keys = || batches.iter().flatten().map(|write| &write.key);
+        let (first, mut writes) = (self.staged, self.writes.take(keep_buffered));
+        let reads = self.read_set.take_points(writes.iter().map(|write| &write.key));
+        let mut batches =
+            if sends_files { take_file_batches(&mut writes, self.staged_keys.as_ref()) } else { Vec::new() };
+        let has_files = !batches.is_empty();
+        batches.extend(ordinary_batches(writes, batch_bytes));
         self.staged += batches.len() as u32;
         for batch in &batches {
             self.staged_keys.get_or_insert_default().add(batch);
             self.staged_deletions.add(batch.iter().filter(|write| write.value.is_none()));
         }
         self.unchecked_inserts.retain(|key| self.writes.is_insert(key));
-        let reads = self.read_set.take_points(keys());
         self.staged_reads.add_keys(&reads);
-        StagingTask { link: Arc::clone(&self.link), first, batches, reads }
+        StagingTask { link: Arc::clone(&self.link), first, batches, has_files, reads }
     }
 }
 

@@ -190,7 +190,7 @@ async fn low_disk_space_defers_installs_that_need_history() {
 
 #[tokio::test]
 async fn page_with_own_staged_writes_scans_a_bounded_part_of_the_backlog() {
-    let (set, many) = (TestSet::with_backlog(0).await, 3 * crate::store::versions::FOREIGN_STAGED_MAX);
+    let (set, many) = (TestSet::with_backlog(0).await, 3 * crate::store::staged::FOREIGN_STAGED_MAX);
     let rows = (0..many).map(|number| Write { key: key(number), value: Some(b("large")), insert: true });
     set.call(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
     set.commit_staged(1, 1, Vec::new()).await;

@@ -13,16 +13,16 @@ impl TestSet {
         set
     }
 
-    async fn advance_seconds(&self, seconds: u64) {
+    pub(super) async fn advance_seconds(&self, seconds: u64) {
         self.advance(seconds * 1000);
         self.run_until_idle().await;
     }
 
-    async fn epoch_operation(&self, operation: EpochOperation) {
+    pub(super) async fn epoch_operation(&self, operation: EpochOperation) {
         self.call(Operation::Epochs(operation.into())).await.unwrap();
     }
 
-    async fn epoch(&self, number: u64) -> Timestamp {
+    pub(super) async fn epoch(&self, number: u64) -> Timestamp {
         self.advance_seconds(1).await;
         let epoch = Epoch { number, at: self.snapshot().await.0, time_ms: self.time.physical_ms(), sets: vec![1] };
         self.epoch_operation(EpochOperation::Mark(epoch.clone())).await;

@@ -7,6 +7,7 @@ mod bulk;
 mod discard;
 mod doubt;
 mod early_release;
+mod ingest;
 mod locks;
 mod predecessors;
 mod pushdown;
@@ -154,6 +155,7 @@ pub(super) fn options() -> Options {
     Options {
         on_fatal: Arc::new(|fatal| panic!("{fatal}")),
         install_delay: Duration::ZERO,
+        backlog_wait_max: Duration::ZERO,
         checks_invariants: true,
         ..Options::default()
     }

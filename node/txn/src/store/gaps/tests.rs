@@ -30,7 +30,7 @@ impl Table {
         let version = VersionHead::single(self.ago(0), TxnId(1), deleted).encode((!deleted).then_some(b"row"));
         let mut batch = Batch::default();
         rows.for_each(|row| batch.put(Family::Rows, row.to_be_bytes(), &version));
-        self.gaps.wrap_write(batch, |batch| self.kv.write(batch)).unwrap();
+        self.gaps.wrap_write(batch, &[], |batch| self.kv.write(batch)).unwrap();
     }
 
     /// Returns the first `limit` keys that are not deleted as of `at`, and the number of entries visited.
@@ -133,7 +133,7 @@ fn row_written_during_gap_verification_is_found() {
     table.write(0..500, true);
     let mut batch = Batch::default();
     batch.put(Family::Rows, 7usize.to_be_bytes(), VersionHead::single(table.ago(0), TxnId(2), false).encode(Some(b"")));
-    table.gaps.wrap_write(batch, |batch| {
+    table.gaps.wrap_write(batch, &[], |batch| {
         assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0.len(), 0);
         table.kv.write(batch).unwrap();
     });

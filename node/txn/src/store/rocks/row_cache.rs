@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::store::StoreError;
 use crate::store::kv::{Batch, Change, Family};
-use crate::store::record::VersionHead;
+use crate::store::record::{self, VersionHead};
 
 /// The most that a bucket holds: bytes of keys and values, and entries.
 const BUCKET_BYTES: usize = 1024;
@@ -74,7 +74,9 @@ impl CacheKey<'_> {
     fn put_into(&self, bucket: &mut Bucket, value: &[u8]) {
         self.remove_from(bucket);
         let &CacheKey { generation, family, key, .. } = self;
-        let is_deleted = family == Family::Rows && VersionHead::decode(value).is_none_or(|head| head.deleted);
+        // Compaction drops the indirect versions of an aborted load too, but they read as absent anyway.
+        let is_deleted = family == Family::Rows
+            && VersionHead::decode(value).map_or_else(|| record::split_indirect(value).is_none(), |head| head.deleted);
         if is_deleted || key.len() + value.len() > BUCKET_BYTES {
             return;
         }
@@ -114,7 +116,7 @@ impl RowCache {
     }
 }
 
-/// One store's part of the cache. All writes to the store must pass through `wrap_write`, one at a time.
+/// One store's part of the cache. All writes to the store must pass through `wrap_write` or `wrap_ingest`, one at a time.
 pub(super) struct CachedRows {
     cache: Arc<RowCache>,
     /// Unique among all stores. A new generation invalidates all of the store's entries, which are evicted over time.
@@ -166,6 +168,15 @@ impl CachedRows {
         }
         found(value.as_ref());
         Ok(true)
+    }
+
+    /// Invalidates all of the store's entries, since the keys of a file are not known here, and calls `ingest`.
+    pub(super) fn wrap_ingest<T>(&self, ingest: impl FnOnce() -> T) -> T {
+        assert!(self.write_seq.fetch_add(1, Ordering::SeqCst).is_multiple_of(2), "a store has one writer");
+        self.generation.store(self.cache.new_generation(), Ordering::SeqCst);
+        let ingested = ingest();
+        self.write_seq.fetch_add(1, Ordering::SeqCst);
+        ingested
     }
 
     /// Calls `write`, and updates the batch's keys in the cache. If the write fails, the keys are removed from the

@@ -1,21 +1,26 @@
-//! The bulk path of an index build: derives entries from a snapshot, sorts them, and loads them without locks (rule 29,
-//! bulk backfill).
+//! The bulk path of a build: derives index entries or shadow rows from a snapshot, sorts them, and loads them without
+//! locks (rule 29, bulk backfill). Both are called entries here.
 //!
 //! This path handles only entries that raise no error or conflict. If a row's entry cannot be computed, occurs twice,
 //! or has a key that another transaction has used, the row is returned to the caller, which locks and rereads it with
 //! [`Build::add`].
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::future::join;
 
-use super::{ExternalSort, RowPage, RowScan};
+use super::{ExternalSort, RowPage, RowScan, shadow_records};
 use crate::cancel::yield_now;
+use crate::catalog::Table;
 use crate::error::Error;
 use crate::exec::build_progress::Build;
 use crate::exec::context::StatementContext;
-use crate::exec::query::index_reader::row_keys_of;
+use crate::exec::query::index_reader::row_key_of;
+use crate::exec::query::source::FoundRow;
 use crate::logical::expression::Scope;
-use crate::logical::target::{BoundIndex, Record, codec};
+use crate::logical::target::{BoundIndex, Record, Target, codec};
+use crate::physical::access::Access;
 use crate::row::RowCodec;
 use crate::storage::{Placement, Scan, ScanCursor, StoredRow};
 use crate::value::Value;
@@ -23,17 +28,31 @@ use crate::value::Value;
 /// Rows that need the locking path.
 type RowKeys = Vec<(Placement, Bytes)>;
 
+/// The chunks of the sort that are loaded together while no other session writes. They give each set a sorted file.
+const IDLE_CHUNKS: usize = 4;
+
+/// What a build derives from each row.
+enum Output {
+    Entries {
+        bound: Box<BoundIndex>,
+        /// The position and id of each column that the index uses.
+        columns: Vec<(usize, usize)>,
+    },
+    /// The shadow row and its entries.
+    ShadowRows(Arc<Target>, Box<Access>),
+}
+
 /// One pass of the bulk path. It derives entries from one snapshot, and loads them in ascending key order.
 pub(crate) struct BulkLoad {
     row_scan: RowScan,
     context: StatementContext,
-    bound: BoundIndex,
+    output: Output,
+    /// The table whose placement the entries follow.
+    destination: Arc<Table>,
     codec: RowCodec,
-    /// The position and id of each column that the index uses.
-    columns: Vec<(usize, usize)>,
     sort: ExternalSort,
-    /// The next chunk to load, which was sorted while the previous one was in flight.
-    next_chunk: Option<Vec<Record>>,
+    /// The next records to load, which were sorted while the previous ones were in flight.
+    next_records: Vec<Record>,
     /// Rows read so far.
     pub(crate) rows: u64,
     /// Entries not yet loaded.
@@ -41,8 +60,7 @@ pub(crate) struct BulkLoad {
 }
 
 impl Build {
-    /// Begins a pass of at most `runs_max` sorted runs. `None` for a shadow table, and if storage cannot load
-    /// this table's entries in bulk at present.
+    /// Begins a pass of at most `runs_max` sorted runs. `None` if storage cannot load the entries in bulk at present.
     pub(crate) async fn bulk_load(
         &self,
         runs_max: usize,
@@ -50,24 +68,30 @@ impl Build {
     ) -> Result<Option<BulkLoad>, Error> {
         let Some(mut row_scan) = self.begin_row_scan(&*context.database).await? else { return Ok(None) };
         let table = row_scan.table.clone();
-        let Some(index) = table.index(self.index).filter(|_| row_scan.transaction.index_builds().can_backfill(&table))
-        else {
-            return Ok(None);
-        };
         let context = context.for_table(&table, &row_scan.transaction.catalog().read().await?)?.into_owned();
-        let bound = context.binder().bound_index(&table, index)?;
-        let is_used =
-            |position: &usize| index.has_expressions() || index.predicate.is_some() || index.uses(&table, *position);
-        let columns = (0..table.columns.len()).filter(is_used).map(|i| (i, table.columns[i].id)).collect();
-        let (codec, sort) = (codec(&table), ExternalSort::new(&context, runs_max));
+        let (output, destination) = if let Some(index) = table.index(self.index) {
+            let is_used = |position: &usize| {
+                index.has_expressions() || index.predicate.is_some() || index.uses(&table, *position)
+            };
+            let columns = (0..table.columns.len()).filter(is_used).map(|i| (i, table.columns[i].id)).collect();
+            (Output::Entries { bound: Box::new(context.binder().bound_index(&table, index)?), columns }, table.clone())
+        } else {
+            let target = context.binder().target(table.clone())?;
+            let Some(shadow) = target.shadow_target.as_ref().map(|it| it.target.table.clone()) else { return Ok(None) };
+            (Output::ShadowRows(target, Box::new(Access::whole_rows(table.clone()))), shadow)
+        };
+        if !row_scan.transaction.index_builds().can_backfill(&destination) {
+            return Ok(None);
+        }
+        let (codec, sort, next_records) = (codec(&table), ExternalSort::new(&context, runs_max), Vec::new());
         Ok(Some(BulkLoad {
             row_scan,
             context,
-            bound,
+            output,
+            destination,
             codec,
-            columns,
             sort,
-            next_chunk: None,
+            next_records,
             rows: 0,
             entries_left: 0,
         }))
@@ -95,9 +119,18 @@ impl BulkLoad {
         let page = transaction.scan(&Scan::of_all(table, table.storage_id), from.map(ScanCursor)).await?;
         let (mut row, mut failed) = (vec![Value::Null; table.columns.len()], Vec::new());
         self.rows += page.rows.len() as u64;
-        for StoredRow { key, value } in page.rows {
-            self.codec.decode_into(&self.codec.view(&value)?, &self.columns, &mut row)?;
-            match self.bound.entries(table, &Scope::of(&self.context), &key, &row) {
+        for stored in page.rows {
+            let key = stored.key.clone();
+            let entries = match &self.output {
+                Output::Entries { bound, columns } => {
+                    self.codec.decode_into(&self.codec.view(&stored.value)?, columns, &mut row)?;
+                    bound.entries(table, &Scope::of(&self.context), &key, &row)
+                }
+                Output::ShadowRows(target, access) => {
+                    shadow_records(target, &FoundRow::new(access, stored)?, &self.context)
+                }
+            };
+            match entries {
                 Ok(entries) => {
                     self.entries_left += entries.len() as u64;
                     entries.iter().for_each(|it| self.sort.push(it.placement, &it.key, &it.value, it.exclusive));
@@ -110,32 +143,50 @@ impl BulkLoad {
         Ok((failed, page.next.map(|cursor| cursor.0)))
     }
 
-    /// Loads the next entries in key order. Returns the rows that need the locking path, or `None` at the end.
-    pub(crate) async fn write_chunk(&mut self) -> Result<Option<RowKeys>, Error> {
-        let chunk = if self.next_chunk.is_some() { self.next_chunk.take() } else { self.sort.next_chunk()? };
-        let Some(chunk) = chunk else { return Ok(None) };
-        self.entries_left -= chunk.len() as u64;
-        let (mut entries, mut conflicts) = (Vec::<(Placement, StoredRow)>::with_capacity(chunk.len()), Vec::new());
-        for Record { placement, key, value, .. } in chunk {
+    /// Loads the next entries in key order, fewer if the database `is_busy`. Returns the rows that need the locking
+    /// path, or `None` at the end.
+    pub(crate) async fn write_chunk(&mut self, is_busy: bool) -> Result<Option<RowKeys>, Error> {
+        let chunks = if is_busy { 1 } else { IDLE_CHUNKS };
+        let mut records = std::mem::take(&mut self.next_records);
+        if records.is_empty() {
+            records = take_sorted(&mut self.sort, chunks).await?;
+        }
+        if records.is_empty() {
+            return Ok(None);
+        }
+        self.entries_left -= records.len() as u64;
+        let (mut entries, mut conflicts) = (Vec::<(Placement, StoredRow)>::with_capacity(records.len()), Vec::new());
+        for Record { placement, key, value, .. } in records {
             if entries.last().is_some_and(|(_, last)| last.key == key) {
                 conflicts.push(StoredRow { key, value });
             } else {
                 entries.push((placement, StoredRow { key, value }));
             }
         }
-        let RowScan { table, transaction } = &mut self.row_scan;
-        let sort_next = async {
-            // Yield, so that the backfill sends its batches before the sort takes the CPU.
-            yield_now().await;
-            self.sort.next_chunk()
-        };
-        let (rejected, next_chunk) = join(transaction.index_builds().backfill(table, entries), sort_next).await;
-        self.next_chunk = next_chunk?;
+        let (RowScan { table, transaction }, destination) = (&mut self.row_scan, &self.destination);
+        let loaded = transaction.index_builds().backfill(destination, entries);
+        let (rejected, next_records) = join(loaded, take_sorted(&mut self.sort, chunks)).await;
+        self.next_records = next_records?;
         conflicts.extend(rejected?);
-        let mut rows = row_keys_of(table, &self.bound.index, &conflicts)?;
+        let original = |entry| {
+            let key = table.shadow_key(&row_key_of(destination, entry)?.1);
+            Ok((Placement::of_key(table, &key)?, key))
+        };
+        let mut rows = conflicts.iter().map(original).collect::<Result<RowKeys, Error>>()?;
         // Many entries of an inverted index name the same row.
         rows.sort_unstable_by(|a, b| a.1.cmp(&b.1));
         rows.dedup();
         Ok(Some(rows))
     }
+}
+
+async fn take_sorted(sort: &mut ExternalSort, chunks: usize) -> Result<Vec<Record>, Error> {
+    let mut records = Vec::new();
+    for _ in 0..chunks {
+        // Yield, so that a backfill sends its batches before the sort takes the CPU.
+        yield_now().await;
+        let Some(chunk) = sort.next_chunk()? else { break };
+        records.extend(chunk);
+    }
+    Ok(records)
 }

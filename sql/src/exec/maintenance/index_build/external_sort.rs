@@ -28,8 +28,7 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// A spilled record begins with the lengths of its key and value, its placement, and its `exclusive` flag.
 const HEADER_BYTES: usize = 12;
 
-/// Sorts the records of one storage id. After the last record is taken, the sort is empty and can be used for another
-/// pass.
+/// After the last record is taken, the sort is empty and can be used for another pass.
 pub(crate) struct ExternalSort {
     scratch: Arc<Scratch>,
     run_bytes: usize,

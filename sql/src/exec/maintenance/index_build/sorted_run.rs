@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use crate::key::STORAGE_ID_LENGTH;
+use crate::key::{STORAGE_ID_LENGTH, storage_id};
 use crate::logical::target::Record;
 use crate::storage::Placement;
 
@@ -25,6 +25,7 @@ pub(super) fn run_bytes() -> usize {
 
 /// One record, whose key and value lie in a block.
 struct Item {
+    storage_id: u32,
     /// The first 16 bytes of the key after its storage id. They decide most comparisons.
     prefix: [u64; 2],
     block: u32,
@@ -35,7 +36,6 @@ struct Item {
     exclusive: bool,
 }
 
-/// The records of one storage id.
 #[derive(Default)]
 pub(super) struct SortedRun {
     items: Vec<Item>,
@@ -70,6 +70,7 @@ impl SortedRun {
         let prefix = u128::from_be_bytes(prefix);
         let narrow = |number: usize| u32::try_from(number).expect("a run is far below 4 GiB");
         self.items.push(Item {
+            storage_id: storage_id(key).unwrap_or_default(),
             prefix: [(prefix >> 64) as u64, prefix as u64],
             block: narrow(self.blocks.len()),
             start: narrow(self.open_block.len()),
@@ -101,7 +102,9 @@ impl SortedRun {
         self.close_block();
         let SortedRun { items, blocks, partitions, taken, bytes, .. } = self;
         let key = |item: &Item| &blocks[item.block as usize][item.start as usize..][..item.key_length as usize];
-        let order = |a: &Item, b: &Item| -> Ordering { a.prefix.cmp(&b.prefix).then_with(|| key(a).cmp(key(b))) };
+        let order = |a: &Item, b: &Item| -> Ordering {
+            (a.storage_id, a.prefix).cmp(&(b.storage_id, b.prefix)).then_with(|| key(a).cmp(key(b)))
+        };
         let records_max = (CHUNK_BYTES / (*bytes / items.len())).clamp(1, CHUNK_RECORDS);
         let mut end = partitions.pop().unwrap_or(items.len());
         while end - *taken > records_max {

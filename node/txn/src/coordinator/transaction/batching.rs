@@ -1,0 +1,94 @@
+//! Splits the writes that a transaction stages in one set into batches.
+//!
+//! A batch is normally small, because the set commits nothing else while it applies one. New rows beyond those that the
+//! transaction has already staged in their table form large batches instead, which the leader can ingest as sorted
+//! files (rule 34, ingested files). The leader decides that by itself, so a wrong guess here costs only time.
+
+use super::staged_ranges::StagedRanges;
+use crate::coordinator::writes::OVERHEAD;
+use crate::protocol::{FILE_BYTES_MAX, FILE_BYTES_MIN, FILE_WRITES_MAX, Write, table_prefix};
+
+pub(super) fn size(write: &Write) -> usize {
+    write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len)
+}
+
+/// Splits writes into batches of at most `limit` bytes, or of one write. Each write counts `overhead` more.
+pub(super) fn split(writes: impl IntoIterator<Item = Write>, limit: usize, overhead: usize) -> Vec<Vec<Write>> {
+    let (mut batches, mut sum) = (Vec::<Vec<Write>>::new(), 0);
+    for write in writes {
+        let bytes = size(&write) + overhead;
+        sum += bytes;
+        match batches.last_mut().filter(|_| sum <= limit) {
+            Some(batch) => batch.push(write),
+            None => {
+                batches.push(vec![write]);
+                sum = bytes;
+            }
+        }
+    }
+    batches
+}
+
+/// Splits writes into the fewest batches that fit into files.
+pub(super) fn split_for_files(writes: Vec<Write>) -> Vec<Vec<Write>> {
+    if writes.iter().map(size).sum::<usize>() <= FILE_BYTES_MAX {
+        vec![writes]
+    } else {
+        split(writes, FILE_BYTES_MAX, 0)
+    }
+}
+
+/// Removes the batches that are meant for files from ascending writes.
+pub(super) fn take_file_batches(writes: &mut Vec<Write>, staged: Option<&StagedRanges>) -> Vec<Vec<Write>> {
+    let (mut tables, mut start) = (Vec::new(), 0);
+    for table in writes.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key)) {
+        if table.iter().all(|write| write.insert && write.value.is_some())
+            && table.iter().map(size).sum::<usize>() >= FILE_BYTES_MIN
+            && !staged.is_some_and(|staged| staged.overlaps_keys(&table[0].key, &table[table.len() - 1].key))
+        {
+            tables.push(start..start + table.len());
+        }
+        start += table.len();
+    }
+    let mut batches = Vec::new();
+    for table in tables.into_iter().rev() {
+        // Batches of equal length, because a short last one might be too small for a file.
+        let (count, mut table) = (table.len().div_ceil(FILE_WRITES_MAX), writes.drain(table));
+        for left in (1..=count).rev() {
+            let length = table.len().div_ceil(left);
+            batches.extend(split_for_files(table.by_ref().take(length).collect()));
+        }
+    }
+    batches
+}
+
+/// Splits ascending writes into ordinary batches, which take about `limit` bytes in a write buffer.
+pub(super) fn ordinary_batches(writes: Vec<Write>, limit: usize) -> Vec<Vec<Write>> {
+    split(writes, limit, OVERHEAD)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(table: u8, keys: std::ops::Range<u32>, insert: bool) -> Vec<Write> {
+        let key = |row: u32| [[0, 0, 1, table], row.to_be_bytes()].concat().into();
+        keys.map(|row| Write { key: key(row), value: Some(vec![0; 1016].into()), insert }).collect()
+    }
+
+    #[test]
+    fn only_many_new_rows_beside_the_staged_ones_are_meant_for_files() {
+        let mut staged = StagedRanges::default();
+        staged.add(&[rows(1, 0..10, true), rows(4, 300..301, true)].concat());
+        let ordinary = [rows(2, 0..255, true), rows(3, 0..999, false), rows(4, 0..999, true)].concat();
+        let mut writes = [rows(1, 10..266, true), ordinary.clone(), rows(5, 0..9000, true)].concat();
+        let files = take_file_batches(&mut writes, Some(&staged));
+        assert_eq!(files, [rows(5, 0..8192, true), rows(5, 8192..9000, true), rows(1, 10..266, true)]);
+        assert_eq!(writes, ordinary);
+        let narrow = |write| Write { value: Some(bytes::Bytes::new()), ..write };
+        let mut many = Vec::from_iter(rows(6, 0..40_000, true).into_iter().map(narrow));
+        assert_eq!(Vec::from_iter(take_file_batches(&mut many, None).iter().map(Vec::len)), [20_000; 2]);
+        let batches = ordinary_batches(writes, 100 * (1024 + OVERHEAD));
+        assert!(batches.len() == 23 && batches.concat() == ordinary);
+    }
+}
