@@ -486,10 +486,11 @@ pub const KEYS: &[Key] = &[
         name: "log_retention",
         flag: "log-retention",
         value: "BYTES",
-        default: Some("1GiB"),
+        default: None,
         help: "Maximum size of the Raft log kept for a lagging replica\n\
-               At least 16MiB. A replica that lags further receives a full copy instead.",
-        set: |draft, value| value.bytes().map(|bytes| draft.log_retention = bytes),
+               Default: 1GiB, or half the size of the replica's rows if that is more. At least 16MiB. A replica that\n\
+               lags further receives a full copy instead.",
+        set: |draft, value| value.bytes().map(|bytes| draft.log_retention = Some(bytes)),
     },
     Key {
         name: "log_retention_time",

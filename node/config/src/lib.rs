@@ -168,8 +168,9 @@ pub struct Config {
     pub election_min: Duration,
     /// The upper bound of that random time.
     pub election_max: Duration,
-    /// Bytes of log that are kept for a member that is behind; beyond it, the member gets a full copy.
-    pub log_retention: u64,
+    /// Bytes of log that are kept for a member that is behind; beyond it, the member gets a full copy. `None`: it
+    /// follows the size of the store.
+    pub log_retention: Option<u64>,
     /// How long log is kept for a member that is behind.
     pub log_retention_time: Duration,
     /// How long the outcomes of multi-set commits are kept after all sets have applied them. The active manager's value
@@ -463,7 +464,11 @@ impl Config {
             self.replica_set_timeout >= self.election_max,
             "must be at least election_max, or operations time out during an ordinary failover".to_owned(),
         );
-        rule("log_retention", self.log_retention >= 16 << 20, "must be at least 16MiB".to_owned());
+        rule(
+            "log_retention",
+            self.log_retention.is_none_or(|bytes| bytes >= 16 << 20),
+            "must be at least 16MiB".to_owned(),
+        );
         rule("log_retention_time", self.log_retention_time >= ms(1000), "must be at least 1s".to_owned());
         rule("outcome_retention", self.outcome_retention >= ms(1000), "must be at least 1s".to_owned());
         rule(
@@ -513,7 +518,7 @@ pub struct Draft {
     heartbeat: Duration,
     election_min: Duration,
     election_max: Duration,
-    log_retention: u64,
+    log_retention: Option<u64>,
     log_retention_time: Duration,
     outcome_retention: Duration,
     epoch_interval: Duration,

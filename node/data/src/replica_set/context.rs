@@ -37,8 +37,8 @@ pub struct ElementContext {
     pub memory: StoreMemory,
     /// Transaction timeouts and history retention.
     pub transaction_settings: TransactionSettings,
-    /// Bytes of log kept for members that are behind.
-    pub log_retention: u64,
+    /// Bytes of log kept for members that are behind, if configured.
+    pub log_retention: Option<u64>,
     /// How long log is kept for members that are behind.
     pub log_retention_time: Duration,
     /// The configuration key of that name.

@@ -8,6 +8,7 @@ use quorate_levels::Feature;
 use quorate_management::ElementNumber;
 use quorate_management::planning::desired_state::DesiredElement;
 use quorate_raft::Group;
+use quorate_txn::ReplicaSet;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{GatewayId, GatewayStatus, Operation, Request, Sender, TxnId};
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use super::membership::MembershipChanges;
 use crate::store::compaction::Compaction;
 use crate::store::disk::SpaceLevel;
 use crate::store::element::Element;
-use crate::store::retention::Retention;
+use crate::store::retention::{Retention, default_bytes};
 use crate::store::witness::ReplicaPositions;
 
 /// How often a warning about a lasting condition is repeated.
@@ -102,7 +103,7 @@ impl Maintenance {
             element.replica().tick();
             self.maintain_replica(element, &group, desired, confirmed, context).await;
         }
-        self.flush(group, element.replica().is_flush_due(), desired, context);
+        self.flush(group, &element.replica(), desired, context);
         self.compaction.start_if_due(element, &context.disk).await;
     }
 
@@ -160,7 +161,7 @@ impl Maintenance {
         }
     }
 
-    fn flush(&mut self, group: Group, is_urgent: bool, desired: &DesiredElement, context: &ElementContext) {
+    fn flush(&mut self, group: Group, replica: &ReplicaSet, desired: &DesiredElement, context: &ElementContext) {
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
         let (interval, bytes) = match context.disk.space_level() {
             SpaceLevel::Ample => (FLUSH_INTERVAL, u64::MAX),
@@ -168,13 +169,15 @@ impl Maintenance {
                 (TIGHT_FLUSH_INTERVAL, context.disk.reserve() / TIGHT_RETENTION_SHARE)
             }
         };
-        if !flushing && (is_urgent || due(&mut self.flushed_at, interval.min(context.log_retention_time))) {
+        if !flushing && (replica.is_flush_due() || due(&mut self.flushed_at, interval.min(context.log_retention_time)))
+        {
             let (element, directory) = (desired.element, context.directory.element(desired.element));
             let retention = self.retention.get_or_insert_with(|| Retention::load(&directory));
             let positions = self.positions.clone();
             let time = if group.is_witness() { Duration::MAX } else { context.log_retention_time };
+            let log_retention = context.log_retention.unwrap_or_else(|| default_bytes(replica.row_bytes_on_disk()));
             // A witness may hold the only copy of the entries that a replica lacks.
-            let limits = (context.log_retention.min(if group.is_witness() { u64::MAX } else { bytes }), time);
+            let limits = (log_retention.min(if group.is_witness() { u64::MAX } else { bytes }), time);
             let keep =
                 retention.entries(SystemTime::now(), group.last_index(), context.raft.log().appended_bytes(), limits);
             let saves = desired.level >= Feature::TopologyChanges.level() && retention.take_changed();

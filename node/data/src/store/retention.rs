@@ -16,6 +16,14 @@ const FILE: &str = "RETENTION";
 /// Marks are at least this fraction of the retention apart, which bounds their number.
 const STEPS: u32 = 100;
 
+/// The least log that is retained by default.
+const DEFAULT_BYTES_MIN: u64 = 1 << 30;
+
+/// The bytes of log to retain for a store whose rows take `row_bytes`. Replaying more would be slower than a copy.
+pub(crate) fn default_bytes(row_bytes: u64) -> u64 {
+    DEFAULT_BYTES_MIN.max(row_bytes / 2)
+}
+
 /// The log at one moment.
 #[derive(Clone, Serialize, Deserialize)]
 struct LogSample {
