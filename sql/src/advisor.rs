@@ -4,11 +4,12 @@
 //! the tables that are used together and the possible layouts of each. [`cost`] estimates the cost of one assignment of
 //! layouts to tables, and [`search`] picks an assignment. [`slots`] evens out the load of tables that are spread over
 //! the replica sets. These four modules are pure functions of the traces and the table statistics, and do not use the
-//! names of tables or columns. The advisor itself changes nothing, and no result of a statement depends on it.
+//! names of tables or columns. [`size`] needs no traces: it hashes a table that is too large for its home. The advisor itself changes nothing, and no result of a statement depends on it.
 
 mod cost;
 mod groups;
 mod search;
+pub(crate) mod size;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,13 +42,20 @@ pub(crate) struct Constraints<'a> {
     pub(crate) sets: Option<NonZeroU16>,
     pub(crate) may_duplicate: bool,
     pub(crate) may_place_indexes: bool,
+    /// The size of the largest distributed table that may be moved into one replica set.
+    pub(crate) home_bytes_max: i64,
     pub(crate) may_move: &'a (dyn Fn(&Table, &TableStatistics) -> bool + Sync),
 }
 
 impl Constraints<'_> {
     /// No restrictions. Used for advice that a person reviews before it is applied.
-    pub(crate) const NONE: Constraints<'static> =
-        Constraints { sets: None, may_duplicate: true, may_place_indexes: true, may_move: &|_, _| true };
+    pub(crate) const NONE: Constraints<'static> = Constraints {
+        sets: None,
+        may_duplicate: true,
+        may_place_indexes: true,
+        home_bytes_max: 1 << 30,
+        may_move: &|_, _| true,
+    };
 }
 
 /// The replica sets, and the groups of tables that the sampled transactions use together. The sample is thinned to

@@ -51,6 +51,9 @@ pub struct Args {
     /// The number of tables to copy or index at a time
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub jobs: u8,
+    /// Hash each table of at least this size over all replica sets before it is loaded; 0 leaves all at home
+    #[arg(long, value_name = "MIB", default_value_t = 1024)]
+    pub spread_size: u32,
     /// After a failure or Ctrl-C, keep the incomplete database, so that the next run resumes it
     #[arg(long)]
     pub keep_incomplete: bool,

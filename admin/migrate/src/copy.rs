@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::load::Load;
 use crate::plan::{Phase, Plan, SETTING};
 use crate::source::Source;
+use crate::spread::spread_large_tables;
 use crate::staging::{Progress, Staging};
 use crate::terminal::{pluralize, print_line};
 use crate::{Args, check, follow};
@@ -78,7 +79,7 @@ pub(crate) async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -
     if args.check {
         return Ok(0);
     }
-    let load = Load { plan: &plan, from, jobs: args.jobs.into() };
+    let load = Load { plan: &plan, from, jobs: args.jobs.into(), spread_size: args.spread_size };
     let (table_count, total) = fill(&load, source, staging).await?;
     let name = staging.target().database.clone();
     staging.publish(&name).await?;
@@ -100,6 +101,7 @@ pub(crate) async fn fill(load: &Load<'_>, mut source: Source, staging: &mut Stag
             print_line("Creating the schema");
             let (mut target, _) = staging.create(&source.wanted_locale()).await?;
             load.apply(Phase::BeforeRows, &mut target, false).await?;
+            spread_large_tables(load.spread_size, load.plan, &mut source, &mut target).await?;
             staging.record(&mut target, fingerprint, Progress::Loading).await?;
             // Only a new session has the database's settings as its defaults.
             let loader = staging.connect_to_load().await?;

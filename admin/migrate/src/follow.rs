@@ -218,7 +218,9 @@ async fn copy_at_slot(
         return Err(Error::Invalid(format!("{label} was created, altered or dropped after the check; try again")));
     }
 
-    let (table_count, rows) = copy::fill(&Load { plan: &plan, from, jobs: args.jobs.into() }, source, staging).await?;
+    let (table_count, rows) =
+        copy::fill(&Load { plan: &plan, from, jobs: args.jobs.into(), spread_size: args.spread_size }, source, staging)
+            .await?;
     let mut target = staging.connect_to_load().await?;
     let mut baseline = Update::default();
     baseline.set_baseline(&schema, &Schema::read(&mut target, args).await?);

@@ -24,6 +24,7 @@ mod rows;
 mod session;
 mod settings;
 mod source;
+mod spread;
 mod staging;
 mod terminal;
 mod tokens;

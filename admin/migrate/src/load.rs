@@ -22,6 +22,8 @@ pub(crate) struct Load<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) from: &'a Target,
     pub(crate) jobs: usize,
+    /// See [`crate::Args::spread_size`].
+    pub(crate) spread_size: u32,
 }
 
 /// The tables that the workers share.

@@ -33,7 +33,7 @@ use crate::value::Value;
 
 pub use backfill::{Backfill, NoBackfill};
 pub use catalog_access::{CatalogAccess, current_catalog, locked_catalog};
-pub use database::Database;
+pub use database::{Database, LocalSize};
 pub use extents::{Extent, Extents};
 pub use gateways::{Gateways, LockWait, TableLockInfo};
 pub use history::{AsOfTarget, Durability, Epoch, HistoricalSnapshot, History};

@@ -17,8 +17,6 @@ const VALUES_PER_SET: f64 = 2.0;
 const DUPLICATE_BYTES_MAX: i64 = 64 << 20;
 /// A table is not duplicated if more than this fraction of its transactions write it.
 const DUPLICATE_WRITES_MAX: f64 = 0.01;
-/// The size of the largest distributed table that may be moved into one replica set.
-const HOME_BYTES_MAX: i64 = 1 << 30;
 /// The minimum number of replica sets for proposing an index placement. With fewer, reads would gain too little.
 const INDEX_SETS_MIN: usize = 6;
 
@@ -155,7 +153,7 @@ impl Group {
             return Vec::new();
         }
         let (key, needed, mut choices) = (table.key_columns(), VALUES_PER_SET * sets as f64, Vec::new());
-        if current.home().is_some() || estimates.table_bytes() <= HOME_BYTES_MAX {
+        if current.home().is_some() || estimates.table_bytes() <= constraints.home_bytes_max {
             choices.push(Layout::Home(self.members.iter().find_map(|it| it.current.home()).unwrap_or(HOME_SLOT)));
         }
         if constraints.may_duplicate

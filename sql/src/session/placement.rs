@@ -2,7 +2,10 @@
 //!
 //! Time is divided into periods. A table moves only if the database was busy in two successive periods, and the advisor
 //! proposed the same changes at the end of each for the table's group (the tables that move together). This state is
-//! only in memory, so an instance that takes over the task starts afresh.
+//! only in memory, so an instance that takes over the task starts afresh. Large tables spread whatever the load: see
+//! [`sizes`].
+
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -10,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 
+use self::sizes::SizeReviews;
 use super::Session;
 use crate::advisor::{Constraints, advise, advise_slots};
 use crate::catalog::Table;
@@ -33,6 +37,8 @@ struct Policy {
     period: Duration,
     /// The transactions per second at which a period counts as busy.
     rate: f64,
+    /// The size from which a table at home is spread, unless that is off.
+    spread_bytes: Option<i64>,
 }
 
 /// An instance's state for deciding on the automatic table moves of one database.
@@ -46,12 +52,19 @@ pub struct PlacementReviews {
     proposed: Vec<String>,
     /// When each table was moved.
     moved: BTreeMap<u32, Instant>,
+    sizes: SizeReviews,
 }
 
 impl PlacementReviews {
     /// Forgets the load that was seen so far.
     pub fn reset(&mut self) {
         (self.period, self.proposed) = (None, Vec::new());
+    }
+
+    /// Forgets the load and the sizes, because another instance reviews the database or none has to.
+    pub fn step_down(&mut self) {
+        self.reset();
+        self.sizes = SizeReviews::default();
     }
 
     /// Whether a busy period has ended at `now`. If any period has ended, starts the next one.
@@ -80,13 +93,17 @@ impl PlacementReviews {
     }
 }
 
-/// Whether a table is not pinned, can move without blocking its writers, and fits on the disk.
-fn may_move(table: &Table, estimates: &TableStatistics, free_disk: u64) -> bool {
-    let bytes = estimates.table_bytes() + table.indexes.iter().map(|index| estimates.index_bytes(index)).sum::<i64>();
+/// Whether a table is not pinned, and can move without blocking its writers.
+fn may_move_online(table: &Table) -> bool {
     !table.is_pinned
         && table.shadow_table.is_none()
         && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
-        && bytes.saturating_mul(SPACE_FACTOR).unsigned_abs() <= free_disk
+}
+
+/// Whether a table may move online, and fits on the disk.
+fn may_move(table: &Table, estimates: &TableStatistics, free_disk: u64) -> bool {
+    let bytes = estimates.table_bytes() + table.indexes.iter().map(|index| estimates.index_bytes(index)).sum::<i64>();
+    may_move_online(table) && bytes.saturating_mul(SPACE_FACTOR).unsigned_abs() <= free_disk
 }
 
 impl Session {
@@ -128,11 +145,12 @@ impl Session {
             may_duplicate: mode == "duplicate",
             period: Duration::from_secs(number("quorate.placement_moves_period")?.into()),
             rate: number("quorate.placement_moves_rate")?.into(),
+            spread_bytes: Some(i64::from(number("quorate.placement_moves_size")?) << 20).filter(|bytes| *bytes > 0),
         })
     }
 
     /// The automatic moves that are due at `now`, for [`Session::apply_advice`]. To be called every few seconds. It
-    /// reads nothing from storage while the database is idle.
+    /// reads nothing from storage once the database has been idle for some minutes.
     ///
     /// # Errors
     /// The errors of the transactions that it runs.
@@ -144,7 +162,14 @@ impl Session {
         Box::pin(async move {
             let commits = self.state.coordination.database_counters().await.commits;
             let is_idle = reviews.commits.replace(commits).is_none_or(|before| before == commits);
-            let Some(policy) = (if is_idle { None } else { self.move_policy().await }) else {
+            let policy = if is_idle { None } else { self.move_policy().await };
+            if !is_idle {
+                reviews.sizes.note_activity(now, policy.as_ref().and_then(|policy| policy.spread_bytes));
+            }
+            if let Some(advice) = self.review_sizes(&mut reviews.sizes, now).await? {
+                return Ok(vec![advice]);
+            }
+            let Some(policy) = policy else {
                 reviews.reset();
                 return Ok(Vec::new());
             };
@@ -158,8 +183,13 @@ impl Session {
             };
             // Do not place indexes automatically. An index with its own placement makes writes depend on one more
             // replica set, and dumps would record the placement as a `[quorate: …]` line in the index's COMMENT.
-            let Policy { may_duplicate, .. } = policy;
-            let constraints = Constraints { sets: None, may_duplicate, may_place_indexes: false, may_move: &may_move };
+            let constraints = Constraints {
+                sets: None,
+                may_duplicate: policy.may_duplicate,
+                may_place_indexes: false,
+                home_bytes_max: Constraints::NONE.home_bytes_max.min(policy.spread_bytes.unwrap_or(i64::MAX)),
+                may_move: &may_move,
+            };
             let advice = self.advise(&constraints).await?;
             Ok(reviews.confirmed(&advice))
         })
@@ -189,6 +219,9 @@ impl Session {
                 Ok(true)
             };
             let moved: Result<bool, Error> = moved.await;
+            if let Err(error) = &moved {
+                reviews.sizes.note_failure(advice.table, error, Instant::now());
+            }
             if moved.as_ref().err().is_none_or(|error| error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN) {
                 reviews.moved.insert(advice.table, Instant::now());
             }
@@ -204,7 +237,7 @@ mod tests {
     #[test]
     fn a_group_moves_after_two_busy_periods_with_the_same_advice() {
         let (mut reviews, start) = (PlacementReviews::default(), Instant::now());
-        let policy = Policy { may_duplicate: false, period: Duration::from_secs(10), rate: 5.0 };
+        let policy = Policy { may_duplicate: false, period: Duration::from_secs(10), rate: 5.0, spread_bytes: None };
         let mut review = |seconds, commits, statements: &[(u32, &str)]| {
             let advice = statements.iter().map(|(group, statement)| PlacementAdvice {
                 group: *group,

@@ -31,7 +31,7 @@ async fn reply(grid: &Grid, line: &str) -> DbBackupReply {
     serde_json::from_str(&grid.admin().must(&format!("--json {line}")).await).unwrap()
 }
 
-async fn take_backup(grid: &Grid, line: &str) -> GoodBackup {
+pub(super) async fn take_backup(grid: &Grid, line: &str) -> GoodBackup {
     let reply = reply(grid, line).await;
     reply.jobs.iter().find(|job| job.run == reply.run).unwrap().last_good.unwrap()
 }
@@ -53,7 +53,7 @@ pub(super) async fn destroy(grid: &Grid) {
     }
 }
 
-async fn open(grid: &Grid) {
+pub(super) async fn open(grid: &Grid) {
     grid.admin().must("dbOpen demo -wait").await;
     grid.settled().await;
 }

@@ -10,6 +10,7 @@ mod advice;
 mod affinity;
 mod backups;
 mod bootstrap;
+mod bulk_loads;
 mod certificates;
 mod clients;
 mod concurrent_ddl;

@@ -242,3 +242,22 @@ async fn a_resumed_run_keeps_only_rows_that_the_source_still_has() {
     }
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn large_tables_are_hashed_before_they_are_loaded() {
+    let source = Postgres::start().await;
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
+    grid.admin().must("gridUpgrade -finalize -placement auto").await;
+    let schema = "CREATE TABLE orders (id int PRIMARY KEY, note text); CREATE TABLE small (id int PRIMARY KEY);
+        CREATE TABLE items (line int, \"Order\" int REFERENCES orders, note text, PRIMARY KEY (line, \"Order\"));
+        CREATE TABLE log (note text);
+        INSERT INTO orders SELECT i, lpad('', 100) FROM generate_series(1, 10000) i;
+        INSERT INTO items SELECT 1, id, note FROM orders; INSERT INTO log SELECT note FROM orders; ANALYZE";
+    source.gateways().only(0).batch(schema).await.unwrap();
+    expect_run(migrate(&source, &grid).args(["--spread-size", "1"]), 0, &["Rows: 30000"]).await;
+    let placed = "SELECT string_agg(tablename || ' ' || distribution, '; ' ORDER BY tablename) FROM quorate_tables";
+    let wanted = "items HASH (\"Order\"); log HASH; orders HASH (id); small HOME";
+    assert_eq!(session(&grid, "moved").value(placed).await.unwrap(), wanted);
+    grid.finish().await;
+}

@@ -89,6 +89,8 @@ pub(crate) struct DatabaseState {
     pub(crate) has_postgresql_locks: bool,
     pub(crate) has_ordered_sequences: AtomicBool,
     pub(crate) has_auto_placement: AtomicBool,
+    /// See `quorate.placement_moves_size`, whose default is 0 without this option.
+    pub(crate) spreads_by_size: bool,
     pub(crate) sequence_ranges: storage::SequenceRanges,
     pub(crate) sequence_bounds: SequenceBounds,
     /// The background tasks. The database's handle aborts them, because they keep this state alive.
@@ -188,6 +190,7 @@ impl DatabaseState {
             session_registry: SessionRegistry::default(),
             gateways: RwLock::default(),
             isolation: directory.isolation,
+            spreads_by_size: directory.options.spreads_by_size,
             has_postgresql_locks: directory.options.has_postgresql_locks,
             has_ordered_sequences: AtomicBool::new(directory.options.has_ordered_sequences),
             has_auto_placement: AtomicBool::new(directory.options.has_auto_placement),

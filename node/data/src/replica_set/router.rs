@@ -255,6 +255,12 @@ impl Router {
         ended.sum::<f64>() as u64
     }
 
+    /// The bytes that key ranges take in this instance's replica of a set, and the bytes that its disk can still take.
+    pub(crate) fn local_size(&self, set: SetId, ranges: impl Iterator<Item = (Bytes, Bytes)>) -> Option<(u64, u64)> {
+        let (replica, elements) = (self.element(set)?.replica(), self.elements.upgrade()?);
+        Some((ranges.map(|(start, end)| replica.bytes_in(&start, &end)).sum(), elements.disk().spare()))
+    }
+
     fn element(&self, set: SetId) -> Option<Arc<Element>> {
         self.elements.upgrade()?.serving(self.database, set)
     }

@@ -125,6 +125,7 @@ impl storage::Database for Database {
             detects_deadlocks: queues,
             batches: self.inner.feature_level() >= Feature::BatchedRequests.level(),
             lock_sessions: queues && self.inner.feature_level() >= Feature::RowLockModes.level(),
+            sends_files: self.inner.feature_level() >= Feature::Ingestion.level(),
             inherited_age: options.retry_age,
             id: options.id.clone(),
             ..Options::default()
@@ -157,7 +158,15 @@ impl storage::Database for Database {
         let older = [("quorate.row_locks", "strict"), ("quorate.table_locks", "writers")];
         let older = older.into_iter().filter(|_| !self.inner.has_postgresql_locks);
         let older = older.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        self.inner.isolation.map(setting).into_iter().chain(older).collect()
+        let size = (!self.inner.spreads_by_size).then(|| ("quorate.placement_moves_size".to_owned(), "0".to_owned()));
+        self.inner.isolation.map(setting).into_iter().chain(older).chain(size).collect()
+    }
+
+    fn local_size(&self, table: &quorate_sql::catalog::Table) -> Option<storage::LocalSize> {
+        let set = self.inner.catalog_snapshot().map.owner(table.home?);
+        let storage_ids = table.indexes.iter().map(|index| index.storage_id).chain([table.storage_id]);
+        let (stored, free) = self.inner.router.local_size(set, storage_ids.map(crate::store::catalog::range_of))?;
+        Some(storage::LocalSize { stored, free })
     }
 
     fn roles(&self) -> Arc<Roles> {

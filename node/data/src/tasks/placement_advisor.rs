@@ -95,7 +95,7 @@ async fn review_if_in_charge(database: &Arc<DatabaseState>, reviews: &mut Placem
         && database.catalog_snapshot().sets.len() > 1
         && leads_home(database);
     if !is_in_charge {
-        reviews.reset();
+        reviews.step_down();
         return Ok(());
     }
     review(database, reviews).await.inspect_err(|error| {

@@ -57,6 +57,7 @@ impl Model {
                 }
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
                 self.database_mut(number).options.has_auto_placement = *auto_placement;
+                self.database_mut(number).options.spreads_by_size = self.level >= Feature::SpreadBySize.level();
                 self.database_mut(number).isolation = *isolation;
                 self.database_mut(number).options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
                 self.database_mut(number).options.has_ordered_sequences =

@@ -37,6 +37,9 @@ pub enum Change {
         /// See [`Options::has_auto_placement`](crate::model::options::Options::has_auto_placement).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_auto_placement: bool,
+        /// See [`Options::spreads_by_size`](crate::model::options::Options::spreads_by_size).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        spreads_by_size: bool,
     },
     /// Controls the jobs of one location, or all jobs.
     #[serde(rename = "steer")]

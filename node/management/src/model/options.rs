@@ -78,6 +78,9 @@ pub struct Options {
     /// `PLACEMENT auto`: new tables without a DISTRIBUTE clause start whole in one replica set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_auto_placement: bool,
+    /// With `PLACEMENT auto`, its large tables spread by default. Databases from before feature level 5 lack this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub spreads_by_size: bool,
 }
 
 impl Options {

@@ -140,6 +140,8 @@ impl AdminService {
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_ordered_sequences);
             let has_auto_placement = model.level >= Feature::HomePlacement.level()
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_auto_placement);
+            let spreads_by_size = model.level >= Feature::SpreadBySize.level()
+                && described.as_ref().is_some_and(|(_, settings)| settings.options.spreads_by_size);
             let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
                 request: request.clone(),
@@ -149,6 +151,7 @@ impl AdminService {
                 has_postgresql_locks,
                 has_ordered_sequences,
                 has_auto_placement,
+                spreads_by_size,
                 isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
             let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };

@@ -190,6 +190,12 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
         "The transactions per second below which no table of a database moves by itself.",
     ),
     setting(
+        "quorate.placement_moves_size",
+        "1024",
+        Kind::Int(0, 1_000_000_000),
+        "The size in MiB from which a table at home is spread over all replica sets, whatever its load. 0 is off.",
+    ),
+    setting(
         "quorate.stemmers",
         "15",
         Kind::ReadOnly,

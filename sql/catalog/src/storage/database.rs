@@ -73,6 +73,11 @@ pub trait Database: Send + Sync {
     fn has_auto_placement(&self) -> bool {
         false
     }
+    /// The compressed size of a table at home, and the free space beside it, if this instance has a replica. Reads no
+    /// rows, and misses those that are not flushed yet.
+    fn local_size(&self, _table: &Table) -> Option<LocalSize> {
+        None
+    }
     /// Counts the transactions that write to replicas on this instance, through any gateway. Each counts at most once.
     fn write_count(&self) -> u64 {
         0
@@ -86,4 +91,13 @@ pub trait Database: Send + Sync {
     fn slot_owners(&self) -> Vec<usize> {
         vec![0; key::SLOTS.into()]
     }
+}
+
+/// See [`Database::local_size`].
+#[derive(Clone, Copy, Debug)]
+pub struct LocalSize {
+    /// The bytes of its rows and index entries on disk, including garbage.
+    pub stored: u64,
+    /// The bytes that the disk can take before it refuses writes.
+    pub free: u64,
 }

@@ -28,6 +28,7 @@ impl Model {
             has_postgresql_locks,
             has_ordered_sequences,
             has_auto_placement,
+            spreads_by_size,
             ..
         } = change
         {
@@ -53,6 +54,7 @@ impl Model {
             self.database_mut(number).options.has_postgresql_locks = *has_postgresql_locks;
             self.database_mut(number).options.has_ordered_sequences = *has_ordered_sequences;
             self.database_mut(number).options.has_auto_placement = *has_auto_placement;
+            self.database_mut(number).options.spreads_by_size = *spreads_by_size;
         }
         let (run, number) = (self.sequence + 1, self.existing_database(name)?.number);
         // A database may have been renamed since the folder was chosen.

@@ -87,6 +87,7 @@ impl Model {
         options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
         options.has_ordered_sequences = self.level >= Feature::OrderedSequences.level();
         options.has_auto_placement = self.has_auto_placement;
+        options.spreads_by_size = self.level >= Feature::SpreadBySize.level();
         self.check_options(definition.has_ordered_sequences, definition.has_auto_placement)?;
         let (mut replica_sets, mut isolation, mut lineage) = (None, definition.isolation, 0);
         if let Some(template) = template {
@@ -99,6 +100,7 @@ impl Model {
             options.has_postgresql_locks = template.options.has_postgresql_locks;
             options.has_ordered_sequences = template.options.has_ordered_sequences;
             options.has_auto_placement = template.options.has_auto_placement;
+            options.spreads_by_size = template.options.spreads_by_size;
             // As after a restore: new hidden row ids must differ from the copied ones.
             lineage = template.backups.lineage.wrapping_add(1);
         }

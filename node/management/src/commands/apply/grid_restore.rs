@@ -32,6 +32,7 @@ impl Model {
                 has_postgresql_locks: options.has_postgresql_locks,
                 has_ordered_sequences: options.has_ordered_sequences,
                 has_auto_placement: options.has_auto_placement,
+                spreads_by_size: options.spreads_by_size,
             };
             let number = next.next.database;
             next.change_backups(name, &create, at)?;

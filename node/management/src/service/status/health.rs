@@ -65,6 +65,7 @@ impl DatabaseView<'_> {
                     )
                 }
                 None if self.database.target == Target::Open && self.is_settled(observed) => {
+                    next_steps.extend(self.advice_for_idle_instances());
                     ("Normal", "healthy".to_owned())
                 }
                 None if self.database.target == Target::Open => {
@@ -268,6 +269,24 @@ impl DatabaseView<'_> {
             return None;
         };
         Some(format!("if the missing copies are permanently lost: quorate-admin {command}"))
+    }
+
+    /// The command that gives replica sets to the data instances that hold no element of any database.
+    fn advice_for_idle_instances(&self) -> Option<String> {
+        let used: BTreeSet<_> = self.model.elements.values().map(|element| element.instance).collect();
+        let is_idle = |instance: &&Instance| {
+            instance.up
+                && instance.spec.data
+                && !used.contains(&instance.number)
+                && !self.model.is_leaving(instance.number)
+        };
+        let idle = Vec::from_iter(self.model.instances.values().filter(is_idle).map(Instance::full_name));
+        let may_change =
+            self.model.level >= Feature::Redistribution.level() && self.database.distribution.goal.is_none();
+        (may_change && !idle.is_empty()).then(|| {
+            let name = &self.database.name;
+            format!("to store data on {} too: quorate-admin dbDistribute {name} -balance -apply", idle.join(", "))
+        })
     }
 
     /// Instances with elements of the database whose disks hang.

@@ -56,6 +56,7 @@ fn a_database_is_unusable_until_its_restore_succeeds() {
         has_postgresql_locks: false,
         has_ordered_sequences: false,
         has_auto_placement: false,
+        spreads_by_size: false,
     };
     assert_eq!([change(&mut model, "demo", create()), change(&mut model, "copy", create())], [Err(6), Ok(true)]);
     let open = |model: &mut Model| {
@@ -150,6 +151,7 @@ fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the
         has_postgresql_locks: false,
         has_ordered_sequences: false,
         has_auto_placement: false,
+        spreads_by_size: false,
     };
     change(&mut model, "demo_restored", create).unwrap();
     assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));

@@ -1,0 +1,158 @@
+//! Large loads, index builds, table moves and restores reach the stores as sorted files, and large tables spread by
+//! themselves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::ensure;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+use crate::backups::{destroy, open, take_backup};
+use crate::probes::{listen, metric};
+
+const ROWS: u64 = 40_000;
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, v text)";
+const DIGEST: &str = "SELECT count(*), sum(id), sum(n), sum(length(v)) FROM t";
+
+fn load(first: u64, last: u64) -> String {
+    format!("INSERT INTO t SELECT i, i % 7, repeat(md5(i::text), 4) FROM generate_series({first}, {last}) i")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_an_index_a_move_and_a_restore_bypass_the_write_buffers() {
+    let (mut grid, folder) = (Grid::start_with(Options::slow_elections()).await, tempfile::tempdir().unwrap());
+    let (addresses, location) = (listen(&mut grid).await, folder.path().display());
+    let ingested = async || metric(&addresses, "quorate_ingested_rows_total").await.unwrap().iter().sum::<u64>();
+    let (mut session, backup) = (grid.session(1), format!("dbBackup demo -to {location} -incremental"));
+    session.batch(&format!("{TABLE} DISTRIBUTE BY HOME (0)")).await.unwrap();
+    take_backup(&grid, &backup).await;
+    let moved = "ALTER TABLE t DISTRIBUTE BY HASH";
+    // The last rows of each step may be too few for a file.
+    for (step, keys) in [(&*load(1, ROWS), ROWS), ("CREATE INDEX ON t (v)", ROWS), (moved, 2 * ROWS)] {
+        let before = ingested().await;
+        session.batch(step).await.unwrap();
+        let count = ingested().await - before;
+        assert!((keys * 9 / 10..=keys).contains(&count), "{step}: {count} of {keys} keys");
+        assert!(take_backup(&grid, &backup).await.rows >= keys, "{step}");
+    }
+    let digest = grid.session(2).rows(DIGEST).await.unwrap();
+    assert_eq!(session.number("SELECT id FROM t WHERE v = repeat(md5('77'), 4)").await.unwrap(), 77);
+    grid.verify().await;
+
+    take_backup(&grid, &format!("dbBackup demo -to {location}")).await;
+    destroy(&grid).await;
+    let before = ingested().await;
+    grid.admin().must(&format!("dbRestore demo -from {location} -replicaSets 2")).await;
+    open(&grid).await;
+    assert!(ingested().await - before >= 2 * ROWS * 8 / 10, "{} keys", ingested().await - before);
+    assert_eq!(grid.session(3).rows(DIGEST).await.unwrap(), digest);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loads_into_one_empty_table_do_not_wait_for_each_other() {
+    let grid = Grid::start_with(Options::slow_elections()).await;
+    let [mut first, mut second, mut reader] = [1, 2, 3].map(|number| grid.session(number));
+    first.batch(&format!("{TABLE} DISTRIBUTE BY HOME (0)")).await.unwrap();
+    first.batch(&format!("BEGIN; {}", load(1, ROWS))).await.unwrap();
+    second.batch(&load(ROWS + 1, 2 * ROWS)).await.unwrap();
+    assert_eq!(reader.number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
+    first.batch("UPDATE t SET n = -1 WHERE id <= 10; DELETE FROM t WHERE id = 1; COMMIT").await.unwrap();
+    assert_eq!(reader.number("SELECT count(*) FROM t").await.unwrap(), 2 * ROWS as i64 - 1);
+    assert_eq!(reader.number("SELECT count(*) FROM t WHERE n = -1").await.unwrap(), 9);
+    assert_eq!(second.refused(&load(ROWS / 2, ROWS)).await, "23505");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_power_cut_right_after_a_file_leaves_equal_replicas() {
+    let mut grid = Grid::start_with(Options { power_cuts: true, ..Options::default() }).await;
+    grid.session(1).batch(TABLE).await.unwrap();
+    for step in [&*load(1, ROWS), "CREATE INDEX IF NOT EXISTS i ON t (v)"] {
+        grid.kill(3);
+        grid.restart_with(3, &["element.after_ingest=exit".to_owned()]);
+        grid.settled().await;
+        // The instance may lead a replica set, and so fail the statement.
+        drop(grid.session(1).batch(step).await);
+        grid.instance(3).await_exit(Duration::from_secs(30)).await;
+        grid.restart(3);
+        grid.settled().await;
+        eventually("the step is done", SETTLE, async || match grid.session(1).batch(step).await {
+            Err(failure) if failure.code() == Some("23505") => Ok(()),
+            result => Ok(result?),
+        })
+        .await;
+        grid.cut_power(&[1, 2, 3]);
+        (1..=3).for_each(|number| grid.restart(number));
+        grid.settled().await;
+        assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_more_rows_than_fit_into_work_memory_spill() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    session.batch(&format!("{TABLE}; {}; SET work_mem = '64kB'", load(1, 3000))).await.unwrap();
+    let twice = "(SELECT id FROM t UNION ALL SELECT id FROM t WHERE id % 2 = 0) s";
+    session.batch(&format!("UPDATE t SET n = -abs(t.n) - 1 FROM {twice} WHERE s.id = t.id")).await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t WHERE n = -(id % 7) - 1").await.unwrap(), 3000);
+    let merge = |source: &str| format!("MERGE INTO t USING {source} ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = 0");
+    for id in [1, 1500, 3000] {
+        assert_eq!(session.refused(&merge(&format!("(SELECT id FROM t UNION ALL SELECT {id}) s"))).await, "21000");
+    }
+    session.batch(&merge("t s")).await.unwrap();
+    let returned = session.rows("DELETE FROM t WHERE n = 0 RETURNING id, repeat(v, 100)").await.unwrap();
+    let ids =
+        BTreeSet::from_iter(returned.iter().filter(|row| row[1].as_ref().unwrap().len() == 12_800).map(|row| &row[0]));
+    assert_eq!((returned.len(), ids.len()), (3000, 3000));
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_the_command_that_gives_a_new_instance_data() {
+    let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    assert_eq!(grid.status().await.unwrap().next_steps, [""; 0]);
+    grid.add_until_up(&[1]).await;
+    let steps = grid.status().await.unwrap().next_steps;
+    grid.admin().must(steps[0].split_once("quorate-admin ").unwrap().1).await;
+    grid.settled().await;
+    let status = grid.status().await.unwrap();
+    assert_eq!((status.replica_sets.len(), status.next_steps.len()), (2, 0), "{steps:?}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_table_spreads_by_itself_and_its_child_follows() {
+    let grid = Grid::start_with(Options::slow_elections()).await;
+    let mut session = grid.session(1);
+    session.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    let mut session = grid.session(1);
+    assert_eq!(session.number("SELECT current_setting('quorate.placement_moves_size')::int").await.unwrap(), 1024);
+    let children = "SELECT i / 4 + 1, i % 4, repeat(md5(i::text), 4) FROM generate_series(1, 30000) i";
+    for statement in [
+        TABLE,
+        "CREATE TABLE child (id int REFERENCES t, line int, v text, PRIMARY KEY (id, line))",
+        "CREATE TABLE pinned (id int, line int, v text, PRIMARY KEY (id, line)) DISTRIBUTE BY HOME (0)",
+        "CREATE TABLE small (id int PRIMARY KEY)",
+        &load(1, ROWS),
+        &format!("INSERT INTO child {children}"),
+        &format!("INSERT INTO pinned {children}"),
+        "INSERT INTO small VALUES (1)",
+        "ALTER DATABASE demo SET quorate.placement_moves_size = 2",
+    ] {
+        session.batch(statement).await.unwrap();
+    }
+    let digest = session.rows(DIGEST).await.unwrap();
+    let placements = "SELECT string_agg(tablename || ' ' || distribution, '; ' ORDER BY tablename) FROM quorate_tables";
+    eventually("the large tables have spread", 2 * SETTLE, async || {
+        let found = grid.session(1).rows(placements).await?;
+        ensure!(found[0][0].as_deref() == Some("child HASH (id); pinned HOME; small HOME; t HASH (id)"), "{found:?}");
+        Ok(())
+    })
+    .await;
+    assert_eq!(grid.session(2).rows(DIGEST).await.unwrap(), digest);
+    grid.finish().await;
+}
