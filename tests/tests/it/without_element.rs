@@ -80,3 +80,37 @@ async fn the_replicas_filter_the_rows_of_an_update_or_delete() {
     }
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_scan_is_pushed_down_between_the_rows_of_its_own_transaction() {
+    let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
+    let grid = Grid::start_with(Options { proxied: true, ..options }).await;
+    let table = "CREATE TABLE t (id int PRIMARY KEY, n int, v text) DISTRIBUTE BY HOME (0); \
+        INSERT INTO t SELECT 2 * i, 1, repeat('x', 5000) FROM generate_series(1, 6000) i";
+    grid.session(grid.leader(1).await).batch(table).await.unwrap();
+    let changes = "BEGIN; INSERT INTO t VALUES (6001, 7, ''), (12001, 7, ''); DELETE FROM t WHERE id = 9000; \
+        UPDATE t SET n = 7 WHERE id = 9002";
+    let list =
+        |order| format!("SELECT string_agg(id::text, ' ') FROM (SELECT id FROM t WHERE n = 7 ORDER BY id {order}) s");
+    let queries = [
+        ("SELECT sum(n)::text FROM t".to_owned(), "6019"),
+        (list("ASC"), "6001 9002 12001"),
+        (list("DESC"), "12001 9002 6001"),
+    ];
+    let gateway = grid.leader(2).await;
+    for (query, wanted) in queries {
+        // Statistics are sampled in the background.
+        eventually("the scan sends a few pages of the 30 MB", SETTLE, async || {
+            let mut session = grid.session(gateway);
+            session.batch(changes).await?;
+            let before = grid.network().bytes_sent();
+            assert_eq!(session.value(&query).await?, wanted, "{query}");
+            let bytes = grid.network().bytes_sent() - before;
+            session.batch("ROLLBACK").await?;
+            anyhow::ensure!((10_000..6_000_000).contains(&bytes), "{query}: {bytes} bytes");
+            Ok(())
+        })
+        .await;
+    }
+    grid.finish().await;
+}

@@ -73,7 +73,7 @@ impl SessionTransaction {
     /// Reads a page in each set of the batch, in parallel.
     async fn scan_sets(
         &mut self,
-        batch: Vec<SetReads>,
+        mut batch: Vec<SetReads>,
         scan: &Scan,
         progress: &mut ScanProgress,
     ) -> Result<Vec<coordinator::Page>, Error> {
@@ -84,10 +84,17 @@ impl SessionTransaction {
         } else {
             progress.ahead = ReadAhead::default();
         }
+        // In a short scan, the further round trips would cost more than the rows.
+        let mut shorten = |reads: &mut SetReads| self.txn.end_before_own_write(reads.set, &mut reads.ranges[0]);
+        let rests =
+            if progress.had_full_page { Vec::from_iter(batch.iter_mut().map(&mut shorten)) } else { Vec::new() };
+        let mut rests = rests.into_iter();
         let results = self.read_batch(batch, scan.client && self.weak.is_some()).await?;
         let mut pages = Vec::with_capacity(sets.len());
         for (&set, mut results) in sets.iter().zip(results) {
             let mut page = results.pages.pop().ok_or_else(|| Error::internal("a scan returned no page"))?;
+            let rest = rests.next().flatten().filter(|_| !matches!(page.output, Some(Err(_))));
+            page.resume = page.resume.or(rest);
             if self.filters_slots(set, scan.placement) {
                 page.rows = self.filter_owned_rows(set, page.rows)?;
             }

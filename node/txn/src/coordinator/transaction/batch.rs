@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::read::{SetRequest, value_of};
 use super::{Page, ReadView, ScanRange, Transaction};
 use crate::coordinator::error::TxnError;
-use crate::protocol::{PredicateRead, ReadOp, ReadResult, SetId, is_system_key};
+use crate::protocol::{PredicateRead, ReadOp, ReadResult, SetId, is_system_key, next_key};
 
 /// A page may always have this many buffered rows.
 const OWN_ROWS_MIN: u32 = 64;
@@ -80,6 +80,23 @@ impl Transaction {
             all.push(self.record_results(view.as_deref_mut(), part_id, reads, results)?);
         }
         Ok(all)
+    }
+
+    /// Shortens a range with a pushdown plan to the part before the transaction's next buffered write, so that the plan
+    /// can run there. Returns the resume key for the rest. A range that begins with such a write stays as it is.
+    pub fn end_before_own_write(&mut self, set: SetId, range: &mut ScanRange) -> Option<Bytes> {
+        let part_id = self.part(set);
+        if range.pushdown.is_none() || range.start >= range.end {
+            return None;
+        }
+        let own = || self.parts[part_id].writes.range(&range.start, &range.end).map(|(key, _)| key);
+        let edge = if range.reverse { next_key(own().next_back()?) } else { own().next()?.clone() };
+        let (near, far) = if range.reverse { (&range.end, &mut range.start) } else { (&range.start, &mut range.end) };
+        if edge == near {
+            return None;
+        }
+        far.clone_from(&edge);
+        Some(edge)
     }
 
     /// The reads that the write buffer cannot answer: keys first, then ranges.
