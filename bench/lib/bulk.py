@@ -49,7 +49,9 @@ def write_rows(folder: Path, rows: int) -> None:
         for row in range(1, rows + 1):
             note = hashlib.sha256(str(row).encode()).hexdigest()
             date = f"2024-{row % 12 + 1:02}-{row % 28 + 1:02} 12:00:00"
-            orders.write(f"{row}\t{row * 7919 % 100_003}\t{date}\t{row % 9973}.50\tstatus {row % 5}\t{note}{note[:32]}\n")
+            orders.write(
+                f"{row}\t{row * 7919 % 100_003}\t{date}\t{row % 9973}.50\tstatus {row % 5}\t{note}{note[:32]}\n"
+            )
     with (folder / "items").open("w", encoding="utf-8") as items:
         for row in range(rows):
             items.write(f"{row // ITEMS_PER_ORDER + 1}\t{row % ITEMS_PER_ORDER}\t{row % 50_021}\t{row % 977}.25\n")

@@ -257,7 +257,7 @@ async fn large_tables_are_hashed_before_they_are_loaded() {
     source.gateways().only(0).batch(schema).await.unwrap();
     expect_run(migrate(&source, &grid).args(["--spread-size", "1"]), 0, &["Rows: 30000"]).await;
     let placed = "SELECT string_agg(tablename || ' ' || distribution, '; ' ORDER BY tablename) FROM quorate_tables";
-    let wanted = "items HASH (\"Order\"); log HASH; orders HASH (id); small HOME";
+    let wanted = "items HASH (Order); log ROW; orders HASH (id); small HOME";
     assert_eq!(session(&grid, "moved").value(placed).await.unwrap(), wanted);
     grid.finish().await;
 }
