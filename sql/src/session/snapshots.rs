@@ -35,6 +35,14 @@ impl Session {
         self.open.as_ref().is_some_and(|open| open.has_queried || open.transaction.has_written())
     }
 
+    /// Whether the transaction has done more than read system tables, and so cannot continue at a later snapshot.
+    fn is_tied_to_snapshot(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| {
+            let has_state = open.has_session_changes || self.state.coordination.is_used() || !self.cursors.is_empty();
+            open.may_have_read_rows || open.transaction.has_written() || (open.has_queried && has_state)
+        })
+    }
+
     /// Opens a snapshot that keeps epoch `number` readable. Without a number, creates a new epoch.
     async fn hold_epoch(&mut self, number: Option<u64>) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         let (database, mut deadline) = (self.database.clone(), self.deadline());
@@ -55,13 +63,18 @@ impl Session {
             self.block == Block::Open && self.settings.snapshot().isolation() != Isolation::ReadCommitted;
         let snapshot = match self.historical_snapshot.clone() {
             Some(snapshot) => snapshot,
-            None if keeps_snapshot && self.has_run_query() => {
-                let hint = "Make SELECT pg_export_snapshot() the first query of the transaction.";
-                return Err(Error::unsupported("exporting the snapshot of a transaction that has run a query", hint));
+            None if keeps_snapshot && self.is_tied_to_snapshot() => {
+                let hint = "Call pg_export_snapshot() before the transaction uses a table.";
+                return Err(Error::unsupported("exporting the snapshot of a transaction that has used a table", hint));
             }
             None => self.hold_epoch(None).await?,
         };
         if keeps_snapshot && self.historical_snapshot.is_none() {
+            let seen = self.open.as_ref().and_then(|open| open.catalog.as_ref().filter(|_| open.has_queried));
+            if seen.is_some_and(|seen| seen.version() != snapshot.catalog().version()) {
+                let message = "could not export the snapshot, because the schema has changed since the first query";
+                return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Retry the transaction."));
+            }
             self.use_historical_snapshot(snapshot.clone(), self.block_began.unwrap_or_else(|| self.now()))?;
         }
         *self.state.exported_snapshot.lock() = Some(self.export(snapshot));

@@ -40,6 +40,8 @@ pub(super) struct OpenTransaction {
     pub(super) single_statement: bool,
     /// The transaction has started a statement for which PostgreSQL would take a snapshot.
     pub(super) has_queried: bool,
+    /// A statement may have read stored rows, as opposed to system tables and constants.
+    pub(super) may_have_read_rows: bool,
     /// A READ COMMITTED statement has returned before it was complete, and may still be running.
     pub(super) has_streamed: bool,
     /// The session holds changes that take effect at the commit. See [`Session::open_for_session_change`].
@@ -112,6 +114,7 @@ impl Session {
             statement_count: 0,
             single_statement: false,
             has_queried: false,
+            may_have_read_rows: false,
             has_streamed: false,
             has_session_changes: false,
             is_wrapped,
