@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub use catalog::CatalogInfo;
 pub use routine_call::RoutineCall;
-pub use session::{Endpoints, PreparedStatement, SessionInfo};
+pub use session::{Endpoints, OpenCursor, PreparedStatement, SessionInfo};
 pub use side_effects::{GridCall, SequenceCall, SessionCall, SideEffects};
 
 use crate::corrections::Semantics;
@@ -56,4 +56,6 @@ pub trait EvalContext: SessionInfo + CatalogInfo + SideEffects + Send + Sync {
     fn random(&self) -> f64 {
         rand::random()
     }
+    /// Makes the session's random numbers a sequence that depends only on `seed`, which is between -1 and 1.
+    fn set_seed(&self, _seed: f64) {}
 }

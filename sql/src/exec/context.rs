@@ -11,6 +11,7 @@ mod new_keys;
 pub(crate) mod read_points;
 pub(crate) mod routine_runner;
 pub(crate) mod routine_state;
+mod seeded_random;
 mod session_state;
 mod table_owner;
 mod transaction_chain;
@@ -31,6 +32,7 @@ pub(crate) use session_state::SessionState;
 pub(crate) use transaction_chain::TransactionChain;
 
 use self::deferred::Deferred;
+use self::seeded_random::SeededRandom;
 use self::waits::{Request, Waits};
 use super::build_progress::Build;
 use crate::bind::binder::Binder;
@@ -195,6 +197,14 @@ impl EvalContext for StatementContext {
     fn grid_semantics(&self) -> Semantics {
         Semantics::of_level(self.database.feature_level())
     }
+
+    fn random(&self) -> f64 {
+        self.session_state.seeded_random.lock().as_mut().map_or_else(rand::random, SeededRandom::draw)
+    }
+
+    fn set_seed(&self, seed: f64) {
+        *self.session_state.seeded_random.lock() = Some(SeededRandom::new(seed));
+    }
 }
 
 impl SessionInfo for StatementContext {
@@ -255,6 +265,10 @@ impl SessionInfo for StatementContext {
 
     fn prepared_statements(&self) -> Vec<(String, crate::context::PreparedStatement)> {
         self.session_state.prepared.lock().clone().into_iter().collect()
+    }
+
+    fn cursors(&self) -> Vec<(String, crate::context::OpenCursor)> {
+        self.session_state.routines.open_cursors()
     }
 
     fn written_xmin(&self) -> Option<Xid> {

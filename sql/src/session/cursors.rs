@@ -26,6 +26,7 @@ use super::prepared::CompiledStatement;
 use super::statement::CommitMode;
 use super::streams::{Execution, RowStream};
 use super::transaction::Block;
+use crate::context::OpenCursor;
 use crate::error::{Error, SqlState};
 use crate::exec::context::cursors::{DeclaredCursor, Position};
 use crate::exec::context::read_points::written_tables;
@@ -101,7 +102,13 @@ impl Session {
         let unlocked = self.open.as_mut().filter(|_| !locks);
         let seen_at =
             unlocked.and_then(|open| open.transaction.row_locks().seen_at(SeenIn::ReadView(rows.read_view())));
-        let shared = self.state.routines.reserve_cursor_name(&declare.name, rows.storage_ids());
+        let shown = OpenCursor {
+            statement: compiled.parsed.source.text().into(),
+            is_holdable: hold,
+            is_scrollable: declare.scroll.unwrap_or(!locks),
+            time: self.now(),
+        };
+        let shared = self.state.routines.reserve_cursor_name(&declare.name, shown, rows.storage_ids());
         let scroll = Scroll::new(declare.scroll.or(locks.then_some(false)), self.state.cursor_spool());
         let is_persisted = single_statement;
         let cursor = Cursor { rows, scroll, savepoints, hold, is_persisted, failed: false, locks, seen_at, shared };

@@ -42,6 +42,17 @@ pub struct PreparedStatement {
     pub is_from_sql: bool,
 }
 
+/// The properties of a cursor that `pg_cursors` shows.
+#[derive(Clone)]
+pub struct OpenCursor {
+    /// The DECLARE statement, or the query of a routine's cursor.
+    pub statement: Arc<str>,
+    pub is_holdable: bool,
+    pub is_scrollable: bool,
+    /// When the statement that opened it arrived, as a `timestamptz`.
+    pub time: i64,
+}
+
 /// The identity and the state of the session.
 pub trait SessionInfo {
     /// The database connected to.
@@ -111,6 +122,10 @@ pub trait SessionInfo {
     }
     /// The prepared statements of the session, by name.
     fn prepared_statements(&self) -> Vec<(String, PreparedStatement)> {
+        Vec::new()
+    }
+    /// The open cursors of the session, by name.
+    fn cursors(&self) -> Vec<(String, OpenCursor)> {
         Vec::new()
     }
     /// The transaction's values of `ctid`; `None` outside a session.

@@ -83,6 +83,7 @@ const LEVEL_4: &[&[Definition]] = &[
 
 /// The open level.
 const LEVEL_5: &[&[Definition]] = &[
+    math::LEVEL_5,
     super::extensions::intarray::DEFINITIONS,
     super::extensions::pgcrypto::encryption::DEFINITIONS,
     super::money::DEFINITIONS,

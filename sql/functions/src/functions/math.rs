@@ -219,6 +219,16 @@ pub(super) fn pi(_: Context<'_>, _: &[Value]) -> Result {
     Ok(Value::Float8(std::f64::consts::PI))
 }
 
+pub(super) fn set_seed(context: Context<'_>, arguments: &[Value]) -> Result {
+    let seed = float(&arguments[0])?;
+    if !(-1.0..=1.0).contains(&seed) {
+        let message = format!("setseed parameter {seed} is out of allowed range [-1,1]");
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    context.set_seed(seed);
+    Ok(Value::text(""))
+}
+
 pub(super) fn random(context: Context<'_>, _: &[Value]) -> Result {
     Ok(Value::Float8(context.random()))
 }

@@ -7,7 +7,8 @@ use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
-pub(super) const TABLES: &[&Definition] = &[&DATABASE, &METHODS, &TABLESPACE, &SETTINGS, &EPOCHS, &OUTDATED, &PREPARED];
+pub(super) const TABLES: &[&Definition] =
+    &[&DATABASE, &METHODS, &TABLESPACE, &SETTINGS, &EPOCHS, &OUTDATED, &PREPARED, &CURSORS];
 
 system_table! {
     EPOCHS = "pg_catalog"."quorate_epochs"(19998), |sources| (sources.epochs)()?, |epoch| {
@@ -26,6 +27,17 @@ system_table! {
         "parameter_types" "regtype[]" =
             Array::new(Type::Regtype, statement.parameters.iter().map(|ty| Value::Oid(ty.oid())).collect());
         "from_sql" "bool" = statement.is_from_sql;
+    }
+}
+
+system_table! {
+    CURSORS = "pg_catalog"."pg_cursors"(12077), |sources| sources.context.cursors(), |(name, cursor)| {
+        "name" "text" = name;
+        "statement" "text" = &*cursor.statement;
+        "is_holdable" "bool" = cursor.is_holdable;
+        "is_binary" "bool" = false;
+        "is_scrollable" "bool" = cursor.is_scrollable;
+        "creation_time" "timestamptz" = Value::TimestampTz(cursor.time);
     }
 }
 

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use super::RoutineState;
 use super::new_keys::NewKeys;
 use crate::catalog::{Catalog, Table};
+use crate::context::OpenCursor;
 use crate::error::{Error, SqlState};
 use crate::key;
 pub(crate) use crate::parse::CursorMove;
@@ -44,6 +45,7 @@ pub(crate) enum Position {
 /// detect duplicate names.
 pub(crate) struct DeclaredCursor {
     name: String,
+    shown: OpenCursor,
     position: Mutex<Position>,
     /// The session's savepoint count when the cursor was declared.
     savepoints: u64,
@@ -80,7 +82,7 @@ struct Cursor {
     lazy: Option<Arc<Mutex<LazyRows>>>,
     /// The current row, counted from 1. Zero is before the first, and `rows.len() + 1` is after the last.
     position: usize,
-    may_scroll: bool,
+    shown: OpenCursor,
     /// The session's savepoint count when the cursor was opened.
     savepoints: u64,
     /// As in [`Position::Row`].
@@ -128,7 +130,7 @@ impl Cursor {
             CursorMove::Absolute(row) => i128::from(row),
             CursorMove::Relative(offset) => from + i128::from(offset),
         };
-        if !self.may_scroll && target <= from && (from > 0 || target < 0) {
+        if !self.shown.is_scrollable && target <= from && (from > 0 || target < 0) {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
                 .with_hint("Declare it with SCROLL option to enable backward scan."));
         }
@@ -199,9 +201,14 @@ pub(crate) fn lost_row_error(cursor: &str) -> Error {
 impl RoutineState {
     /// Reserves the name of a cursor that DECLARE creates, until the returned value is dropped. `storage_ids` are
     /// those of the tables that it reads.
-    pub(crate) fn reserve_cursor_name(&self, name: &str, storage_ids: Vec<u32>) -> Arc<DeclaredCursor> {
+    pub(crate) fn reserve_cursor_name(
+        &self,
+        name: &str,
+        shown: OpenCursor,
+        storage_ids: Vec<u32>,
+    ) -> Arc<DeclaredCursor> {
         let savepoints = self.watch_new_keys(storage_ids);
-        let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), position: Mutex::default(), savepoints });
+        let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), shown, position: Mutex::default(), savepoints });
         let declared = &mut self.state().cursors.declared;
         declared.retain(|cursor| cursor.strong_count() > 0);
         declared.push(Arc::downgrade(&cursor));
@@ -305,6 +312,16 @@ impl RoutineState {
         self.next_savepoint() - 1
     }
 
+    /// All cursors of the session, by name.
+    pub(crate) fn open_cursors(&self) -> Vec<(String, OpenCursor)> {
+        let Some(state) = self.state_if_used() else { return Vec::new() };
+        let declared = state.cursors.declared.iter().filter_map(Weak::upgrade);
+        let opened = state.cursors.open.iter().map(|(name, cursor)| (name.clone(), cursor.shown.clone()));
+        let mut all = Vec::from_iter(declared.map(|it| (it.name.clone(), it.shown.clone())).chain(opened));
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        all
+    }
+
     /// The columns of a cursor that a routine has opened.
     pub(crate) fn cursor_columns(&self, name: &str) -> Option<Arc<[Column]>> {
         self.state_if_used()?.cursors.open.get(name).map(|cursor| cursor.columns.clone())
@@ -376,7 +393,7 @@ impl RoutineState {
     pub(crate) fn add_cursor(
         &self,
         name: Option<&str>,
-        may_scroll: bool,
+        shown: OpenCursor,
         columns: Arc<[Column]>,
         tables: &[Arc<Table>],
         (rows, seen_at): (Vec<Row>, Option<SeenAt>),
@@ -398,7 +415,7 @@ impl RoutineState {
             str::to_owned,
         );
         cursors.refuse_duplicate(&name)?;
-        let cursor = Cursor { columns, rows, lazy, position: 0, may_scroll, savepoints, seen_at };
+        let cursor = Cursor { columns, rows, lazy, position: 0, shown, savepoints, seen_at };
         cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }

@@ -9,6 +9,7 @@ use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 
 use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
+use super::seeded_random::SeededRandom;
 use super::{RoutineRunner, RoutineState};
 use crate::context::PreparedStatement;
 use crate::coordination::{Coordination, Mark};
@@ -34,6 +35,8 @@ pub(crate) struct SessionState {
     pub scratch: Arc<Scratch>,
     /// The memory limit of each stage of a statement, in bytes.
     pub work_memory: usize,
+    /// Set by `setseed`.
+    pub(super) seeded_random: Mutex<Option<SeededRandom>>,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
     /// Whether an earlier statement of the transaction has written, or has taken locks that DDL waits for.
@@ -68,6 +71,7 @@ impl SessionState {
             committed_settings: Mutex::default(),
             scratch,
             work_memory,
+            seeded_random: Mutex::default(),
             cursor_space: OnceLock::new(),
             has_temporary: AtomicBool::new(false),
             holds_tables: AtomicBool::new(false),

@@ -2,6 +2,7 @@
 
 use super::{Executed, Invocation, NestedStatement, Suspended};
 use crate::bind::variables::RoutineScope;
+use crate::context::OpenCursor;
 use crate::error::Error;
 use crate::exec::context::cursors::{CursorMove, Moved};
 
@@ -11,16 +12,17 @@ impl Invocation<'_> {
         &mut self,
         name: Option<&str>,
         scroll: Option<bool>,
-        statement: &NestedStatement,
+        (statement, text): (&NestedStatement, &str),
         scope: RoutineScope<'_>,
     ) -> Result<String, Error> {
         name.into_iter().try_for_each(|name| self.routines().require_unused_cursor_name(name))?;
         statement.use_for_cursor();
         let columns = self.columns_to_open(statement, scope).await?;
         let (Executed { rows, plan, seen_at, .. }, rest) = self.start_cursor(statement, scope).await?;
+        let (is_scrollable, time) = (scroll != Some(false), self.context.statement_timestamp);
         self.routines().add_cursor(
             name,
-            scroll != Some(false),
+            OpenCursor { statement: text.into(), is_holdable: false, is_scrollable, time },
             columns,
             &plan.tables,
             (rows, seen_at),

@@ -207,3 +207,5 @@ pub(super) const LEVEL_4: &[Definition] = &[
     function("random(min numeric, max numeric) -> numeric", math::random_numeric).volatile(),
     function("random_normal(mean float8 = 0, stddev float8 = 1) -> float8", math::random_normal).volatile(),
 ];
+
+pub(super) const LEVEL_5: &[Definition] = &[function("setseed(float8) -> void", math::set_seed).volatile()];

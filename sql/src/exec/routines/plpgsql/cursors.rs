@@ -36,15 +36,19 @@ impl Interpreter<'_, '_> {
         let name = match query {
             Query::Static(id) => {
                 let (embedded, visible) = (&self.compiled.embedded[*id], self.state.visible(self.compiled, *id));
-                let opened =
-                    self.invocation.open_cursor(given.as_deref(), scroll, &embedded.statement, scope_of(&visible));
+                let opened = self.invocation.open_cursor(
+                    given.as_deref(),
+                    scroll,
+                    (&embedded.statement, &embedded.text),
+                    scope_of(&visible),
+                );
                 opened.await.map_err(|error| in_query(error, &embedded.text))?
             }
             Query::Dynamic { text, using } => {
                 let dynamic = self.dynamic(*text, using).await?;
                 let variables = NumberedVariables { values: &dynamic.using, relations: &self.state.relations };
                 let (statement, scope) = (dynamic.only_statement()?, scope_of(&variables));
-                let opened = self.invocation.open_cursor(given.as_deref(), scroll, statement, scope);
+                let opened = self.invocation.open_cursor(given.as_deref(), scroll, (statement, &dynamic.text), scope);
                 opened.await.map_err(|error| in_query(error, &dynamic.text))?
             }
         };
