@@ -104,6 +104,7 @@ pub use operator_list::ListedOperator;
 pub use operators::{operator_extension, operator_oid, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use points::point_coordinate;
+pub use ranges::construct_range;
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
 pub use reg::{SupportFunction, io_function, regproc, support_function, support_functions};
 pub use regexp::{is_postgres_regex, regex_is_unchanged, rust_regex};

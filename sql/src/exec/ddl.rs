@@ -28,6 +28,7 @@ mod placement;
 mod policies;
 mod privileges;
 mod publications;
+mod ranges;
 mod rewrite;
 pub(crate) mod roles;
 mod routines;

@@ -123,6 +123,9 @@ async fn invoke(
     if routine.is_strict && arguments.iter().any(Value::is_null) {
         return Ok(if routine.returns_set { Vec::new() } else { vec![Value::Null] });
     }
+    if routine.is_range_constructor() {
+        return Ok(vec![crate::functions::construct_range(&call.result_type, &arguments)?]);
+    }
     if routine.returns_trigger() {
         let message = "trigger functions can only be called as triggers";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -5,6 +5,7 @@
 
 mod extended;
 mod interval;
+mod ranges;
 mod stored;
 mod user;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 pub use extended::Extended;
 pub use interval::{IntervalFields, IntervalModifier};
+pub use ranges::default_multirange_name;
 pub use user::{EnumLabel, Field, UserKind, UserType};
 
 use crate::corrections::Correction;
@@ -84,7 +86,7 @@ pub enum Type {
     Array(Box<Type>),
     /// Another built-in type, with its length or precision
     Extended(Extended, Option<u32>),
-    /// An enum or a composite type
+    /// An enum, or a composite, range or multirange type that the database defines
     User(Arc<UserType>),
 }
 
@@ -514,6 +516,7 @@ impl Type {
             Type::Numeric(Some((precision, scale))) if *precision > 38 || scale.unsigned_abs() > 38 => 3,
             Type::Interval(modifier) if *modifier != IntervalModifier::NONE => 3,
             Type::Extended(kind, _) => kind.feature_level(),
+            Type::User(_) if self.bound_type().is_some() => 5,
             Type::User(_) | Type::Record(_) => 3,
             Type::Array(element) if element.element().is_some() => 3,
             Type::Array(element) => element.feature_level(),
@@ -532,7 +535,7 @@ impl Type {
             Type::Record(fields) => fields.as_ref().map(|fields| &fields[..]),
             Type::User(user) => match &user.kind {
                 UserKind::Composite(fields) => Some(fields),
-                UserKind::Enum(_) => None,
+                _ => None,
             },
             _ => None,
         }

@@ -168,4 +168,6 @@ features! {
     MoreTypes = 5,
     /// LOCK TABLE in SHARE mode admits FOR UPDATE. Older binaries do not know that mode of the leaders' locks.
     TableShares = 5,
+    /// CREATE TYPE AS RANGE. Older binaries cannot decode the descriptors of the types and their constructors.
+    UserRanges = 5,
 }

@@ -4,7 +4,7 @@
 //! have them too. Only the edges that binding reveals are stored beside the definition ([`Table::uses`]).
 //! The catalog indexes the edges between different objects in both directions.
 
-use super::{Address, Catalog, Constraint, IndexKey, Object, Part, Table};
+use super::{Address, Catalog, Constraint, IndexKey, Object, Part, Table, TypeKind};
 use crate::parse::stored;
 
 /// An edge of the graph.
@@ -60,6 +60,9 @@ impl Catalog {
         }
         match object {
             Object::Schema(_) | Object::Extension(_) | Object::Publication(_) | Object::Collation(_) => {}
+            Object::Routine(routine) if routine.is_range_constructor() => {
+                add(Part::Whole, Address::whole(routine.result.oid()), Internal);
+            }
             Object::Routine(routine) => {
                 let types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
                 let types = types.filter_map(|ty| Some(Address::whole(ty.definition(self)?.object.id())));
@@ -67,8 +70,12 @@ impl Catalog {
                     .into_iter()
                     .for_each(|used| add(Part::Whole, used, Normal));
             }
+            Object::Type(definition) if definition.kind == TypeKind::Multirange => {
+                add(Part::Whole, Address::whole(definition.shape.columns[0].ty.oid()), Internal);
+            }
             Object::Type(definition) => {
-                self.shape_references(&definition.shape, definition.domain_value().is_some(), add)
+                let has_one_value = definition.domain_value().is_some() || definition.is_of_ranges();
+                self.shape_references(&definition.shape, has_one_value, add)
             }
             Object::Sequence(sequence) => {
                 if let Some((table, column)) = sequence.owner {
@@ -109,18 +116,18 @@ impl Catalog {
         edges
     }
 
-    /// The edges from columns and expressions. A domain as a whole depends on its base type.
-    fn shape_references(&self, shape: &Table, is_domain: bool, mut add: impl FnMut(Part, Address, DependencyKind)) {
+    /// The edges from columns and expressions. A domain or a range as a whole depends on the type of its one column.
+    fn shape_references(&self, shape: &Table, has_one_value: bool, mut add: impl FnMut(Part, Address, DependencyKind)) {
         shape.uses.iter().for_each(|(part, used)| add(*part, *used, Normal));
         let types = shape.columns.iter().map(|column| (column, column.domain.or_else(|| self.provider_of(&column.ty))));
         let converting = shape.shadow_table.iter().filter(|new| new.placement.is_none());
         let new_type = converting.map(|new| (&shape.columns[new.column], self.provider_of(&new.ty)));
         for (column, provider) in types.chain(new_type) {
-            let part = if is_domain { Part::Whole } else { Part::Column(column.id) };
+            let part = if has_one_value { Part::Whole } else { Part::Column(column.id) };
             provider.into_iter().for_each(|id| add(part, Address::whole(id), Normal));
         }
         for column in &shape.columns {
-            let part = if is_domain { Part::Whole } else { Part::Column(column.id) };
+            let part = if has_one_value { Part::Whole } else { Part::Column(column.id) };
             self.collation_address(column.collation.as_deref()).into_iter().for_each(|it| add(part, it, Normal));
         }
         for key in shape.partitioning.iter().flat_map(|partitioning| &partitioning.keys) {

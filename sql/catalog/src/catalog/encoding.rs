@@ -182,6 +182,8 @@ impl ObjectDescriptor {
             Ok(ObjectDescriptor::Extension(extension)) => {
                 return Extension::available(&extension.name).map_or(to_decode, |it| it.feature_level);
             }
+            Ok(ObjectDescriptor::Type(ty)) if ty.is_of_ranges() => return Feature::UserRanges.level(),
+            Ok(ObjectDescriptor::Routine(it)) if it.is_range_constructor() => return Feature::UserRanges.level(),
             Ok(ObjectDescriptor::Routine(routine)) if routine.composition.is_some() => {
                 return Feature::AggregatesAndOperators.level();
             }

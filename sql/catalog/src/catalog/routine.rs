@@ -46,15 +46,17 @@ pub struct Routine {
     pub settings: Vec<(String, String)>,
     /// The objects and parts that its defaults and an SQL-standard body use.
     pub uses: Vec<Address>,
-    /// The functions that an aggregate or an operator is made of. Its body is empty then.
+    /// Replaces the body of an aggregate, an operator or a constructor.
     pub composition: Option<Composition>,
 }
 
-/// The definition of an aggregate or an operator. Stored in the catalog.
+/// The definition of a routine without a body. Stored in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Composition {
     Aggregate(AggregateDefinition),
     Operator(SupportingFunction),
+    /// A function that makes a value of its result type, which is a range or multirange type.
+    RangeConstructor,
 }
 
 /// Stored in the catalog.
@@ -169,6 +171,11 @@ impl Routine {
     /// Present for an aggregate.
     pub fn aggregate(&self) -> Option<&AggregateDefinition> {
         if let Some(Composition::Aggregate(definition)) = &self.composition { Some(definition) } else { None }
+    }
+
+    /// Whether CREATE TYPE AS RANGE has made it.
+    pub fn is_range_constructor(&self) -> bool {
+        self.composition == Some(Composition::RangeConstructor)
     }
 
     /// Whether only triggers can call it.

@@ -1,4 +1,4 @@
-//! Enums, composite types and domains, and the lookup of types by name and OID.
+//! Enums, composite types, ranges and domains, and the lookup of types by name and OID.
 //!
 //! Tables, composite types and domains hold snapshots of the types that they use ([`UserType`]), so rows can be decoded
 //! without a catalog. DDL that changes a type writes a new version of everything that depends on it.
@@ -24,7 +24,8 @@ use crate::value::Value;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeDefinition {
     /// Its id, name, schema, privileges and comments, in a table that has no rows. A composite type has a column for
-    /// each attribute. A domain has one column, with its base type, NOT NULL and default, and checks over it.
+    /// each attribute. A domain has one column, with its base type, NOT NULL and default, and checks over it. A range
+    /// has one column of the type of its bounds, and a multirange one of its range type.
     pub shape: Table,
     pub kind: TypeKind,
 }
@@ -35,6 +36,9 @@ pub enum TypeKind {
     Enum(Labels),
     Composite,
     Domain,
+    /// With the id of its multirange type.
+    Range(u32),
+    Multirange,
 }
 
 impl TypeDefinition {
@@ -48,6 +52,11 @@ impl TypeDefinition {
         self.shape.columns.first().filter(|_| self.kind == TypeKind::Domain)
     }
 
+    /// Whether it is a range or a multirange type.
+    pub fn is_of_ranges(&self) -> bool {
+        matches!(self.kind, TypeKind::Range(_) | TypeKind::Multirange)
+    }
+
     /// The type of its values.
     pub fn value_type(&self) -> Type {
         self.value_type_with(Type::clone)
@@ -58,6 +67,11 @@ impl TypeDefinition {
         let kind = match (&self.kind, self.domain_value()) {
             (_, Some(value)) => return column_type(&value.ty),
             (TypeKind::Enum(labels), _) => UserKind::Enum(labels.iter().map(|entry| entry.label.clone()).collect()),
+            (TypeKind::Range(multirange), _) => UserKind::Range {
+                subtype: columns[0].ty.clone(),
+                multirange: (*multirange, oids::row_array_type(*multirange)),
+            },
+            (TypeKind::Multirange, _) => UserKind::Multirange(column_type(&columns[0].ty)),
             _ => UserKind::Composite(columns.iter().map(|it| Field::new(&it.name, column_type(&it.ty))).collect()),
         };
         let (schema, name) = (schema.name.to_string(), name.clone());

@@ -61,7 +61,7 @@ impl Cast {
             other => other.clone(),
         };
         let (from, to) = (element(&self.from), element(&self.to));
-        if self.identity || from.same_base(&to) {
+        if self.identity || from.same_base(&to) || is_to_multirange(&from, &to) {
             return true;
         }
         if self.writes_dates() {
@@ -70,9 +70,15 @@ impl Cast {
         if let Some((.., declaration)) = declared_cast(&from, &to) {
             return declaration.volatility() == Volatility::Immutable;
         }
+        // The text of these types depends on settings.
+        let styled = |ty: &Type| {
+            let bound = ty.bound_type();
+            let ty = bound.as_ref().unwrap_or(ty);
+            matches!(ty, Type::Interval(_) | Type::Bytea | Type::Float4 | Type::Float8)
+        };
         // The labels of an enum can be renamed, and the fields of a record or range may have any of these types.
-        let depends = |ty: &Type| match ty.extended().and_then(|it| it.member_range().unwrap_or(it).range_subtype()) {
-            Some(bound) => bound.category() == Category::DateTime,
+        let depends = |ty: &Type| match ty.bound_type() {
+            Some(bound) => matches!(bound.category(), Category::DateTime | Category::Timespan | Category::Array),
             None => {
                 matches!(ty, Type::TimestampTz(_) | Type::Regclass | Type::User(_) | Type::Record(_))
                     || ty.is_named_oid()
@@ -82,8 +88,6 @@ impl Cast {
             ty.category() == Category::String || matches!(ty, Type::Unknown | Type::Extended(Extended::Cstring, _))
         };
         let dates = |ty: &Type| matches!(ty.category(), Category::DateTime | Category::Timespan);
-        // The text of these types depends on settings.
-        let styled = |ty: &Type| matches!(ty, Type::Interval(_) | Type::Bytea | Type::Float4 | Type::Float8);
         // A literal is resolved to its label once, when the statement is planned.
         let is_label = from == Type::Unknown && to.enum_labels().is_some();
         is_label || !(depends(&from) || depends(&to) || (text(&from) && dates(&to)) || (styled(&from) && text(&to)))
@@ -122,6 +126,11 @@ impl Conversion for Cast {
     }
 }
 
+/// Whether a user-defined range is cast to its multirange type. The built-in ranges have declared casts.
+fn is_to_multirange(from: &Type, to: &Type) -> bool {
+    matches!(to, Type::User(_)) && to.member_range().is_some_and(|range| range.same_base(from))
+}
+
 /// The weakest context in which PostgreSQL casts one base type to another; `None` if never.
 fn allowed(from: &Type, to: &Type) -> Option<CastContext> {
     use CastContext::{Assignment, Explicit, Implicit};
@@ -140,6 +149,7 @@ fn allowed(from: &Type, to: &Type) -> Option<CastContext> {
         (_, Unknown | Type::Void) | (Type::Void, _) => None,
         (Unknown, _) => Some(Implicit),
         (Type::Record(_), _) | (_, Type::Record(_)) if from.is_record() && to.is_record() => Some(Implicit),
+        _ if is_to_multirange(from, to) => Some(Explicit),
         (Type::Array(a), Type::Array(b)) => allowed(a, b),
 
         (Int16, Int32 | Int64 | Float4 | Float8 | Numeric(_)) => Some(Implicit),

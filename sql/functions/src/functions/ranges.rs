@@ -1,4 +1,4 @@
-//! Constructors, operators and functions for the built-in range types.
+//! Constructors, operators and functions for range types.
 //!
 //! Where two bounds are equal but print differently, as 1.0 and 1.00 do, results keep the one that PostgreSQL keeps.
 
@@ -10,6 +10,7 @@ use super::registry::definition::{Definition, aggregate, function, operator, typ
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::range::{Bound, Range, Side};
+use crate::types::Type;
 use crate::value::{Datum, Value};
 
 type Result<T> = std::result::Result<T, Error>;
@@ -58,6 +59,22 @@ pub(super) const DEFINITIONS: &[Definition] = &[
 ];
 
 fn construct(_: &dyn EvalContext, signature: &FunctionSig, arguments: &[Value]) -> Result<Value> {
+    of_bounds(&signature.result, arguments)
+}
+
+/// Runs a constructor of a user-defined range or multirange type.
+///
+/// # Errors
+/// 22000, 22004 and 42601 for invalid arguments.
+pub fn construct_range(ty: &Type, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        _ if ty.member_range().is_none() => of_bounds(ty, arguments),
+        [Value::Array(ranges)] => multiranges::of_members(ty, ranges.values()),
+        _ => multiranges::of_members(ty, arguments),
+    }
+}
+
+fn of_bounds(ty: &Type, arguments: &[Value]) -> Result<Value> {
     let flags = arguments
         .get(2)
         .map_or(Some("[)"), Value::as_str)
@@ -68,7 +85,7 @@ fn construct(_: &dyn EvalContext, signature: &FunctionSig, arguments: &[Value]) 
         );
     };
     let lower = Bound::lower(arguments[0].clone(), open == b'[');
-    Range::new(&signature.result, lower, Bound::upper(arguments[1].clone(), close == b']')).map(Value::of)
+    Range::new(ty, lower, Bound::upper(arguments[1].clone(), close == b']')).map(Value::of)
 }
 
 fn bounds(range: &Value) -> Result<Option<Bounds<'_>>> {

@@ -79,9 +79,9 @@ pub fn io_function(ty: &Type, suffix: &str) -> String {
     let name = match ty {
         Type::Array(_) => "array".to_owned(),
         _ if ty.is_record() => "record".to_owned(),
+        _ if ty.range_subtype().is_some() => "range".to_owned(),
+        _ if ty.member_range().is_some() => "multirange".to_owned(),
         Type::User(_) => "enum".to_owned(),
-        Type::Extended(kind, _) if kind.range_subtype().is_some() => "range".to_owned(),
-        Type::Extended(kind, _) if kind.member_range().is_some() => "multirange".to_owned(),
         Type::Extended(Extended::Money, _) => "cash".to_owned(),
         _ => ty.internal_name(),
     };

@@ -202,7 +202,7 @@ fn options(routine: &Routine) -> String {
 /// `pg_get_functiondef(oid)`
 fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
-    if routine.composition.is_some() {
+    if routine.composition.is_some() && !routine.is_range_constructor() {
         let message = format!("\"{}\" is an aggregate function", routine.name);
         return Err(Error::new(crate::error::SqlState::WRONG_OBJECT_TYPE, message));
     }
@@ -222,7 +222,7 @@ fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
         qualified_name(&routine.schema.name, &routine.name),
         parameter_list(context, routine, false, true)?,
         result_text(context, routine)?.map(|result| format!(" RETURNS {result}\n")).unwrap_or_default(),
-        routine.language.name(),
+        if routine.is_range_constructor() { "internal" } else { routine.language.name() },
         options(routine)
     )
     .into())

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use sqlparser::ast;
 pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
 pub use types::{
-    AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement,
+    AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewRange, NewType, TypeAction, TypeName, TypeStatement,
 };
 
 use super::TableName;

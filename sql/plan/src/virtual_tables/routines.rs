@@ -104,7 +104,7 @@ fn all_listed<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (Routin
             schema: &it.schema.name,
             name: &it.name,
             oid: it.id,
-            kind: it.composition.is_none().then_some(it.kind),
+            kind: (it.composition.is_none() || it.is_range_constructor()).then_some(it.kind),
             is_immutable: it.volatility == RoutineVolatility::Immutable,
             is_strict: it.is_strict,
             routine: Some(it),

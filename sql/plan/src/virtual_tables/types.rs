@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::collations;
 use super::{Definition, TableContext, system_table};
 use crate::catalog::{
-    Acl, CatalogType, Column, Extension, Object, OperatorClass, SchemaName, Table, TypeDefinition, oids,
+    Acl, CatalogType, Column, Extension, Object, OperatorClass, SchemaName, Table, TypeDefinition, TypeKind, oids,
 };
 use crate::functions::{SUPPORT_TYPES, io_function, support_function};
 use crate::parse::ddl::{AccessMethod, PseudoType};
@@ -32,11 +32,7 @@ pub(super) fn alignment(ty: &Type) -> &'static str {
         | Type::Record(_) => "d",
         Type::User(_) if ty.is_record() => "d",
         Type::Extended(Extended::TimeTz | Extended::Lsn | Extended::Money | Extended::Point, _) => "d",
-        Type::Extended(kind, _)
-            if kind.member_range().unwrap_or(*kind).range_subtype().is_some_and(|it| alignment(&it) == "d") =>
-        {
-            "d"
-        }
+        _ if ty.bound_type().is_some_and(|it| alignment(&it) == "d") => "d",
         Type::Int16 | Type::Extended(Extended::Tid, _) => "s",
         Type::Bool | Type::InternalChar | Type::Name | Type::Uuid | Type::Unknown => "c",
         Type::Array(element) if alignment(element) == "d" => "d",
@@ -249,14 +245,24 @@ pub fn declared_type(column: &Column) -> (u32, i32) {
     column.domain.map_or_else(|| (column.ty.oid(), column.ty.modifier()), |domain| (domain, -1))
 }
 
+/// Each range type with the type of its bounds, and the OID of their collation.
+fn ranges<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (Type, Type, u32)> + 'a {
+    let built_in = Extended::ALL.iter().filter_map(|kind| Some((kind.ty(), kind.range_subtype()?, 0)));
+    let defined = sources.type_definitions().filter(|it| matches!(it.kind, TypeKind::Range(_))).map(|it| {
+        let bound = &it.shape.columns[0];
+        let written = bound.collation.as_deref().map(|name| collations::oid(sources.catalog, name));
+        (it.value_type(), bound.ty.clone(), written.unwrap_or_else(|| collation(&bound.ty)))
+    });
+    built_in.chain(defined)
+}
+
 system_table! {
     RANGE = "pg_catalog"."pg_range"(3541),
-    |_sources| Extended::ALL.iter().filter_map(|kind| Some((kind.ty(), kind.range_subtype()?))), |(range, subtype)| {
+    |sources| ranges(sources), |(range, subtype, collation)| {
         "rngtypid" "oid" = Value::Oid(range.oid());
         "rngsubtype" "oid" = Value::Oid(subtype.oid());
-        "rngmultitypid" "oid" =
-            Value::Oid(range.extended().and_then(Extended::multirange).map_or(0, |it| it.ty().oid()));
-        "rngcollation" "oid" = Value::Oid(0);
+        "rngmultitypid" "oid" = Value::Oid(range.multirange().map_or(0, |it| it.oid()));
+        "rngcollation" "oid" = Value::Oid(collation);
         "rngsubopc" "oid" =
             Value::Oid(OperatorClass::defaults(AccessMethod::Btree, &subtype).next().map_or(0, |it| it.oid));
         "rngcanonical" "regproc" = support_function("");

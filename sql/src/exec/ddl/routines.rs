@@ -216,6 +216,9 @@ impl Editor<'_> {
         let (before, old) = (self.catalog(), self.owned_routine(name)?);
         let mut new = Routine::clone(&old);
         match action {
+            RoutineAction::Options(_) if old.is_range_constructor() => {
+                return Err(Error::unsupported("changing the constructor of a range type", ""));
+            }
             RoutineAction::Options(_) if old.composition.is_some() => return Err(not_a_function(&old)),
             RoutineAction::Rename(_) if old.kind == RoutineKind::Operator => {
                 return Err(Error::syntax("an operator cannot be renamed"));

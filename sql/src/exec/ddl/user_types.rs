@@ -144,6 +144,7 @@ impl Editor<'_> {
                 self.is_name_available(&shape.schema, &shape.name, false)?;
                 self.add_attributes(&mut shape, attributes).map(|()| TypeKind::Composite)?
             }
+            NewType::Range(range) => return Box::pin(self.create_range(shape, range)).await,
             NewType::Domain(value, checks) => {
                 self.define_domain(&mut shape, value, checks).await.map(|()| TypeKind::Domain)?
             }
@@ -191,6 +192,9 @@ impl Editor<'_> {
                         ObjectKind::Schema,
                         &schema.name,
                     )?;
+                }
+                if let TypeKind::Range(multirange) = old.kind {
+                    self.edit_acl(multirange, |acl| acl.change_owner(owner.clone()))?;
                 }
                 return self.edit_acl(*id, |acl| acl.change_owner(owner));
             }

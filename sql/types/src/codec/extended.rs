@@ -28,7 +28,7 @@ pub use encoding::Encoding;
 
 use self::encoding::{Codec, Codecs};
 use crate::error::Error;
-use crate::types::Type;
+use crate::types::{Category, Type};
 
 const CODECS: &[Codecs] = &[
     json::CODECS,
@@ -53,13 +53,15 @@ const CODECS: &[Codecs] = &[
     multirange::CODECS,
 ];
 
-/// The codec of an extended type or an enum.
+/// The codec of an extended type, an enum, or a user-defined range or multirange.
 pub(crate) fn codec(ty: &Type) -> Result<&'static Codec, Error> {
     let found = match ty {
         Type::Extended(kind, _) => {
             CODECS.iter().copied().flatten().find(|(kinds, _)| kinds.contains(kind)).map(|(_, codec)| codec)
         }
         _ if ty.enum_labels().is_some() => Some(&enums::CODEC),
+        _ if ty.category() == Category::Range => range::CODECS.first().map(|(_, codec)| codec),
+        _ if ty.category() == Category::Multirange => multirange::CODECS.first().map(|(_, codec)| codec),
         _ => None,
     };
     found.ok_or_else(|| Error::unsupported(format_args!("type {}", ty.plain_name()), ""))

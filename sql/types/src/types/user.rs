@@ -45,6 +45,15 @@ pub enum UserKind {
     Composite(Vec<Field>),
     /// An enum, with its labels in order.
     Enum(Vec<EnumLabel>),
+    /// A range type.
+    Range {
+        /// The type of its bounds.
+        subtype: Type,
+        /// The OIDs of its multirange type, and of that type's array type.
+        multirange: (u32, u32),
+    },
+    /// A multirange type, with the type of its ranges.
+    Multirange(Type),
 }
 
 /// A label of an enum.
@@ -61,6 +70,8 @@ impl UserType {
         match self.kind {
             UserKind::Composite(_) => Category::Composite,
             UserKind::Enum(_) => Category::Enum,
+            UserKind::Range { .. } => Category::Range,
+            UserKind::Multirange(_) => Category::Multirange,
         }
     }
 

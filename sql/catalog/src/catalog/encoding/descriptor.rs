@@ -70,6 +70,10 @@ pub(super) fn encode_type(TypeDefinition { shape, kind }: &TypeDefinition) -> Ve
         TypeKind::Enum(labels) => Body::Enum(messages::Enum { labels: labels.iter().map(label).collect() }),
         TypeKind::Composite => Body::Composite(Box::new(table_message(shape))),
         TypeKind::Domain => Body::Domain(Box::new(table_message(shape))),
+        TypeKind::Range(multirange) => {
+            Body::Range(Box::new(messages::Range { shape: Some(table_message(shape)), multirange: *multirange }))
+        }
+        TypeKind::Multirange => Body::Multirange(Box::new(table_message(shape))),
     };
     encode(shape.id, Some(&shape.schema), &shape.name, &shape.acl, &shape.comments, body)
 }
@@ -141,6 +145,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ObjectDescriptor, Error> {
         Body::Domain(stored) => {
             let shape = Table { id, name, acl, schema, comments, ..read_table(*stored)? };
             ObjectDescriptor::Type(TypeDefinition { shape, kind: TypeKind::Domain })
+        }
+        Body::Range(stored) => {
+            let shape = Table { id, name, acl, schema, comments, ..read_one_column(stored.shape.unwrap_or_default())? };
+            ObjectDescriptor::Type(TypeDefinition { shape, kind: TypeKind::Range(stored.multirange) })
+        }
+        Body::Multirange(stored) => {
+            let shape = Table { id, name, acl, schema, comments, ..read_one_column(*stored)? };
+            ObjectDescriptor::Type(TypeDefinition { shape, kind: TypeKind::Multirange })
         }
         Body::Routine(stored) => {
             ObjectDescriptor::Routine(Box::new(routines::read_routine(*stored, id, name, schema, acl, comments)?))
@@ -385,6 +397,11 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         inheritance: stored.inheritance.unwrap_or_default(),
         ..Table::new(0, "")
     })
+}
+
+/// The shape of a range or multirange type.
+fn read_one_column(stored: messages::Table) -> Result<Table, Error> {
+    if stored.columns.len() == 1 { read_table(stored) } else { Err(damaged("a range type has no subtype")) }
 }
 
 fn read_distribution(hash_columns: &[u32], is_duplicated: bool) -> Distribution {

@@ -41,8 +41,9 @@ impl IndexKey {
         matches!(self.class_name(), Some("gin_trgm_ops" | "gist_trgm_ops"))
     }
 
+    /// Whether it has a built-in range type. Only those have interval keys.
     fn is_range(&self) -> bool {
-        self.ty.category() == Category::Range
+        self.ty.extended().is_some() && self.ty.category() == Category::Range
     }
 
     /// Whether a B-tree can serve the operators that a BRIN, GiST or SP-GiST index on it is made for.

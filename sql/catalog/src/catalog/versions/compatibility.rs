@@ -17,6 +17,7 @@ fn erase_labels(ty: &mut Type) {
         Type::User(user) => match &mut Arc::make_mut(user).kind {
             UserKind::Enum(labels) => labels.clear(),
             UserKind::Composite(fields) => fields.iter_mut().for_each(|field| erase_labels(&mut field.ty)),
+            UserKind::Range { .. } | UserKind::Multirange(_) => {}
         },
         _ => {}
     }

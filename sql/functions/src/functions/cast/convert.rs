@@ -34,6 +34,9 @@ pub(super) fn convert(
     if let Some((_, eval, _)) = declared_cast(from, to) {
         return eval(context, &value, to);
     }
+    if super::is_to_multirange(from, to) {
+        return crate::functions::ranges::multiranges::of_ranges(to, [&value]);
+    }
     if from.is_record() && to.is_record() {
         return convert_record(context, value.as_record()?, to, explicit);
     }

@@ -10,7 +10,7 @@ use crate::extended::range::{Bound, Range, Side};
 use crate::functions::FunctionSig;
 use crate::functions::registry::definition::CastContext::Explicit;
 use crate::functions::registry::definition::{Definition, aggregate, cast, collecting, function, operator, typed};
-use crate::types::{Extended, Type};
+use crate::types::{Category, Type};
 use crate::value::{Array, Datum, Value};
 
 pub(in crate::functions) const DEFINITIONS: &[Definition] = &[
@@ -80,7 +80,7 @@ pub(in crate::functions) const DEFINITIONS: &[Definition] = &[
 /// The ranges of a multirange, or a range alone.
 fn ranges(value: &Value) -> Result<&[Range]> {
     match value {
-        Value::Datum(datum) if datum.ty().extended().and_then(Extended::multirange).is_some() => {
+        Value::Datum(datum) if datum.ty().category() == Category::Range => {
             value.datum::<Range>().map(std::slice::from_ref)
         }
         _ => value.datum::<Multirange>().map(Multirange::ranges),
@@ -97,7 +97,7 @@ fn span(value: &Value) -> Result<Option<Bounds<'_>>> {
     Ok(all.first().and_then(Range::bounds).zip(all.last().and_then(Range::bounds)).map(|(a, b)| (a.0, b.1)))
 }
 
-fn of_ranges<'a>(ty: &Type, values: impl IntoIterator<Item = &'a Value>) -> Result<Value> {
+pub(in crate::functions) fn of_ranges<'a>(ty: &Type, values: impl IntoIterator<Item = &'a Value>) -> Result<Value> {
     let mut all = Vec::new();
     for value in values {
         all.extend_from_slice(ranges(value)?);
@@ -108,19 +108,22 @@ fn of_ranges<'a>(ty: &Type, values: impl IntoIterator<Item = &'a Value>) -> Resu
 /// A multirange of the same type as `like`.
 fn of_bounds(like: &Value, parts: Vec<(Bound, Bound)>) -> Result<Value> {
     let ty = like.datum::<Multirange>()?.ty();
-    let member = ty.extended().and_then(Extended::member_range);
-    let member = member.ok_or_else(|| Error::internal(format!("{ty} is not a multirange type")))?.ty();
+    let member = ty.member_range().ok_or_else(|| Error::internal(format!("{ty} is not a multirange type")))?;
     let ranges = parts.into_iter().map(|(lower, upper)| Range::new(&member, lower, upper));
     Multirange::new(&ty, ranges.collect::<Result<_>>()?).map(Value::of)
 }
 
 fn construct(_: &dyn EvalContext, signature: &FunctionSig, arguments: &[Value]) -> Result<Value> {
+    of_members(&signature.result, arguments)
+}
+
+pub(super) fn of_members(ty: &Type, arguments: &[Value]) -> Result<Value> {
     match arguments {
         [Value::Null] => Ok(Value::Null),
         _ if arguments.iter().any(Value::is_null) => {
             Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "multirange values cannot contain null members"))
         }
-        _ => of_ranges(&signature.result, arguments),
+        _ => of_ranges(ty, arguments),
     }
 }
 

@@ -12,6 +12,7 @@ use crate::types::{Extended, Type};
 pub struct Bindings {
     element: Option<Type>,
     range: Option<Type>,
+    multirange: Option<Type>,
     compatible: Option<Type>,
     compatible_range: Option<Type>,
 }
@@ -47,17 +48,19 @@ impl Bindings {
                 _ if *argument == Type::Unknown => {}
                 Pseudo::Any => {}
                 Pseudo::CompatibleRange => {
-                    compatible.push(argument.extended()?.range_subtype()?);
+                    compatible.push(argument.range_subtype()?);
                     unify(&mut bindings.compatible_range, argument.clone())?;
                 }
                 Pseudo::Record => argument.is_record().then_some(())?,
                 Pseudo::Element | Pseudo::NonArray | Pseudo::Enum => unify(&mut bindings.element, argument.clone())?,
                 Pseudo::Array => unify(&mut bindings.element, element_of(argument)?)?,
                 Pseudo::Range | Pseudo::Multirange => {
-                    let kind = argument.extended()?;
-                    let range = if pseudo == Pseudo::Range { kind } else { kind.member_range()? };
+                    let range = if pseudo == Pseudo::Range { argument.clone() } else { argument.member_range()? };
+                    if pseudo == Pseudo::Multirange {
+                        bindings.multirange = Some(argument.clone());
+                    }
                     unify(&mut bindings.element, range.range_subtype()?)?;
-                    unify(&mut bindings.range, range.ty())?;
+                    unify(&mut bindings.range, range)?;
                 }
             }
         }
@@ -65,7 +68,7 @@ impl Bindings {
             bindings.compatible = Some(common_type("function", &compatible).ok()?.base());
         }
         if let Some(range) = &bindings.compatible_range {
-            unify(&mut bindings.compatible, range.extended()?.range_subtype()?)?;
+            unify(&mut bindings.compatible, range.range_subtype()?)?;
         }
         let is_array = |ty: &Option<Type>| ty.as_ref().is_some_and(|ty| ty.element().is_some());
         let is_enum = bindings.element.as_ref().is_some_and(|ty| ty.enum_labels().is_some());
@@ -84,7 +87,9 @@ impl Bindings {
             Declared::Pseudo(Pseudo::Element | Pseudo::NonArray | Pseudo::Enum) => self.element.clone(),
             Declared::Pseudo(Pseudo::Array) => self.element.clone().map(Type::array),
             Declared::Pseudo(Pseudo::Range) => self.range.clone(),
-            Declared::Pseudo(Pseudo::Multirange) => Some(self.range.as_ref()?.extended()?.multirange()?.ty()),
+            Declared::Pseudo(Pseudo::Multirange) => {
+                self.multirange.clone().or_else(|| self.range.as_ref()?.multirange())
+            }
             Declared::Pseudo(Pseudo::Compatible | Pseudo::CompatibleNonArray) => self.compatible.clone(),
             Declared::Pseudo(Pseudo::CompatibleRange) => self.compatible_range.clone(),
             Declared::Pseudo(Pseudo::CompatibleArray) => self.compatible.clone().map(Type::array),

@@ -37,6 +37,17 @@ pub enum NewType {
     Composite(Vec<ColumnDefinition>),
     /// The column [`DOMAIN_VALUE`], and checks.
     Domain(ColumnDefinition, Vec<ConstraintDefinition>),
+    Range(Box<NewRange>),
+}
+
+/// The options of CREATE TYPE AS RANGE.
+#[derive(Clone, Debug)]
+pub struct NewRange {
+    /// The type and the collation of the bounds.
+    pub subtype: ColumnDefinition,
+    pub multirange: Option<TableName>,
+    /// SUBTYPE_DIFF is given. It only tunes PostgreSQL's GiST indexes.
+    pub has_difference: bool,
 }
 
 /// The action of ALTER TYPE or ALTER DOMAIN.
@@ -127,13 +138,13 @@ impl Reader<'_> {
     }
 
     fn new_type(&mut self) -> Result<NewType, ParseError> {
-        let hint = "Enums, composite types and domains can be created.";
+        let hint = "Enums, composite types, ranges and domains can be created.";
         if self.at_end() || self.peek_parenthesis() {
             return Err(Error::unsupported("CREATE TYPE for a base or shell type", hint).into());
         }
         self.expect_word("AS")?;
-        if self.peek_word("RANGE") {
-            return Err(Error::unsupported("CREATE TYPE AS RANGE", hint).into());
+        if self.word("RANGE") {
+            return self.new_range().map(|range| NewType::Range(Box::new(range)));
         }
         if self.word("ENUM") {
             return self.optional_list(Self::label).map(NewType::Enum);
@@ -144,6 +155,27 @@ impl Reader<'_> {
             Ok(ColumnDefinition { collation: reader.byte_order()?, ..attribute })
         };
         self.optional_list(attribute).map(NewType::Composite)
+    }
+
+    fn new_range(&mut self) -> Result<NewRange, ParseError> {
+        let (mut subtype, mut collation, mut multirange, mut difference) = (None, None, None, None);
+        self.definition(|reader, option| {
+            let is_duplicate = match &option[..] {
+                "subtype" => subtype.replace(reader.plain_column(DOMAIN_VALUE.to_owned(), None)?).is_some(),
+                "collation" => collation.replace(reader.table_name()?.name).is_some(),
+                "multirange_type_name" => multirange.replace(reader.table_name()?).is_some(),
+                "subtype_diff" => difference.replace(reader.function_name()?).is_some(),
+                "canonical" | "subtype_opclass" => {
+                    let feature = format!("a range type with {}", option.to_uppercase());
+                    return Err(Error::unsupported(feature, "Omit the option.").into());
+                }
+                _ => return Err(Error::syntax(format!("type attribute \"{option}\" not recognized")).into()),
+            };
+            if is_duplicate { Err(Error::syntax("conflicting or redundant options").into()) } else { Ok(()) }
+        })?;
+        let subtype = subtype.ok_or_else(|| Error::syntax("type attribute \"subtype\" is required"))?;
+        let subtype = ColumnDefinition { collation, ..subtype };
+        Ok(NewRange { subtype, multirange, has_difference: difference.is_some() })
     }
 
     /// A list in parentheses that may be empty.

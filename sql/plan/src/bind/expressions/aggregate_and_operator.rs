@@ -70,7 +70,7 @@ impl Binder<'_> {
         let given = match self.resolve_routine(&called, values.into(), RoutineKind::Function)? {
             Resolution::Routine(BoundRoutine { call, .. }) => {
                 let routine = &call.routine;
-                if routine.composition.is_some() {
+                if routine.composition.is_some() && !routine.is_range_constructor() {
                     return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{} is not a function", name.name)));
                 }
                 let function = SupportingFunction { oid: routine.id, built_in: None };

@@ -504,7 +504,7 @@ impl Binder<'_> {
         BoundRoutine { call, arguments }: BoundRoutine,
     ) -> Result<TypedExpr, Error> {
         let (routine, ty) = (call.routine.clone(), call.result_type.clone());
-        if routine.composition.is_some() {
+        if routine.composition.is_some() && !routine.is_range_constructor() {
             return Err(Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in this place"));
         }
         let domain_of = |ty: &SignatureType| ty.resolved(self.catalog).and_then(|(_, domain)| domain);

@@ -32,7 +32,7 @@ impl Editor<'_> {
         Ok((function, result))
     }
 
-    fn composed_routine(
+    pub(in crate::exec::ddl) fn composed_routine(
         &self,
         name: &TableName,
         (parameters, result): (Vec<RoutineParameter>, SignatureType),
@@ -41,10 +41,10 @@ impl Editor<'_> {
     ) -> Result<Routine, Error> {
         let schema = self.creation_schema(name.schema.as_deref())?;
         let mut acl = self.new_acl(ObjectKind::Function, Some(&schema));
-        let kind = if matches!(composition, Composition::Operator(_)) {
-            RoutineKind::Operator
-        } else {
-            RoutineKind::Aggregate
+        let kind = match composition {
+            Composition::Operator(_) => RoutineKind::Operator,
+            Composition::Aggregate(_) => RoutineKind::Aggregate,
+            Composition::RangeConstructor => RoutineKind::Function,
         };
         if kind == RoutineKind::Operator {
             // An operator has an owner, and no privileges.

@@ -146,7 +146,11 @@ impl Editor<'_> {
     }
 
     /// Checks the signature, and adds the routine to the catalog or replaces its earlier version.
-    pub(super) async fn store_new_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<(), Error> {
+    pub(in crate::exec::ddl) async fn store_new_routine(
+        &mut self,
+        routine: &mut Routine,
+        or_replace: bool,
+    ) -> Result<(), Error> {
         check_signature(routine)?;
         match self.find_same_signature(routine, &routine.schema, &routine.name) {
             None => routine.id = self.transaction.catalog().new_storage_id().await?,
@@ -194,7 +198,7 @@ impl Editor<'_> {
     }
 
     /// Resolves a type. Fails with 42501 unless the user has USAGE on it.
-    pub(super) fn usable_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
+    pub(in crate::exec::ddl) fn usable_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
         let ty = self.signature_type(written)?;
         if let Some(definition) = ty.definition(&self.context.catalog).and_then(|found| found.definition()) {
             self.rights.require(&definition.shape.acl, Privileges::USAGE, ObjectKind::Type, &definition.shape.name)?;
@@ -224,6 +228,9 @@ impl Editor<'_> {
     /// Refuses a replacement that could break existing callers.
     fn check_replacement(&self, old: &Routine, new: &Routine) -> Result<(), Error> {
         self.require_routine_owner(old)?;
+        if old.is_range_constructor() {
+            return Err(Error::unsupported("replacing the constructor of a range type", "Choose another name."));
+        }
         let word = old.kind.word();
         if old.kind != new.kind {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot change routine kind").with_detail(format!(

@@ -4,7 +4,7 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::range::{Bound, Range};
+use super::range::{Bound, Kind, Range};
 use super::{Codec, Codecs, Encoding};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
@@ -12,7 +12,7 @@ use crate::format::input::invalid;
 use crate::types::Extended::{
     DateMultirange, Int4Multirange, Int8Multirange, NumMultirange, TsMultirange, TsTzMultirange,
 };
-use crate::types::{Extended, Type};
+use crate::types::Type;
 use crate::value::Datum;
 
 pub(super) const CODECS: Codecs = &[(
@@ -23,13 +23,13 @@ pub(super) const CODECS: Codecs = &[(
 /// A value of a multirange type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Multirange {
-    kind: Extended,
+    kind: Kind,
     ranges: Vec<Range>,
 }
 
 /// The kind of a multirange type, and the type of its ranges.
-fn kind_of(ty: &Type) -> Result<(Extended, Type), Error> {
-    let found = ty.extended().and_then(|kind| Some((kind, kind.member_range()?.ty())));
+fn kind_of(ty: &Type) -> Result<(Kind, Type), Error> {
+    let found = ty.member_range().map(|range| (Kind(ty.base()), range));
     found.ok_or_else(|| Error::internal(format!("{ty} is not a multirange type")))
 }
 
@@ -60,7 +60,7 @@ impl Multirange {
 
 impl Datum for Multirange {
     fn ty(&self) -> Type {
-        self.kind.ty()
+        self.kind.0.clone()
     }
 
     fn memory(&self) -> usize {

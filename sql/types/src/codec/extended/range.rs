@@ -1,9 +1,13 @@
-//! Values of the built-in range types.
+//! Values of range types.
 //!
-//! A [`Range`] is always canonical: a range without elements is `empty`, and ranges of integers and dates include
-//! their lower bound and exclude their upper bound. The empty range sorts first; the others sort by their bounds.
+//! A [`Range`] is always canonical: a range without elements is `empty`, and the built-in ranges of integers and
+//! dates include their lower bound and exclude their upper bound. The empty range sorts first; the others sort by their
+//! bounds.
 
 mod text;
+
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
 
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -13,7 +17,7 @@ use crate::format::input::invalid;
 use crate::format::{FormatSettings, decode_binary, encode_binary};
 use crate::key;
 use crate::types::Extended::{DateRange, Int4Range, Int8Range, NumRange, TsRange, TsTzRange};
-use crate::types::{Extended, Type};
+use crate::types::Type;
 use crate::value::{DATE_INFINITY, DATE_NEG_INFINITY, Datum, Value, check_date};
 
 pub(super) const CODECS: Codecs =
@@ -130,16 +134,46 @@ fn successor(value: &Value) -> Result<Option<Value>, Error> {
     }))
 }
 
+/// The type of a range or multirange value. User-defined types compare as equal, so that two versions of one do.
+#[derive(Clone, Debug)]
+pub(super) struct Kind(pub Type);
+
+impl PartialEq for Kind {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Kind {}
+
+impl PartialOrd for Kind {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Kind {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.extended().cmp(&other.0.extended())
+    }
+}
+
+impl Hash for Kind {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.extended().iter().for_each(|kind| kind.hash(state));
+    }
+}
+
 /// A value of a range type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Range {
-    kind: Extended,
+    kind: Kind,
     bounds: Option<(Bound, Bound)>,
 }
 
 /// The kind of a range type, and the type of its bounds.
-fn kind_of(ty: &Type) -> Result<(Extended, Type), Error> {
-    let found = ty.extended().and_then(|kind| Some((kind, kind.range_subtype()?)));
+fn kind_of(ty: &Type) -> Result<(Kind, Type), Error> {
+    let found = ty.range_subtype().map(|subtype| (Kind(ty.base()), subtype));
     found.ok_or_else(|| Error::internal(format!("{ty} is not a range type")))
 }
 
@@ -155,7 +189,10 @@ impl Range {
         }
         let mut range = Range::empty(ty)?;
         if lower <= upper {
-            let bounds = (lower.canonical(Side::Above, Side::At)?, upper.canonical(Side::At, Side::Below)?);
+            let bounds = match ty {
+                Type::User(_) => (lower, upper),
+                _ => (lower.canonical(Side::Above, Side::At)?, upper.canonical(Side::At, Side::Below)?),
+            };
             range.bounds = Some(bounds).filter(|(lower, upper)| lower <= upper);
         }
         Ok(range)
@@ -198,7 +235,7 @@ impl Range {
 
 impl Datum for Range {
     fn ty(&self) -> Type {
-        self.kind.ty()
+        self.kind.0.clone()
     }
 
     fn memory(&self) -> usize {

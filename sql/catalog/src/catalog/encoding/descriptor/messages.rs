@@ -22,7 +22,7 @@ pub(super) struct Descriptor {
     pub acl: Option<Acl>,
     #[prost(message, repeated, tag = "6")]
     pub comments: Vec<Comment>,
-    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25")]
+    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27")]
     pub body: Option<Body>,
 }
 
@@ -48,6 +48,19 @@ pub(super) enum Body {
     Publication(PublicationMessage),
     #[prost(message, tag = "25")]
     Collation(UserCollation),
+    #[prost(message, boxed, tag = "26")]
+    Range(Box<Range>),
+    #[prost(message, boxed, tag = "27")]
+    Multirange(Box<Table>),
+}
+
+/// The body of a range type.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Range {
+    #[prost(message, optional, tag = "1")]
+    pub shape: Option<Table>,
+    #[prost(uint32, tag = "2")]
+    pub multirange: u32,
 }
 
 /// The body of a collation.

@@ -58,12 +58,18 @@ fn bound(rest: &mut Peekable<Chars<'_>>) -> Option<(Option<String>, char)> {
 
 pub(super) fn write(bounds: Option<(&Bound, &Bound)>, settings: &FormatSettings, out: &mut BytesMut) {
     let Some((lower, upper)) = bounds else { return out.put_slice(EMPTY.as_bytes()) };
-    // A space is the only character of a number, date or timestamp that needs quotes.
-    let [low, high] = [lower, upper].map(|bound| {
-        let text = bound.value().map(|value| to_text(value, settings)).unwrap_or_default();
-        if text.contains(' ') { format!("\"{text}\"") } else { text }
-    });
+    let [low, high] =
+        [lower, upper].map(|bound| bound.value().map(|value| quoted(to_text(value, settings))).unwrap_or_default());
     let open = if lower.is_inclusive() { '[' } else { '(' };
     let close = if upper.is_inclusive() { ']' } else { ')' };
     out.put_slice(format!("{open}{low},{high}{close}").as_bytes());
+}
+
+/// The text of a bound, in quotes if it would be misread without them.
+fn quoted(text: String) -> String {
+    let is_special = |c: char| "\"\\()[],\x0b".contains(c) || c.is_ascii_whitespace();
+    if !text.is_empty() && !text.contains(is_special) {
+        return text;
+    }
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
 }
