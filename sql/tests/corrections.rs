@@ -735,3 +735,21 @@ fn reindex_table_concurrently_rebuilds_every_index_of_a_table_or_its_partitions(
         assert_eq!((client.outdated(), client.entries()), (left.to_owned(), vec![600; 3]));
     }
 }
+
+#[test]
+fn ranges_casts_and_text_search_objects_need_feature_level_5() {
+    let mut client = Client::at_level(4);
+    let statements = [
+        "create type span as range (subtype = uuid)",
+        "create cast (text as jsonb) with inout as assignment",
+        "create text search configuration own (copy = english)",
+        "create text search dictionary own (template = simple)",
+    ];
+    for statement in statements {
+        assert_eq!(client.refused(statement), SqlState::FEATURE_NOT_SUPPORTED, "{statement}");
+    }
+    client.database.set_feature_level(5);
+    for statement in statements {
+        client.run(statement);
+    }
+}

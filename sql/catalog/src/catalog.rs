@@ -35,7 +35,9 @@ mod table;
 mod table_parts;
 pub mod temporary;
 pub mod testing;
+mod text_search;
 mod trigger;
+mod user_cast;
 mod user_collation;
 mod user_type;
 mod versions;
@@ -80,6 +82,10 @@ pub use table_parts::{
     BoundValue, BuiltInTrigger, Check, ForeignKey, Inheritance, Membership, Partition, PartitionKey, PartitionParent,
     Partitioning, Policy, PolicyCondition, Reference, Trigger, Updatability, View,
 };
+pub use text_search::{
+    DictionaryTemplate, TextSearchDefinition, TextSearchObject, TokenMapping, UNACCENT, UNACCENT_DICTIONARY,
+};
+pub use user_cast::{CastDefinition, UserCast};
 pub use user_collation::UserCollation;
 pub use user_type::{
     CatalogType, TypeDefinition, TypeKind, hides_user_types, text_in_new_version, undefined_type, user_type_of,
@@ -117,6 +123,10 @@ pub struct Catalog {
     extensions: RedBlackTreeMapSync<String, u32>,
     /// The ids of the user-defined collations.
     collations: RedBlackTreeMapSync<String, u32>,
+    /// The ids of the user-defined casts, by the OIDs of their source and target types.
+    casts: RedBlackTreeMapSync<(u32, u32), u32>,
+    /// The text search configurations and dictionaries by schema, name and id.
+    text_search: RedBlackTreeMapSync<(u32, String, u32), ()>,
     /// The ids of the publications.
     publications: RedBlackTreeMapSync<String, u32>,
     /// The table of each constraint, by schema, name and id.

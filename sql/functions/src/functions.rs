@@ -116,8 +116,10 @@ pub use replication::changes_replication;
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use row_versions::{key_of_address, row_address, written_xmin, xmin_of_address};
 pub use system::{SUPPORT_TYPES, format_type, quote_literal};
-pub use text_search::vector_of_texts;
-pub use text_search_objects::{DEFAULT_PARSER, dictionaries, token_dictionaries};
+pub use text_search::{check_dictionary, is_built_in_config, vector_of_texts};
+pub use text_search_objects::{
+    DEFAULT_PARSER, config_named, dictionaries, text_search_name, text_search_oid, token_dictionaries, token_type,
+};
 pub use user_types::{domain_check, domain_type_of, domain_violation, user_type_name};
 
 /// Whether a function may return different results for the same arguments.

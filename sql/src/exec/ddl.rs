@@ -8,6 +8,7 @@
 
 mod analyze;
 mod attributes;
+mod casts;
 mod collations;
 mod columns;
 mod comments;
@@ -36,6 +37,7 @@ mod schemas;
 pub(crate) mod scope;
 mod sequences;
 mod tables;
+mod text_search;
 mod triggers;
 mod types;
 mod user_collations;
@@ -146,6 +148,8 @@ pub(crate) async fn run(
         Change::Policy { table, name, action } => Box::pin(editor.policy_statement(table, name, action)).await?,
         Change::Publication(statement) => Box::pin(editor.publication_statement(statement)).await?,
         Change::Collation(statement) => Box::pin(editor.collation_statement(statement)).await?,
+        Change::Cast(statement) => Box::pin(editor.cast_statement(statement)).await?,
+        Change::TextSearch(statement) => Box::pin(editor.text_search_statement(statement)).await?,
         Change::CreateView(create) => Box::pin(editor.create_view(create)).await?,
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }

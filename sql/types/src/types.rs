@@ -558,7 +558,9 @@ impl Type {
         let mut pending = Vec::new();
         let mut next = Some(self);
         while let Some(ty) = next.map(|ty| ty.element().unwrap_or(ty)) {
-            if matches!(ty, Type::Regclass | Type::Regtype) || (ty.is_record() && ty.fields().is_none()) {
+            if matches!(ty, Type::Regclass | Type::Regtype | Type::Extended(Extended::Regconfig, _))
+                || (ty.is_record() && ty.fields().is_none())
+            {
                 return true;
             }
             pending.extend(ty.fields().unwrap_or_default().iter().map(|field| &field.ty));

@@ -170,4 +170,8 @@ features! {
     TableShares = 5,
     /// CREATE TYPE AS RANGE. Older binaries cannot decode the descriptors of the types and their constructors.
     UserRanges = 5,
+    /// CREATE CAST. Older binaries cannot decode its descriptor.
+    UserCasts = 5,
+    /// User-defined text search configurations and dictionaries. Older binaries cannot decode their descriptors.
+    UserTextSearch = 5,
 }

@@ -4,7 +4,7 @@
 //! have them too. Only the edges that binding reveals are stored beside the definition ([`Table::uses`]).
 //! The catalog indexes the edges between different objects in both directions.
 
-use super::{Address, Catalog, Constraint, IndexKey, Object, Part, Table, TypeKind};
+use super::{Address, Catalog, Constraint, IndexKey, Object, Part, Table, TypeKind, UNACCENT};
 use crate::parse::stored;
 
 /// An edge of the graph.
@@ -60,6 +60,18 @@ impl Catalog {
         }
         match object {
             Object::Schema(_) | Object::Extension(_) | Object::Publication(_) | Object::Collation(_) => {}
+            Object::Cast(cast) => {
+                let types = [&cast.definition.source, &cast.definition.target];
+                let types = types.into_iter().filter_map(|ty| Some(ty.definition(self)?.object.id()));
+                types.chain(cast.definition.function).for_each(|id| add(Part::Whole, Address::whole(id), Normal));
+            }
+            Object::TextSearch(it) => {
+                let dictionaries = it.dictionaries().filter(|oid| self.text_search_object(*oid).is_some());
+                let extension = self.extension(UNACCENT).filter(|_| it.needs_unaccent()).map(|extension| extension.id);
+                std::collections::BTreeSet::from_iter(dictionaries.chain(extension))
+                    .into_iter()
+                    .for_each(|id| add(Part::Whole, Address::whole(id), Normal));
+            }
             Object::Routine(routine) if routine.is_range_constructor() => {
                 add(Part::Whole, Address::whole(routine.result.oid()), Internal);
             }

@@ -87,6 +87,8 @@ impl ObjectDescriptor {
             ObjectDescriptor::Routine(routine) => routine.id,
             ObjectDescriptor::Publication(publication) => publication.id,
             ObjectDescriptor::Collation(collation) => collation.id,
+            ObjectDescriptor::Cast(cast) => cast.id,
+            ObjectDescriptor::TextSearch(object) => object.id,
         }
     }
 
@@ -113,6 +115,8 @@ impl ObjectDescriptor {
             | ObjectDescriptor::Extension(_)
             | ObjectDescriptor::Routine(_)
             | ObjectDescriptor::Collation(_)
+            | ObjectDescriptor::Cast(_)
+            | ObjectDescriptor::TextSearch(_)
             | ObjectDescriptor::Publication(_) => None,
         }
     }
@@ -127,6 +131,8 @@ impl ObjectDescriptor {
             ObjectDescriptor::Routine(_) => return Some("a function or procedure"),
             ObjectDescriptor::Publication(_) => return Some("a publication"),
             ObjectDescriptor::Collation(_) => return Some("a collation"),
+            ObjectDescriptor::Cast(_) => return Some("a cast"),
+            ObjectDescriptor::TextSearch(object) => return Some(object.kind().noun()),
             ObjectDescriptor::Type(_) => return Some("a user-defined type"),
             ObjectDescriptor::Extension(_) => return Some("an extension"),
             ObjectDescriptor::Schema(_) | ObjectDescriptor::InitialSchemaDropped | ObjectDescriptor::Names(_) => {
@@ -190,6 +196,8 @@ impl ObjectDescriptor {
             Ok(ObjectDescriptor::Type(ty)) if ty.shape.has_case_rules() => return Feature::CaseRules.level(),
             Ok(ObjectDescriptor::Publication(_)) => return Feature::LogicalReplication.level(),
             Ok(ObjectDescriptor::Collation(_)) => return Feature::UserCollations.level(),
+            Ok(ObjectDescriptor::Cast(_)) => return Feature::UserCasts.level(),
+            Ok(ObjectDescriptor::TextSearch(_)) => return Feature::UserTextSearch.level(),
             _ => return to_decode,
         };
         let has_identity = table.replica_identity != Default::default();
@@ -227,6 +235,8 @@ impl ObjectDescriptor {
             ObjectDescriptor::Routine(routine) => descriptor::encode_routine(routine),
             ObjectDescriptor::Publication(publication) => descriptor::encode_publication(publication),
             ObjectDescriptor::Collation(collation) => descriptor::encode_collation(collation),
+            ObjectDescriptor::Cast(cast) => descriptor::encode_cast(cast),
+            ObjectDescriptor::TextSearch(object) => descriptor::encode_text_search(object),
             ObjectDescriptor::Acl(acl) => match acl.extension() {
                 Some(extension) => write(EXTENDED_ACL, &(acl, extension, &acl.comment, acl.captures_changes)),
                 None => write(ACL, acl),

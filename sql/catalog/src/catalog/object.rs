@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Acl, Address, Comments, DatabaseAcl, Extension, Part, Publication, Routine, Schema, SchemaName, Sequence,
-    Statistics, Table, TypeDefinition, UserCollation,
+    Statistics, Table, TextSearchObject, TypeDefinition, UserCast, UserCollation,
 };
 use crate::parse::privileges::ObjectKind;
 
@@ -24,6 +24,8 @@ pub enum Object {
     Routine(Arc<Routine>),
     Publication(Arc<Publication>),
     Collation(Arc<UserCollation>),
+    Cast(Arc<UserCast>),
+    TextSearch(Arc<TextSearchObject>),
 }
 
 /// The content of one catalog row.
@@ -53,6 +55,10 @@ pub enum ObjectDescriptor {
     Publication(Publication),
     /// A user-defined collation.
     Collation(UserCollation),
+    /// A user-defined cast.
+    Cast(UserCast),
+    /// A text search configuration or dictionary.
+    TextSearch(TextSearchObject),
 }
 
 /// The schemas, tables and sequences whose names hash to one id ([`super::oids::name_row`]).
@@ -83,6 +89,8 @@ impl Object {
             Object::Routine(routine) => routine.id,
             Object::Publication(publication) => publication.id,
             Object::Collation(collation) => collation.id,
+            Object::Cast(cast) => cast.id,
+            Object::TextSearch(object) => object.id,
         }
     }
 
@@ -96,6 +104,8 @@ impl Object {
             Object::Routine(routine) => routine.object_kind(),
             Object::Publication(_) => ObjectKind::Publication,
             Object::Collation(_) => ObjectKind::Collation,
+            Object::Cast(_) => ObjectKind::Cast,
+            Object::TextSearch(_) => ObjectKind::TextSearch,
         }
     }
 
@@ -109,19 +119,22 @@ impl Object {
             Object::Routine(routine) => &routine.name,
             Object::Publication(publication) => &publication.name,
             Object::Collation(collation) => &collation.name,
+            Object::Cast(_) => "",
+            Object::TextSearch(object) => &object.name,
         }
     }
 
-    /// The schema that contains it; `None` for a schema, a publication, and for an extension in `pg_catalog`.
+    /// The schema that contains it; `None` for a schema, a publication, a cast, and for an extension in `pg_catalog`.
     pub fn schema(&self) -> Option<&SchemaName> {
         match self {
-            Object::Schema(_) | Object::Publication(_) => None,
+            Object::Schema(_) | Object::Publication(_) | Object::Cast(_) => None,
             Object::Table(table) => Some(&table.schema),
             Object::Sequence(sequence) => Some(&sequence.schema),
             Object::Type(definition) => Some(&definition.shape.schema),
             Object::Extension(extension) => extension.schema.as_ref(),
             Object::Routine(routine) => Some(&routine.schema),
             Object::Collation(collation) => Some(&collation.schema),
+            Object::TextSearch(object) => Some(&object.schema),
         }
     }
 
@@ -136,6 +149,8 @@ impl Object {
             Object::Routine(routine) => &routine.acl,
             Object::Publication(publication) => &publication.acl,
             Object::Collation(collation) => &collation.acl,
+            Object::Cast(cast) => &cast.acl,
+            Object::TextSearch(object) => &object.acl,
         }
     }
 
@@ -149,6 +164,8 @@ impl Object {
             Object::Routine(routine) => &routine.comments,
             Object::Publication(publication) => &publication.comments,
             Object::Collation(collation) => &collation.comments,
+            Object::Cast(cast) => &cast.comments,
+            Object::TextSearch(object) => &object.comments,
         }
     }
 
@@ -162,6 +179,8 @@ impl Object {
             | Object::Extension(_)
             | Object::Routine(_)
             | Object::Collation(_)
+            | Object::Cast(_)
+            | Object::TextSearch(_)
             | Object::Publication(_) => None,
         }
     }
@@ -177,6 +196,8 @@ impl Object {
             Object::Routine(routine) => ObjectDescriptor::Routine(Box::new((**routine).clone())),
             Object::Publication(publication) => ObjectDescriptor::Publication((**publication).clone()),
             Object::Collation(collation) => ObjectDescriptor::Collation((**collation).clone()),
+            Object::Cast(cast) => ObjectDescriptor::Cast((**cast).clone()),
+            Object::TextSearch(object) => ObjectDescriptor::TextSearch((**object).clone()),
         }
     }
 }

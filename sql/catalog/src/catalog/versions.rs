@@ -27,6 +27,10 @@ fn name_rows_of(object: &Object) -> Vec<u32> {
         // Its name is unique in the database, and is also the name of its type.
         return ["", extension.schema_name()].map(|schema| oids::name_row(schema, Some(&extension.name))).into();
     }
+    if let Object::Cast(cast) = object {
+        let (source, target) = cast.types();
+        return vec![oids::name_row("", Some(&format!("{source}\0{target}")))];
+    }
     if let Object::Publication(_) | Object::Collation(_) = object {
         return vec![oids::name_row("", Some(object.name()))];
     }
@@ -60,6 +64,8 @@ impl Catalog {
             extensions: Default::default(),
             publications: Default::default(),
             collations: Default::default(),
+            casts: Default::default(),
+            text_search: Default::default(),
             constraints: Default::default(),
             parts: Default::default(),
             name_rows: Default::default(),
@@ -181,6 +187,8 @@ impl Catalog {
             ObjectDescriptor::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
             ObjectDescriptor::Routine(routine) => self.insert_object(Object::Routine(routine.into())),
             ObjectDescriptor::Collation(collation) => self.insert_object(Object::Collation(Arc::new(collation))),
+            ObjectDescriptor::Cast(cast) => self.insert_object(Object::Cast(Arc::new(cast))),
+            ObjectDescriptor::TextSearch(object) => self.insert_object(Object::TextSearch(Arc::new(object))),
             ObjectDescriptor::Publication(publication) => {
                 self.insert_object(Object::Publication(Arc::new(publication)))
             }
@@ -235,6 +243,8 @@ impl Catalog {
             Object::Routine(it) => self.routines.insert_mut((it.schema.id, it.name.clone(), id), ()),
             Object::Extension(extension) => self.extensions.insert_mut(extension.name.clone(), id),
             Object::Collation(collation) => self.collations.insert_mut(collation.name.clone(), id),
+            Object::Cast(cast) => self.casts.insert_mut(cast.types(), id),
+            Object::TextSearch(it) => self.text_search.insert_mut((it.schema.id, it.name.clone(), id), ()),
             Object::Publication(publication) => self.publications.insert_mut(publication.name.clone(), id),
         }
         if let Some(shape) = object.shape() {
@@ -261,6 +271,8 @@ impl Catalog {
             Object::Routine(_) => self.routines.remove_mut(&key),
             Object::Extension(_) => self.extensions.remove_mut(object.name()),
             Object::Collation(_) => self.collations.remove_mut(object.name()),
+            Object::Cast(ref cast) => self.casts.remove_mut(&cast.types()),
+            Object::TextSearch(_) => self.text_search.remove_mut(&key),
             Object::Publication(_) => self.publications.remove_mut(object.name()),
         };
         if let Some(table) = object.shape() {

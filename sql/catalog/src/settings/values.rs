@@ -94,6 +94,10 @@ impl Values {
         let text = match definition.kind {
             Kind::Text => value.to_owned(),
             Kind::Name => sanitize_name(value),
+            // The catalog decides about a configuration in a user's schema when the setting is used.
+            Kind::TextSearchConfig if matches!(&crate::parse::stored::name_parts(value)[..], [schema, _] if schema != "pg_catalog") => {
+                value.trim().to_owned()
+            }
             Kind::TextSearchConfig => {
                 let config = quorate_sql_types::extended::text_search::Config::named(value);
                 format!("pg_catalog.{}", config.map_err(|error| invalid().with_detail(format!("{error}.")))?.name())

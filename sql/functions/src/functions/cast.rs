@@ -187,6 +187,18 @@ fn allowed(from: &Type, to: &Type) -> Option<CastContext> {
     }
 }
 
+/// The context of the cast that PostgreSQL's `pg_cast` lists for two types. The conversions through text that every
+/// type has, and those of the elements of arrays, are not listed.
+pub fn listed_context(from: &Type, to: &Type) -> Option<CastContext> {
+    let context = allowed(from, to).filter(|_| !from.same_base(to) && from.element().and(to.element()).is_none())?;
+    let is_through_text = match [from, to].map(|ty| ty.category() == Category::String) {
+        [false, true] => context == CastContext::Assignment,
+        [true, false] => context == CastContext::Explicit,
+        _ => false,
+    };
+    (!is_through_text).then_some(context)
+}
+
 /// Whether the cast is allowed in an expression without being written.
 pub fn is_implicit(from: &Type, to: &Type) -> bool {
     can_cast(from, to, CastContext::Implicit)

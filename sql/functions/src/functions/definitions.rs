@@ -93,6 +93,7 @@ const LEVEL_5: &[&[Definition]] = &[
     super::routines::LEVEL_5,
     super::row_versions::LEVEL_5,
     super::sample::DEFINITIONS,
+    super::text_search::LEVEL_5,
     super::xml::DEFINITIONS,
 ];
 

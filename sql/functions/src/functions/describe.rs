@@ -2,11 +2,12 @@
 
 use super::catalog::oid;
 use super::registry::definition::{Definition, function, typed};
-use super::{FunctionSig, format_type, reg, system, user_type_name};
+use super::{FunctionSig, format_type, reg, system, text_search_name, text_search_objects, user_type_name};
 use crate::catalog::{Catalog, Table, oids};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
+use crate::parse::ddl::TextSearchKind::{self, Configuration, Dictionary};
 use crate::types::Extended;
 use crate::value::Value;
 
@@ -20,8 +21,8 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     function("getdatabaseencoding() -> name", |_, _| Ok(Value::text("UTF8"))).stable(),
     function("pg_opfamily_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_opfamily", a)).stable(),
     function("pg_conversion_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_conversion", a)).stable(),
-    function("pg_ts_config_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_config", a)).stable(),
-    function("pg_ts_dict_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_dict", a)).stable(),
+    function("pg_ts_config_is_visible(oid) -> bool", |c, a| text_search_objects::is_visible(c, Configuration, &a[0])).stable(),
+    function("pg_ts_dict_is_visible(oid) -> bool", |c, a| text_search_objects::is_visible(c, Dictionary, &a[0])).stable(),
     function("pg_ts_parser_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_parser", a)).stable(),
     function("pg_ts_template_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_template", a)).stable(),
 ];
@@ -80,12 +81,15 @@ fn description(
         None => format!("{kind} {name}"),
     };
     let named = |word: &str, kind| Some(format!("{word} {}", reg::name_of(context, kind, oid).ok()??));
+    let of_text_search =
+        |kind: TextSearchKind| Some(format!("{} {}", kind.noun(), text_search_name(context, kind, oid)?));
+    let type_name = |oid| user_type_name(context, oid).unwrap_or_else(|| format_type(oid, None));
     Some(match class {
         "pg_class" if number > 0 => column(context, catalog, oid, number),
         "pg_class" => relation(context, catalog, oid),
         "pg_attrdef" => default(context, catalog, oid),
         "pg_type" => {
-            let name = user_type_name(context, oid).unwrap_or_else(|| format_type(oid, None));
+            let name = type_name(oid);
             (name != "???" && oid != 0).then(|| format!("type {name}"))
         }
         "pg_proc" => named("function", Extended::Regprocedure),
@@ -94,6 +98,12 @@ fn description(
         "pg_namespace" => catalog.schema_name(oid).map(|name| format!("schema {name}")),
         "pg_extension" => catalog.extensions().find(|it| it.id == oid).map(|it| format!("extension {}", it.name)),
         "pg_collation" => catalog.collations().find(|it| it.id == oid).map(|it| format!("collation {}", it.name)),
+        "pg_cast" => {
+            let types = catalog.cast_by_id(oid).map(|cast| cast.types());
+            types.map(|(source, target)| format!("cast from {} to {}", type_name(source), type_name(target)))
+        }
+        "pg_ts_config" => of_text_search(Configuration),
+        "pg_ts_dict" => of_text_search(Dictionary),
         "pg_language" => [crate::parse::ddl::Language::Sql, crate::parse::ddl::Language::Plpgsql]
             .into_iter()
             .find(|language| language.oid() == oid)
@@ -116,12 +126,13 @@ fn description(
 }
 
 /// The catalogs whose objects can be described, with their OIDs.
-const CLASSES: [(u32, &str); 16] = [
+const CLASSES: [(u32, &str); 19] = [
     (1247, "pg_type"),
     (1255, "pg_proc"),
     (1259, "pg_class"),
     (1260, "pg_authid"),
     (2604, "pg_attrdef"),
+    (2605, "pg_cast"),
     (2606, "pg_constraint"),
     (2612, "pg_language"),
     (2615, "pg_namespace"),
@@ -131,6 +142,8 @@ const CLASSES: [(u32, &str); 16] = [
     (3079, "pg_extension"),
     (3256, "pg_policy"),
     (3456, "pg_collation"),
+    (3600, "pg_ts_dict"),
+    (3602, "pg_ts_config"),
     (6104, "pg_publication"),
     (6106, "pg_publication_rel"),
 ];

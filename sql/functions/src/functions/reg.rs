@@ -14,6 +14,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::reg::{NamedOid, Vector};
 use crate::keywords::quote_ident;
+use crate::parse::ddl::TextSearchKind;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::types::{Extended, Type};
@@ -192,8 +193,7 @@ pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<
     Ok(match (kind, procedure_by_oid(oid)) {
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
-        (Extended::Regdictionary, _) if oid == super::unaccent::DICTIONARY => super::unaccent::dictionary_name(context),
-        (Extended::Regdictionary, _) => super::dictionaries().find(|it| it.0 == oid).map(|(_, name, _)| name),
+        (Extended::Regdictionary, _) => super::text_search_name(context, TextSearchKind::Dictionary, oid),
         (Extended::Regoperator, _) if routine.is_some() => {
             routine.map(|it| super::routine_signature(context, it)).transpose()?
         }
@@ -227,10 +227,9 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
             let name = unquoted(written);
             context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| undefined_schema(&name))?
         }
-        (_, Some(Extended::Regdictionary)) if super::unaccent::is_dictionary(context, &unquoted(written)) => {
-            super::unaccent::DICTIONARY
+        (_, Some(Extended::Regdictionary)) => {
+            super::text_search_objects::written_oid(context, TextSearchKind::Dictionary, written)?
         }
-        (_, Some(Extended::Regdictionary)) => super::text_search_objects::dictionary_oid(&unquoted(written))?,
         (_, Some(Extended::Regoperator)) => operator_oid(context, written)?,
         (_, Some(Extended::Regrole)) if unquoted(written) == oids::DATABASE_OWNER_NAME => oids::DATABASE_OWNER,
         (_, Some(Extended::Regrole)) => {

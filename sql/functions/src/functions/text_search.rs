@@ -2,6 +2,7 @@
 //!
 //! A function with a `regconfig` argument is immutable. Its overload without one reads `default_text_search_config`.
 
+mod analyzer;
 mod dictionary;
 mod documents;
 mod headline;
@@ -13,11 +14,12 @@ mod stems;
 mod tokens;
 mod vectors;
 
+pub use dictionary::check_dictionary;
 pub use documents::vector_of_texts;
 
 use std::any::Any;
 
-use self::dictionary::Dictionary;
+use self::analyzer::Analyzer;
 use self::documents::{to_tsvector, ts_headline};
 use self::queries::{FOLLOWED_BY, from_syntax, from_words, join};
 use super::FunctionSig;
@@ -119,6 +121,9 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     cast("regconfig -> int8", Assignment, |_, value, _| Ok(Value::Int64(value.datum::<Config>()?.oid().into()))),
 ];
 
+pub(super) const LEVEL_5: &[Definition] =
+    &[function("ts_lexize(regdictionary, text) -> text[]", dictionary::ts_lexize).reads_catalog()];
+
 fn config_from_oid(_: Context<'_>, value: &Value, _: &Type) -> Result<Value, Error> {
     let oid = match value {
         Value::Oid(oid) => *oid,
@@ -131,18 +136,20 @@ fn config_from_oid(_: Context<'_>, value: &Value, _: &Type) -> Result<Value, Err
 }
 
 fn default_config(context: Context<'_>) -> Result<Config, Error> {
-    Config::named(&context.setting("default_text_search_config").unwrap_or_default())
+    super::config_named(context, &context.setting("default_text_search_config").unwrap_or_default())
 }
 
-/// The dictionary that an optional first argument selects, and the other arguments.
-fn with_dictionary<'a>(
-    context: Context<'_>,
-    arguments: &'a [Value],
-) -> Result<(&'static Dictionary, &'a [Value]), Error> {
+/// The configuration that an optional first argument selects, and the other arguments.
+fn with_analyzer<'c, 'a>(context: Context<'c>, arguments: &'a [Value]) -> Result<(Analyzer<'c>, &'a [Value]), Error> {
     match downcast::<Config>(&arguments[0]) {
-        Some(config) => Ok((Dictionary::of(*config, context.stemmers())?, &arguments[1..])),
-        None => Ok((Dictionary::of(default_config(context)?, context.stemmers())?, arguments)),
+        Some(config) => Ok((Analyzer::of(context, *config)?, &arguments[1..])),
+        None => Ok((Analyzer::of(context, default_config(context)?)?, arguments)),
     }
+}
+
+/// Whether a value is a `regconfig` that can be used without a catalog.
+pub fn is_built_in_config(value: &Value) -> bool {
+    downcast::<Config>(value).is_some_and(|config| !config.name().is_empty())
 }
 
 /// The datum of an argument that may have another type. [`Value::datum`] would print a whole document into its error.

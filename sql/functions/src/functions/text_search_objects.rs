@@ -1,11 +1,18 @@
-//! The built-in text search parser and dictionaries, as the catalogs describe them.
+//! The names of text search objects, and the built-in parser and dictionaries as the catalogs describe them.
+//!
+//! An unqualified name means a built-in object if there is one, so stored text keeps its meaning under every search
+//! path.
 
 use super::FunctionSig;
 use super::catalog::oid;
 use super::registry::definition::{Definition, typed};
+use crate::catalog::{UNACCENT, UNACCENT_DICTIONARY};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::text_search::Config;
+use crate::parse::ddl::TextSearchKind;
+use crate::parse::qualified::without_database;
+use crate::parse::stored::name_parts;
 use crate::value::Value;
 
 pub(super) const DEFINITIONS: &[Definition] = &[
@@ -17,7 +24,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
 pub const DEFAULT_PARSER: u32 = 3722;
 
 /// The OID of the dictionary `simple`.
-const SIMPLE: u32 = 3765;
+pub(super) const SIMPLE: u32 = 3765;
 
 /// In the order of their numbers, from 1.
 const TOKEN_TYPES: [(&str, &str); 23] = [
@@ -67,11 +74,89 @@ pub fn dictionaries() -> impl Iterator<Item = (u32, String, Option<&'static str>
     })
 }
 
-pub(super) fn dictionary_oid(name: &str) -> Result<u32, Error> {
-    let found = dictionaries().find(|(_, known, _)| known == name.strip_prefix("pg_catalog.").unwrap_or(name));
-    found.map(|(oid, ..)| oid).ok_or_else(|| {
-        Error::new(SqlState::UNDEFINED_OBJECT, format!("text search dictionary \"{name}\" does not exist"))
-    })
+/// The number of the token type with this name.
+///
+/// # Errors
+/// 22023.
+pub fn token_type(name: &str) -> Result<u8, Error> {
+    let found = (1..).zip(TOKEN_TYPES).find(|(_, (alias, _))| *alias == name).map(|(number, _)| number);
+    found.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("token type \"{name}\" does not exist")))
+}
+
+fn built_in_oid(kind: TextSearchKind, name: &str) -> Option<u32> {
+    match kind {
+        TextSearchKind::Configuration => Config::all().find(|config| config.name() == name).map(Config::oid),
+        TextSearchKind::Dictionary => dictionaries().find(|(_, known, _)| known == name).map(|(oid, ..)| oid),
+    }
+}
+
+/// The OID of a configuration or a dictionary.
+///
+/// # Errors
+/// 42704; 0A000 for a language that only PostgreSQL has.
+pub fn text_search_oid(
+    context: &dyn EvalContext,
+    kind: TextSearchKind,
+    schema: Option<&str>,
+    name: &str,
+) -> Result<u32, Error> {
+    if let Some(oid) = built_in_oid(kind, name).filter(|_| schema.is_none_or(|schema| schema == "pg_catalog")) {
+        return Ok(oid);
+    }
+    if let Some(catalog) = context.catalog() {
+        let found = match schema {
+            Some(schema) => catalog.text_search_in(kind, schema, name),
+            None => catalog.text_search_on_path(kind, &context.search_path()?, name),
+        };
+        let extension = catalog.extension(UNACCENT).filter(|_| kind == TextSearchKind::Dictionary && name == UNACCENT);
+        let provided = extension.filter(|it| schema.is_none_or(|schema| schema == it.schema_name()));
+        if let Some(oid) = found.map(|object| object.id).or(provided.map(|_| UNACCENT_DICTIONARY)) {
+            return Ok(oid);
+        }
+    }
+    let quoted = |part: &str| format!("\"{part}\"");
+    let parts = Vec::from_iter(schema.into_iter().chain([name]));
+    match kind {
+        TextSearchKind::Configuration => {
+            Config::named(&Vec::from_iter(parts.into_iter().map(quoted)).join(".")).map(Config::oid)
+        }
+        TextSearchKind::Dictionary => Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("{} \"{}\" does not exist", kind.noun(), parts.join(".")),
+        )),
+    }
+}
+
+/// As [`text_search_oid`], for a name in a string.
+pub(super) fn written_oid(context: &dyn EvalContext, kind: TextSearchKind, written: &str) -> Result<u32, Error> {
+    let mut parts = name_parts(without_database(written.trim(), context.database())?);
+    let name = parts.pop().unwrap_or_default();
+    text_search_oid(context, kind, (!parts.is_empty()).then(|| parts.join(".")).as_deref(), &name)
+}
+
+/// The configuration that a string names.
+///
+/// # Errors
+/// As [`text_search_oid`].
+pub fn config_named(context: &dyn EvalContext, written: &str) -> Result<Config, Error> {
+    Config::named(written).or_else(|_| written_oid(context, TextSearchKind::Configuration, written).map(Config))
+}
+
+/// The name of a configuration or a dictionary as the session would write it.
+pub fn text_search_name(context: &dyn EvalContext, kind: TextSearchKind, oid: u32) -> Option<String> {
+    let defined = context.catalog().and_then(|catalog| Some((catalog, catalog.text_search_object(oid)?)));
+    match (defined.filter(|(_, object)| object.kind() == kind), kind) {
+        (Some((_, object)), _) if built_in_oid(kind, &object.name).is_some() => Some(object.qualified_name()),
+        (Some((catalog, object)), _) => Some(catalog.text_search_name(&context.search_path().ok()?, object)),
+        (_, TextSearchKind::Configuration) => Some(Config(oid).name().to_owned()).filter(|name| !name.is_empty()),
+        _ if oid == UNACCENT_DICTIONARY => super::unaccent::dictionary_name(context),
+        _ => dictionaries().find(|it| it.0 == oid).map(|(_, name, _)| name),
+    }
+}
+
+/// `pg_ts_config_is_visible(oid)` and `pg_ts_dict_is_visible(oid)`.
+pub(super) fn is_visible(context: &dyn EvalContext, kind: TextSearchKind, argument: &Value) -> Result<Value, Error> {
+    Ok(text_search_name(context, kind, oid(argument)).map(|name| name_parts(&name).len() == 1).into())
 }
 
 /// The number of each token type that a configuration indexes, with the OID of its dictionary.

@@ -1,4 +1,4 @@
-//! The function of the extension `unaccent`. Its dictionary can be named, but serves no text search configuration.
+//! The function and the dictionary of the extension `unaccent`.
 
 mod replacements;
 
@@ -8,15 +8,11 @@ use std::sync::LazyLock;
 use super::registry::definition::{Definition, function, of_extension};
 use super::strings::text;
 use crate::catalog::definition::qualified_name;
+use crate::catalog::{UNACCENT as NAME, UNACCENT_DICTIONARY as DICTIONARY};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::reg::NamedOid;
 use crate::value::Value;
-
-/// The name of the extension, its function and its dictionary.
-const NAME: &str = "unaccent";
-/// The OID of the dictionary.
-pub(super) const DICTIONARY: u32 = 15_902;
 
 pub(super) const DEFINITIONS: &[Definition] = &of_extension(
     NAME,
@@ -25,12 +21,6 @@ pub(super) const DEFINITIONS: &[Definition] = &of_extension(
         function("unaccent(regdictionary, text) -> text", with_dictionary).stable(),
     ],
 );
-
-/// Whether a name, perhaps with a schema, means the dictionary.
-pub(super) fn is_dictionary(context: &dyn EvalContext, written: &str) -> bool {
-    let Some(extension) = context.catalog().and_then(|catalog| catalog.extension(NAME)) else { return false };
-    written == NAME || written.split_once('.') == Some((extension.schema_name(), NAME))
-}
 
 /// The name of the dictionary as the session would write it.
 pub(super) fn dictionary_name(context: &dyn EvalContext) -> Option<String> {
@@ -48,15 +38,19 @@ fn with_dictionary(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
 }
 
 fn unaccent(value: &Value) -> Result<Value, Error> {
-    static BY_CHARACTER: LazyLock<HashMap<char, &str>> = LazyLock::new(|| {
-        let all = replacements::REPLACEMENTS.iter();
-        all.flat_map(|(plain, accented)| accented.chars().map(|character| (character, *plain))).collect()
-    });
     let given = text(value)?;
     if given.is_ascii() {
         return Ok(value.clone());
     }
     value.admit_copy()?;
+    Ok(Value::text(without_accents(given)))
+}
+
+pub(super) fn without_accents(given: &str) -> String {
+    static BY_CHARACTER: LazyLock<HashMap<char, &str>> = LazyLock::new(|| {
+        let all = replacements::REPLACEMENTS.iter();
+        all.flat_map(|(plain, accented)| accented.chars().map(|character| (character, *plain))).collect()
+    });
     let mut plain = String::with_capacity(given.len());
     for character in given.chars() {
         match BY_CHARACTER.get(&character) {
@@ -64,5 +58,5 @@ fn unaccent(value: &Value) -> Result<Value, Error> {
             None => plain.push(character),
         }
     }
-    Ok(Value::text(plain))
+    plain
 }

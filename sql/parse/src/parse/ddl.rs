@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps
 //! ([`super::stored`]).
 
+mod cast;
 mod collation;
 mod comment;
 mod fixed_objects;
@@ -11,12 +12,14 @@ mod policy;
 mod publication;
 mod routine;
 mod schema;
+mod text_search;
 mod trigger;
 mod types;
 mod view;
 
 use std::sync::Arc;
 
+pub use cast::{CastScope, CastStatement, CastTypes};
 pub use collation::{CollationAction, CollationSource, CollationStatement};
 pub use fixed_objects::{CatalogKind, FixedObject};
 pub use index_method::{AccessMethod, IndexMethod, option_list};
@@ -30,6 +33,9 @@ pub use routine::{
 };
 use serde::{Deserialize, Serialize};
 use sqlparser::ast;
+pub use text_search::{
+    ConfigurationSource, DictionaryOptions, MappingChange, TextSearchAction, TextSearchKind, TextSearchStatement,
+};
 pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
 pub use types::{
     AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewRange, NewType, TypeAction, TypeName, TypeStatement,
@@ -157,6 +163,8 @@ pub enum Change {
     },
     Publication(PublicationStatement),
     Collation(CollationStatement),
+    Cast(CastStatement),
+    TextSearch(TextSearchStatement),
     CreateView(Box<CreateView>),
     /// REFRESH MATERIALIZED VIEW. Unlike an index build, it may run CONCURRENTLY in a transaction block.
     Refresh {
@@ -181,6 +189,8 @@ pub enum CommentTarget {
     Policy(TableName, String),
     Publication(String),
     Collation(TableName),
+    Cast(CastTypes),
+    TextSearch(TextSearchKind, TableName),
 }
 
 /// The kinds of objects that share a schema's namespace.

@@ -100,6 +100,8 @@ pub enum ObjectKind {
     Procedure,
     Publication,
     Collation,
+    Cast,
+    TextSearch,
 }
 
 impl ObjectKind {
@@ -114,6 +116,8 @@ impl ObjectKind {
             ObjectKind::Extension => "extension",
             ObjectKind::Publication => "publication",
             ObjectKind::Collation => "collation",
+            ObjectKind::Cast => "cast",
+            ObjectKind::TextSearch => "text search object",
             ObjectKind::Function => "function",
             ObjectKind::Procedure => "procedure",
         }
@@ -129,7 +133,11 @@ impl ObjectKind {
             ObjectKind::Schema => P::USAGE | P::CREATE,
             ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
             ObjectKind::Type => P::USAGE,
-            ObjectKind::Extension | ObjectKind::Publication | ObjectKind::Collation => P::default(),
+            ObjectKind::Extension
+            | ObjectKind::Publication
+            | ObjectKind::Collation
+            | ObjectKind::Cast
+            | ObjectKind::TextSearch => P::default(),
             ObjectKind::Function | ObjectKind::Procedure => P::EXECUTE,
         }
     }

@@ -37,6 +37,10 @@ impl Reader<'_> {
 
     /// A statement that changes the catalog, its `first` word already read.
     pub(super) fn ddl(&mut self, first: &str) -> Result<Ddl, ParseError> {
+        if let Some(kind) = matches!(first, "CREATE" | "ALTER" | "DROP").then(|| self.text_search_kind()).flatten() {
+            let (tag, change) = self.text_search_statement(first, kind)?;
+            return Ok(Ddl { tag, concurrently: false, change });
+        }
         let mut concurrently = false;
         let or_replace = first == "CREATE" && self.words(&["OR", "REPLACE"]);
         let (tag, change) = match first {
@@ -49,6 +53,7 @@ impl Reader<'_> {
             "CREATE" | "ALTER" | "DROP" if self.word("POLICY") => self.policy_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.word("PUBLICATION") => self.publication_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.word("COLLATION") => self.collation_statement(first)?,
+            "CREATE" | "DROP" if self.word("CAST") => self.cast_statement(first)?,
             "REFRESH" => ("REFRESH MATERIALIZED VIEW", self.refresh()?),
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.peek_word("TYPE") || self.peek_word("DOMAIN") => {

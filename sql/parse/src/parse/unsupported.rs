@@ -25,7 +25,6 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
         "CREATE SUBSCRIPTION",
         "To follow a PostgreSQL database, use quorate migrate --follow.",
     ),
-    (&["CREATE", "CAST"], "CREATE CAST", NO_HINT),
     (&["CREATE", "TABLESPACE"], "CREATE TABLESPACE", NO_HINT),
     (&["CREATE", "SERVER"], "CREATE SERVER", NO_HINT),
     (&["PREPARE", "TRANSACTION"], "PREPARE TRANSACTION", "Use COMMIT, which is already atomic across replica sets."),

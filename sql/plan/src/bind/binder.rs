@@ -36,7 +36,7 @@ use crate::logical::target::is_unambiguous;
 use crate::parse::qualified::{check_parts, follows_database};
 use crate::parse::{Positions, TableName, fold};
 use crate::storage::HistoricalSnapshot;
-use crate::types::{Category, Type};
+use crate::types::{Category, Extended, Type};
 use crate::value::Value;
 
 /// The maximum nesting of expressions. It exceeds the parser's limit, including a chain of operators.
@@ -413,7 +413,7 @@ impl<'a> Binder<'a> {
                     if let (true, Some(at), Some(_)) = (self.mode.records_literals, at, user_type_of(&read)) {
                         self.recorded.literals.push((at, read.clone()));
                     }
-                    if *target == crate::types::Extended::JsonPath.ty() {
+                    if *target == Extended::JsonPath.ty() {
                         self.require_level_to_store(read.feature_level(), "this JSON path")?;
                     }
                     self.record_named_object(at, &value, &read, target);
@@ -431,6 +431,12 @@ impl<'a> Binder<'a> {
                             // yet known when the parameter values arrive.
                             Type::Unknown | Type::Regclass => Type::Text,
                             Type::Regtype if context == CastContext::Explicit => Type::Text,
+                            Type::Extended(Extended::Regconfig, _)
+                                if context == CastContext::Explicit
+                                    && self.catalog.text_search_objects().next().is_some() =>
+                            {
+                                Type::Text
+                            }
                             target if target.is_named_oid() => Type::Text,
                             target => target.base(),
                         })
@@ -442,6 +448,11 @@ impl<'a> Binder<'a> {
         if ty == *target || matches!(target, Type::Unknown) {
             return Ok(expr);
         }
+        if let Some(cast) = self.user_cast(&ty, target, context) {
+            return self.apply_user_cast(cast, TypedExpr::new(expr, ty), target, context);
+        }
+        // The name may be that of a configuration which another gateway has just created.
+        self.dependencies.shows_catalog |= ty.is_string() && *target == Extended::Regconfig.ty();
         let mut cast = resolve_cast(&ty, target, context)?;
         if cast.is_identity() {
             return Ok(expr);

@@ -21,5 +21,6 @@ mod sequences;
 pub(crate) mod sql_json;
 pub(crate) mod system_columns;
 mod tableoid;
+mod user_casts;
 mod user_types;
 mod windows;

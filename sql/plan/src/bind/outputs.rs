@@ -76,7 +76,7 @@ pub(crate) enum Reference {
     Object(NamedObject),
 }
 
-/// The meaning of a `regclass`, `regtype`, `regproc` or `regprocedure` literal, by OID.
+/// The meaning of a `regclass`, `regtype`, `regproc` or similar literal, by OID.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NamedObject {
     Relation(u32),
@@ -84,4 +84,6 @@ pub(crate) enum NamedObject {
     Routine(u32),
     /// A routine that is named with the types of its parameters.
     Signature(u32),
+    /// A text search configuration or dictionary.
+    TextSearch(u32),
 }

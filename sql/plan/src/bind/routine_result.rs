@@ -1,7 +1,7 @@
 //! Converts the rows of a statement inside a routine to one value each: the routine's result, or a variable's value.
 
 use super::binder::{Binder, TypedExpr};
-use crate::cast::{CastContext, can_cast};
+use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::row_constructor;
 use crate::logical::expression::Expr;
@@ -52,7 +52,7 @@ impl Binder<'_> {
     pub(crate) fn routine_result(&mut self, result: &ResultType, columns: Option<&[Column]>) -> Result<Expr, Error> {
         let columns = columns.ok_or_else(|| result.no_rows_error())?;
         let value = match (columns, result.rule) {
-            ([only], ResultRule::Function | ResultRule::Assignment) if is_assignable(only, &result.ty) => {
+            ([only], ResultRule::Function | ResultRule::Assignment) if self.can_assign(&only.ty, &result.ty) => {
                 self.assigned_column(0, only, &result.ty)?
             }
             ([only], ResultRule::Assignment) => {
@@ -79,7 +79,7 @@ impl Binder<'_> {
         for (ordinal, column) in columns.iter().enumerate() {
             let field =
                 fields.get(ordinal).ok_or_else(|| result.mismatch("Final statement returns too many columns."))?;
-            if !is_assignable(column, &field.ty) {
+            if !self.can_assign(&column.ty, &field.ty) {
                 let (found, wanted, number) = (column.ty.plain_name(), field.ty.plain_name(), ordinal + 1);
                 let detail = format!("Final statement returns {found} instead of {wanted} at column {number}.");
                 return Err(result.mismatch(detail));
@@ -109,8 +109,4 @@ impl Binder<'_> {
         self.depend_on_rows(catalog.domain_chain(id).map(|domain| domain.shape.id));
         self.checked_by_domain(value, ty, id)
     }
-}
-
-fn is_assignable(column: &Column, ty: &Type) -> bool {
-    can_cast(&column.ty, ty, CastContext::Assignment)
 }

@@ -174,6 +174,14 @@ impl Translator<'_, '_> {
             }
             Expr::Binary(binary) => PushdownExpr::Binary(self.operator(&binary.0)?, self.pair(&binary.1, &binary.2)?),
             Expr::Function(function, arguments) => {
+                // A replica has no catalog in which to find a user-defined text search configuration.
+                let mut configs = arguments
+                    .iter()
+                    .zip(&function.arguments)
+                    .filter(|(_, ty)| ty.element().unwrap_or(ty).extended() == Some(crate::types::Extended::Regconfig));
+                let is_built_in =
+                    |it: &Expr| matches!(it, Expr::Constant(it) if crate::functions::is_built_in_config(it));
+                configs.all(|(argument, _)| is_built_in(argument)).then_some(())?;
                 self.can_push_down_function(function)?;
                 PushdownExpr::Function(function.name.clone(), function.arguments.clone(), self.all(arguments)?)
             }

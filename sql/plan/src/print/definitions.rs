@@ -115,6 +115,12 @@ fn object_name(binder: &Binder<'_>, literal: &Value, ty: &Type) -> Option<String
                 None => Some(Type::from_oid(oid)?.regtype_name()),
             }
         }
+        Type::Extended(Extended::Regconfig | Extended::Regdictionary, _) => {
+            let oid =
+                crate::cast::cast(binder.context, text.and_then(|_| read())?, ty, &Type::Oid, CastContext::Implicit);
+            let Ok(Value::Oid(oid)) = oid else { return None };
+            crate::functions::text_search_name(binder.context, binder.catalog.text_search_object(oid)?.kind(), oid)
+        }
         Type::Extended(Extended::Regproc | Extended::Regprocedure, _) => {
             text.and_then(|_| read()).map(|routine| to_text(&routine, &FormatSettings::default()))
         }

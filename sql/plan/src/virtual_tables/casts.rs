@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use super::{Definition, TableContext, system_table};
-use crate::cast::{CastContext, resolve_cast};
-use crate::catalog::{Extension, oids};
+use crate::cast::{listed_context, resolve_cast};
+use crate::catalog::{CastDefinition, Extension, oids};
 use crate::functions::support_function;
 use crate::types::{Category, Type};
 use crate::value::Value;
@@ -14,6 +14,9 @@ pub(super) const TABLES: &[&Definition] = &[&CAST, &CONVERSION];
 /// As in PostgreSQL. `pg_dump` recognizes built-in casts by an OID below 16384.
 const FIRST_CAST_OID: u32 = 10_000;
 
+/// `castcontext` for implicit, assignment and explicit casts.
+const CONTEXTS: [&str; 3] = ["i", "a", "e"];
+
 /// The number of the encoding UTF8.
 const UTF8: i32 = 6;
 
@@ -21,45 +24,46 @@ const UTF8: i32 = 6;
 const ENCODINGS: [(i32, &str, u32, u32); 3] =
     [(8, "iso_8859_1", 4519, 4518), (16, "iso_8859_15", 4506, 4507), (24, "windows_1252", 4466, 4467)];
 
+#[derive(Clone, Copy)]
 struct Cast {
-    from: Type,
-    to: Type,
+    types: (u32, u32),
+    function: u32,
     context: &'static str,
-    is_binary: bool,
+    method: &'static str,
 }
 
-/// Omits the casts through text that every type has, as PostgreSQL does.
-fn cast(from: &Type, to: &Type) -> Option<Cast> {
-    let contexts = [(CastContext::Implicit, "i"), (CastContext::Assignment, "a"), (CastContext::Explicit, "e")];
-    let (found, context) =
-        contexts.into_iter().find_map(|(it, code)| Some((resolve_cast(from, to, it).ok()?, code)))?;
-    let is_through_text = match [from, to].map(|ty| ty.category() == Category::String) {
-        [false, true] => context == "a",
-        [true, false] => context == "e",
-        _ => false,
-    };
-    let is_listed = from != to && !is_through_text;
-    is_listed.then(|| Cast { from: from.clone(), to: to.clone(), context, is_binary: found.is_identity() })
+/// A built-in cast, with the extensions that provide its types.
+fn built_in(from: &Type, to: &Type) -> Option<(Cast, [Option<&'static str>; 2])> {
+    let context = listed_context(from, to)?;
+    let method = if resolve_cast(from, to, context).ok()?.is_identity() { "b" } else { "f" };
+    let cast = Cast { types: (from.oid(), to.oid()), function: 0, context: CONTEXTS[context as usize], method };
+    Some((cast, [from, to].map(Extension::of_type)))
 }
 
-fn casts<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (u32, &'static Cast)> + 'a {
-    static ALL: LazyLock<Vec<Cast>> = LazyLock::new(|| {
+fn casts<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (u32, Cast)> + 'a {
+    static ALL: LazyLock<Vec<(Cast, [Option<&str>; 2])>> = LazyLock::new(|| {
         let types = Type::built_in().filter(|ty| !matches!(ty.category(), Category::Pseudo | Category::Unknown));
         let types = Vec::from_iter(types.map(|ty| ty.base()));
-        types.iter().flat_map(|from| types.iter().filter_map(move |to| cast(from, to))).collect()
+        types.iter().flat_map(|from| types.iter().filter_map(move |to| built_in(from, to))).collect()
     });
-    let exists = |ty: &Type| Extension::of_type(ty).is_none_or(|name| sources.catalog.extension(name).is_some());
-    (FIRST_CAST_OID..).zip(ALL.iter()).filter(move |(_, cast)| exists(&cast.from) && exists(&cast.to))
+    let installed = (FIRST_CAST_OID..).zip(ALL.iter()).filter_map(|(oid, (cast, extensions))| {
+        extensions.iter().flatten().all(|name| sources.catalog.extension(name).is_some()).then_some((oid, *cast))
+    });
+    installed.chain(sources.catalog.casts().map(|cast| {
+        let CastDefinition { function, scope, .. } = cast.definition;
+        let (context, method) = (CONTEXTS[scope as usize], if function.is_some() { "f" } else { "i" });
+        (cast.id, Cast { types: cast.types(), function: function.unwrap_or(0), context, method })
+    }))
 }
 
 system_table! {
     CAST = "pg_catalog"."pg_cast"(2605), |sources| casts(sources), |(oid, cast)| {
         "oid" "oid" = Value::Oid(oid);
-        "castsource" "oid" = Value::Oid(cast.from.oid());
-        "casttarget" "oid" = Value::Oid(cast.to.oid());
-        "castfunc" "oid" = Value::Oid(0);
+        "castsource" "oid" = Value::Oid(cast.types.0);
+        "casttarget" "oid" = Value::Oid(cast.types.1);
+        "castfunc" "oid" = Value::Oid(cast.function);
         "castcontext" "char" = cast.context;
-        "castmethod" "char" = if cast.is_binary { "b" } else { "f" };
+        "castmethod" "char" = cast.method;
     }
 }
 

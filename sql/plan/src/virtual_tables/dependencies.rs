@@ -40,6 +40,9 @@ pub(super) fn identity(catalog: &Catalog, Address { object, part }: Address) -> 
         (_, Some(Object::Extension(_))) => (&EXTENSION, object, 0),
         (_, Some(Object::Publication(_))) => (&super::replication::PUBLICATION, object, 0),
         (_, Some(Object::Collation(_))) => (&super::collations::COLLATION, object, 0),
+        (_, Some(Object::Cast(_))) => (&super::casts::CAST, object, 0),
+        (_, Some(Object::TextSearch(it))) if it.mapping().is_some() => (&super::text_search::CONFIG, object, 0),
+        (_, Some(Object::TextSearch(_))) => (&super::text_search::DICTIONARY, object, 0),
         (Part::Membership(oid), _) => (&super::replication::PUBLISHED_RELATION, oid, 0),
         (Part::Whole | Part::Default(_), Some(Object::Type(_))) => (&TYPE, object, 0),
         (_, Some(Object::Routine(it))) if it.kind == RoutineKind::Operator => (&super::operators::OPERATOR, object, 0),
@@ -119,6 +122,9 @@ fn targets(catalog: &Catalog, object: &Object, edge: &Dependency) -> Vec<Identit
     let mut types = Vec::from_iter(declared_at(object, part));
     if let Object::Routine(routine) = object {
         types.extend(routine.parameters.iter().map(|it| &it.ty).chain([&routine.result]).map(SignatureType::oid));
+    }
+    if let Object::Cast(cast) = object {
+        types.extend(<[u32; 2]>::from(cast.types()));
     }
     let mut found = Vec::new();
     let extension = if let Some(Object::Extension(it)) = catalog.object(provider) { Some(it) } else { None };

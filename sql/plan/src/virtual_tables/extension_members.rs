@@ -5,9 +5,12 @@ use std::sync::LazyLock;
 use super::operator_classes::CLASSES;
 use super::operators::{FAMILY, OPERATOR};
 use super::procedures::PROCEDURE;
+use super::text_search::{DICTIONARY, TEMPLATE};
 use super::types::TYPE;
 use super::{Definition, TableContext};
-use crate::catalog::{Catalog, Extension, OperatorClass, SchemaName, oids};
+use crate::catalog::{
+    Catalog, DictionaryTemplate, Extension, OperatorClass, SchemaName, UNACCENT, UNACCENT_DICTIONARY, oids,
+};
 use crate::functions::{listed, listed_operators};
 use crate::types::Type;
 
@@ -25,7 +28,9 @@ static MEMBERS: LazyLock<Vec<Member>> = LazyLock::new(|| {
     let operators = listed_operators().iter().map(|operator| (operator.extension, &OPERATOR, operator.oid()));
     let classes =
         OperatorClass::all().flat_map(|it| [(it.extension, &CLASSES, it.oid), (it.extension, &FAMILY, it.family)]);
-    let all = types.chain(functions).chain(operators).chain(classes);
+    let text_search = [(&DICTIONARY, UNACCENT_DICTIONARY), (&TEMPLATE, DictionaryTemplate::Unaccent.oid())];
+    let text_search = text_search.map(|(class, oid)| (Some(UNACCENT), class, oid));
+    let all = types.chain(functions).chain(operators).chain(classes).chain(text_search);
     all.filter_map(|(extension, class, oid)| Some(Member { extension: extension?, class, oid })).collect()
 });
 

@@ -48,6 +48,14 @@ impl Editor<'_> {
                 self.edit_collation(collation, |collation| change(&mut collation.comments));
                 Ok(())
             }
+            Some(Object::Cast(cast)) => {
+                self.edit_cast(cast, |cast| change(&mut cast.comments));
+                Ok(())
+            }
+            Some(Object::TextSearch(object)) => {
+                self.edit_text_search(object, |object| change(&mut object.comments));
+                Ok(())
+            }
             Some(Object::Sequence(sequence)) => {
                 self.edit_sequence(sequence.id, |sequence| change(&mut sequence.comments));
                 Ok(())
@@ -169,6 +177,8 @@ impl Editor<'_> {
             CommentTarget::Extension(name) => Address::whole(self.owned_extension(name)?.id),
             CommentTarget::Publication(name) => Address::whole(self.owned_publication(name)?.id),
             CommentTarget::Collation(name) => Address::whole(self.owned_collation(name)?.id),
+            CommentTarget::Cast(types) => Address::whole(self.owned_cast(types)?.id),
+            CommentTarget::TextSearch(kind, name) => Address::whole(self.owned_text_search(*kind, name)?.id),
             CommentTarget::Routine(name) => Address::whole(self.owned_routine(name)?.id),
             CommentTarget::Trigger(table, name) => {
                 let table = self.table(self.find_table_or_view(table)?);

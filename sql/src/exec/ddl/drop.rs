@@ -9,7 +9,7 @@ use super::names::of_kind;
 use crate::catalog::{Address, Constraint, DependencyKind, Distribution, Object, Part, Role, oids};
 use crate::context::CatalogInfo as _;
 use crate::error::{Error, SqlState};
-use crate::functions::{routine_signature, user_type_name};
+use crate::functions::{routine_signature, text_search_name, user_type_name};
 use crate::parse::TableName;
 use crate::parse::ddl::{RelationKind, RoutineKind};
 
@@ -37,6 +37,17 @@ impl Editor<'_> {
             (_, Some(Object::Extension(extension))) => format!("extension {}", extension.name),
             (_, Some(Object::Publication(publication))) => format!("publication {}", publication.name),
             (_, Some(Object::Collation(collation))) => format!("collation {}", collation.name),
+            (_, Some(Object::TextSearch(it))) => {
+                format!(
+                    "{} {}",
+                    it.kind().noun(),
+                    text_search_name(&self.context, it.kind(), it.id).unwrap_or_default()
+                )
+            }
+            (_, Some(Object::Cast(cast))) => {
+                let name = |ty| self.type_text(ty).unwrap_or_default();
+                format!("cast from {} to {}", name(&cast.definition.source), name(&cast.definition.target))
+            }
             (_, Some(Object::Routine(routine))) if routine.kind == RoutineKind::Operator => {
                 format!("operator {}", routine_signature(&self.context, routine).unwrap_or_default())
             }

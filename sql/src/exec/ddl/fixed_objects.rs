@@ -39,17 +39,6 @@ impl Editor<'_> {
                 columns.extend(method.map(|method| (format!("{}method", kind.prefix), method)));
                 (format!("{} \"{}\"", kind.noun, name.name), kind.catalog, columns)
             }
-            FixedObject::Cast(types) => {
-                let oid = |side: usize| {
-                    let written = &types[side];
-                    let (ty, domain) = self.context.binder().type_and_domain(written)?;
-                    let (oid, name) = domain.map_or_else(|| (ty.oid(), ty.to_string()), |id| (id, written.to_string()));
-                    Ok::<_, Error>((Value::Oid(oid), name))
-                };
-                let ((source, from), (target, to)) = (oid(0)?, oid(1)?);
-                let columns = vec![("castsource".into(), source), ("casttarget".into(), target)];
-                (format!("cast from type {from} to type {to}"), "pg_cast", columns)
-            }
             FixedObject::Rule { name, table } => {
                 let relation = Value::Oid(self.find(table)?.1);
                 let columns = vec![("rulename".into(), Value::text(name.as_str())), ("ev_class".into(), relation)];

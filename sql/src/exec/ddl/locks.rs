@@ -8,8 +8,8 @@ use super::Editor;
 use crate::error::Error;
 use crate::exec::table_locks::wait_for_exclusive_lock;
 use crate::parse::ddl::{
-    AlterOperation, Change, CollationStatement, CommentTarget, PartitionAction, PublicationStatement, RoutineName,
-    RoutineStatement, Rule, TriggerAction, TypeName, TypeStatement,
+    AlterOperation, CastStatement, Change, CollationStatement, CommentTarget, PartitionAction, PublicationStatement,
+    RoutineName, RoutineStatement, Rule, TextSearchStatement, TriggerAction, TypeName, TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
@@ -165,7 +165,16 @@ impl Editor<'_> {
         let routine = |name: &RoutineName| self.owned_routine(name).ok().map(|found| found.id);
         let publication = |name: &String| self.owned_publication(name).ok().map(|found| found.id);
         let collation = |name: &TableName| self.owned_collation(name).ok().map(|found| found.id);
+        let text_search = |kind, name: &TableName| self.owned_text_search(kind, name).ok().map(|found| found.id);
         match change {
+            Change::Cast(CastStatement::Drop { types, .. }) | Change::Comment(CommentTarget::Cast(types), _) => {
+                Vec::from_iter(self.owned_cast(types).ok().map(|cast| cast.id))
+            }
+            Change::TextSearch(TextSearchStatement::Alter(kind, name, _))
+            | Change::Comment(CommentTarget::TextSearch(kind, name), _) => Vec::from_iter(text_search(*kind, name)),
+            Change::TextSearch(TextSearchStatement::Drop { kind, names, .. }) => {
+                names.iter().filter_map(|name| text_search(*kind, name)).collect()
+            }
             Change::Collation(CollationStatement::Alter(name, _))
             | Change::Comment(CommentTarget::Collation(name), _) => Vec::from_iter(collation(name)),
             Change::Collation(CollationStatement::Drop { names, .. }) => names.iter().filter_map(collation).collect(),

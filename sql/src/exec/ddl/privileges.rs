@@ -71,6 +71,9 @@ impl Editor<'_> {
             | Change::Routine(_)
             | Change::Publication(_)
             | Change::Collation(_)
+            | Change::Cast(_)
+            | Change::TextSearch(_)
+            | Change::Comment(CommentTarget::Cast(_) | CommentTarget::TextSearch(..), _)
             | Change::DropFixed { .. }
             | Change::Comment(CommentTarget::Publication(_) | CommentTarget::Collation(_), _)
             | Change::CreateView(_)
@@ -158,6 +161,8 @@ impl Editor<'_> {
             Some(Object::Routine(routine)) => self.edit_routine(routine, |routine| routine.acl = acl),
             Some(Object::Publication(publication)) => self.edit_publication(publication, |it| it.acl = acl),
             Some(Object::Collation(collation)) => self.edit_collation(collation, |it| it.acl = acl),
+            Some(Object::TextSearch(object)) => self.edit_text_search(object, |it| it.acl = acl),
+            Some(Object::Cast(_)) => {}
             Some(Object::Sequence(_)) => self.edit_sequence(id, |sequence| sequence.acl = acl),
             None => {
                 let message = "an index has no owner or privileges of its own; change those of its table";

@@ -48,7 +48,7 @@ impl Editor<'_> {
         }
     }
 
-    fn signature_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
+    pub(super) fn signature_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
         let ty = match written {
             WrittenType::Pseudo(pseudo) => return Ok(SignatureType::Pseudo(*pseudo)),
             WrittenType::Named(ty) => ty.clone(),
@@ -69,7 +69,7 @@ impl Editor<'_> {
             .map_or_else(|| SignatureType::BuiltIn(ty.base()), |found| SignatureType::Defined(found.oid())))
     }
 
-    fn type_text(&self, ty: &SignatureType) -> Result<String, Error> {
+    pub(super) fn type_text(&self, ty: &SignatureType) -> Result<String, Error> {
         Ok(ty.visible_name(&self.context.catalog, &self.context.search_path()?))
     }
 

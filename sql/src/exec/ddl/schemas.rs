@@ -79,7 +79,8 @@ impl Editor<'_> {
 
     fn move_to_schema(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
         match object {
-            Object::Schema(_) | Object::Publication(_) => {}
+            Object::Schema(_) | Object::Publication(_) | Object::Cast(_) => {}
+            Object::TextSearch(object) => self.edit_text_search(object, |it| it.schema = schema.clone()),
             Object::Collation(collation) => self.edit_collation(collation, |it| it.schema = schema.clone()),
             Object::Routine(routine) => self.edit_routine(routine, |it| it.schema = schema.clone()),
             Object::Table(table) => self.edit(table.id, |table| table.schema = schema.clone())?,

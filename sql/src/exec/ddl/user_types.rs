@@ -16,12 +16,14 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 use crate::types::Type;
 
-/// The ids of the given objects, and of all that depend on them directly or through types.
+/// The ids of the given objects, and of all relations, types and routines that depend on them directly or through types.
 pub(super) fn with_dependents(catalog: &Catalog, ids: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let mut unvisited = Vec::from_iter(ids);
     let mut found = BTreeSet::from_iter(unvisited.iter().copied());
     while let Some(id) = unvisited.pop() {
-        for dependent in catalog.dependent_objects(id) {
+        for dependent in
+            catalog.dependent_objects(id).filter(|it| !matches!(it, Object::Cast(_) | Object::TextSearch(_)))
+        {
             if found.insert(dependent.id()) && matches!(dependent, Object::Type(_)) {
                 unvisited.push(dependent.id());
             }

@@ -308,7 +308,7 @@ async fn call_assigning<'a>(
 ) -> Result<Option<Row>, Error> {
     match call.trigger.built_in() {
         Some(BuiltInTrigger::SuppressRedundantUpdates) => suppress_redundant_update(&call),
-        Some(_) => text_search::update_vector(&call, assigned, run.context.database.stemmers()).map(Some),
+        Some(_) => text_search::update_vector(&call, assigned, &run.context).map(Some),
         None => run.context.session_state.runner.call_trigger(call, &run.context, transaction).await,
     }
 }

@@ -1,8 +1,11 @@
-//! Multiranges.
+//! Multiranges, and user-defined ranges.
 
 use std::collections::BTreeSet;
 
-use quorate_sql_types::types::Extended;
+use quorate_sql_types::extended::multirange::Multirange;
+use quorate_sql_types::extended::range::{Bound, Range};
+use quorate_sql_types::types::{Extended, Type, UserKind, UserType};
+use quorate_sql_types::value::Value;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -39,4 +42,28 @@ fn a_multirange_is_the_union_of_its_ranges() {
         }
         assert_eq!(show(&parse(&literal(written), &Extended::Int4Multirange.ty())), literal(merged));
     }
+}
+
+/// A range whose bounds may be absent or empty, or have characters that need quotes.
+fn text_range(ty: &Type, random: &mut StdRng) -> Range {
+    const CHARACTERS: [char; 10] = ['a', 'ä', ' ', ',', '"', '\\', '(', ']', '}', '\n'];
+    let mut texts = [(); 2].map(|()| {
+        String::from_iter((0..random.random_range(0..4)).map(|_| CHARACTERS[random.random_range(0..CHARACTERS.len())]))
+    });
+    texts.sort();
+    let [lower, upper] = texts.map(|text| if random.random_bool(0.9) { Value::text(text) } else { Value::Null });
+    Range::new(ty, Bound::lower(lower, random.random()), Bound::upper(upper, random.random())).unwrap()
+}
+
+#[test]
+fn user_defined_ranges_and_multiranges_survive_every_encoding() {
+    let kind = UserKind::Range { subtype: Type::Text, multirange: (20_002, 20_003) };
+    let (schema, name) = ("public".to_owned(), "textrange".to_owned());
+    let range = Type::User(UserType { oid: 20_000, array_oid: 20_001, schema, name, kind }.into());
+    check_encodings(&range, |random| Value::of(text_range(&range, random)));
+    let multirange = range.multirange().unwrap();
+    check_encodings(&multirange, |random| {
+        let ranges = (0..random.random_range(0..4)).map(|_| text_range(&range, random));
+        Value::of(Multirange::new(&multirange, ranges.collect()).unwrap())
+    });
 }

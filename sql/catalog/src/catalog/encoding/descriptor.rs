@@ -14,7 +14,7 @@ use super::{DESCRIPTOR, PLACED_DESCRIPTOR};
 use crate::catalog::{
     Acl, AclItem, Check, Column, Comments, Distribution, Extension, ForeignKey, Index, IndexKey, LabelEntry, Labels,
     NewPlacement, ObjectDescriptor, Part, PrimaryKey, Publication, Reference, Routine, Schema, SchemaName, Sequence,
-    SequenceParams, ShadowTable, Table, TypeDefinition, TypeKind, UserCollation,
+    SequenceParams, ShadowTable, Table, TextSearchObject, TypeDefinition, TypeKind, UserCast, UserCollation,
 };
 use crate::collation::{Collation, KeyOrder};
 use crate::error::Error;
@@ -99,6 +99,14 @@ pub(super) fn encode_collation(
     encode(*id, Some(schema), name, acl, comments, body)
 }
 
+pub(super) fn encode_cast(UserCast { id, acl, comments, definition }: &UserCast) -> Vec<u8> {
+    encode(*id, None, "", acl, comments, Body::Cast(pack(definition)))
+}
+
+pub(super) fn encode_text_search(it: &TextSearchObject) -> Vec<u8> {
+    encode(it.id, Some(&it.schema), &it.name, &it.acl, &it.comments, Body::TextSearch(pack(&it.definition)))
+}
+
 fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
     let descriptor = messages::Descriptor {
         id,
@@ -166,6 +174,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ObjectDescriptor, Error> {
         }),
         Body::Collation(messages::UserCollation { locale, tag }) => {
             ObjectDescriptor::Collation(UserCollation { id, name, schema, acl, comments, locale, tag })
+        }
+        Body::Cast(stored) => ObjectDescriptor::Cast(UserCast { id, acl, comments, definition: unpack(&stored)? }),
+        Body::TextSearch(stored) => {
+            let definition = unpack(&stored)?;
+            ObjectDescriptor::TextSearch(TextSearchObject { id, name, schema, acl, comments, definition })
         }
         Body::Extension(_) => {
             let schema = Some(schema).filter(|schema| schema.id != 0);

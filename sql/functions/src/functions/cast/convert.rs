@@ -89,7 +89,7 @@ fn convert_record(context: &dyn EvalContext, record: &Record, to: &Type, explici
     Ok(Value::record(to.clone(), fields.iter().enumerate().map(convert).collect::<Result<_, _>>()?))
 }
 
-/// The type with `text` in place of each `regclass` and `regtype` in it.
+/// The type with `text` in place of each `regclass`, `regtype` and `regconfig` in it.
 fn with_text_for_names(ty: &Type) -> Type {
     match (ty, ty.fields()) {
         _ if !ty.is_named_by_catalog() => ty.clone(),
@@ -98,7 +98,7 @@ fn with_text_for_names(ty: &Type) -> Type {
             let fields = fields.iter().map(|field| Field::new(&field.name, with_text_for_names(&field.ty)));
             Type::User(UserType { kind: UserKind::Composite(fields.collect()), ..UserType::clone(user) }.into())
         }
-        (Type::Regclass | Type::Regtype, _) => Type::Text,
+        (Type::Regclass | Type::Regtype | Type::Extended(Extended::Regconfig, _), _) => Type::Text,
         _ => ty.clone(),
     }
 }
@@ -121,7 +121,12 @@ fn look_up_names(context: &dyn EvalContext, value: &Value, to: &Type) -> Result<
 
 /// Reads a literal by the input rules of its type; names of relations are looked up.
 fn parse(context: &dyn EvalContext, text: &str, to: &Type) -> Result<Value, Error> {
-    if to.element().unwrap_or(to).fields().is_some() && to.is_named_by_catalog() {
+    let element = to.element().unwrap_or(to);
+    if to.extended() == Some(Extended::Regconfig) {
+        let by_name = |_| crate::functions::config_named(context, text).map(Value::of);
+        return crate::format::parse_value(text, to, context.format()).or_else(by_name);
+    }
+    if (element.fields().is_some() && to.is_named_by_catalog()) || element.extended() == Some(Extended::Regconfig) {
         let with_names = crate::format::parse_value(text, &with_text_for_names(to), context.format())?;
         return look_up_names(context, &with_names, to);
     }

@@ -3,12 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::dictionary::Dictionary;
+use super::analyzer::Analyzer;
 use super::headline::headline;
 use super::headline_options::Options;
-use super::{Context, downcast, text, with_dictionary};
+use super::{Context, downcast, text, with_analyzer};
 use crate::cancel::check_interrupt;
-use crate::databases::Stemmers;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Json, Jsonb, Kind, Quoted};
 use crate::extended::text_search::{Config, Position, TsVector};
@@ -28,17 +27,17 @@ struct VectorBuilder {
 }
 
 impl VectorBuilder {
-    fn add(&mut self, dictionary: &Dictionary, text: &str) -> Result<(), Error> {
-        let has_lexemes = self.append(dictionary, text)?;
+    fn add(&mut self, analyzer: &Analyzer<'_>, text: &str) -> Result<(), Error> {
+        let has_lexemes = self.append(analyzer, text)?;
         // The gap keeps a phrase from matching across two texts.
         self.position += usize::from(has_lexemes);
         Ok(())
     }
 
     /// Continues the last text. Returns whether this one has lexemes.
-    fn append(&mut self, dictionary: &Dictionary, text: &str) -> Result<bool, Error> {
+    fn append(&mut self, analyzer: &Analyzer<'_>, text: &str) -> Result<bool, Error> {
         let mut has_lexemes = false;
-        self.position = dictionary.for_each_word(text, self.position, |word| {
+        self.position = analyzer.for_each_word(text, self.position, |word| {
             let Some(lexeme) = word.lexeme else { return Ok(()) };
             has_lexemes = true;
             let positions = self.lexemes.entry(lexeme).or_default();
@@ -53,9 +52,9 @@ impl VectorBuilder {
 }
 
 /// The vector of a text.
-fn vector_of(dictionary: &Dictionary, text: &str) -> Result<TsVector, Error> {
+fn vector_of(analyzer: &Analyzer<'_>, text: &str) -> Result<TsVector, Error> {
     let mut builder = VectorBuilder::default();
-    builder.add(dictionary, text)?;
+    builder.add(analyzer, text)?;
     TsVector::new(builder.lexemes)
 }
 
@@ -64,13 +63,13 @@ fn vector_of(dictionary: &Dictionary, text: &str) -> Result<TsVector, Error> {
 /// # Errors
 /// 54000.
 pub fn vector_of_texts<'t>(
+    context: Context<'_>,
     config: Config,
-    stemmers: Stemmers,
     texts: impl Iterator<Item = &'t str>,
 ) -> Result<TsVector, Error> {
-    let (dictionary, mut builder) = (Dictionary::of(config, stemmers)?, VectorBuilder::default());
+    let (analyzer, mut builder) = (&Analyzer::of(context, config)?, VectorBuilder::default());
     for text in texts {
-        builder.append(dictionary, text)?;
+        builder.append(analyzer, text)?;
     }
     TsVector::new(builder.lexemes)
 }
@@ -136,30 +135,30 @@ fn selected_classes(filter: &Jsonb) -> Result<Vec<&'static str>, Error> {
 
 /// `to_tsvector([config,] document)` and `jsonb_to_tsvector([config,] document, filter)`
 pub(super) fn to_tsvector(context: Context<'_>, arguments: &[Value]) -> Result<Value, Error> {
-    let (dictionary, arguments) = with_dictionary(context, arguments)?;
+    let (ref analyzer, arguments) = with_analyzer(context, arguments)?;
     if let Some(text) = arguments[0].as_str() {
-        return vector_of(dictionary, text).map(Value::of);
+        return vector_of(analyzer, text).map(Value::of);
     }
     let classes = arguments.get(1).map_or(Ok(vec!["string"]), |filter| selected_classes(filter.datum()?))?;
     let mut builder = VectorBuilder::default();
     for_each_json_token(&json_text(&arguments[0])?, |class, text| {
-        if classes.contains(&class) { builder.add(dictionary, text) } else { Ok(()) }
+        if classes.contains(&class) { builder.add(analyzer, text) } else { Ok(()) }
     })?;
     TsVector::new(builder.lexemes).map(Value::of)
 }
 
 /// `ts_headline([config,] document, query [, options])`. In JSON, each string value gets its own headline.
 pub(super) fn ts_headline(context: Context<'_>, arguments: &[Value]) -> Result<Value, Error> {
-    let (dictionary, arguments) = with_dictionary(context, arguments)?;
+    let (ref analyzer, arguments) = with_analyzer(context, arguments)?;
     let (document, query) = (&arguments[0], arguments[1].datum()?);
     let options = Options::parse(arguments.get(2).map_or(Ok(""), text)?)?;
     if let Some(text) = document.as_str() {
-        return headline(dictionary, text, query, &options).map(Value::text);
+        return headline(analyzer, text, query, &options).map(Value::text);
     }
     let mut out = String::new();
     for_each_json_token(&json_text(document)?, |class, text| {
         match class {
-            "string" => Quoted(&headline(dictionary, text, query, &options)?).append_to(&mut out),
+            "string" => Quoted(&headline(analyzer, text, query, &options)?).append_to(&mut out),
             "key" => Quoted(text).append_to(&mut out),
             _ => out.push_str(text),
         }

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use super::dictionary::Dictionary;
+use super::analyzer::Analyzer;
 use super::headline_options::Options;
 use super::matching::Occurrences;
 use super::tokens::{Kind, Token};
@@ -42,12 +42,12 @@ struct Document<'a> {
 
 /// The headline of a text.
 pub(super) fn headline(
-    dictionary: &Dictionary,
+    analyzer: &Analyzer<'_>,
     text: &str,
     query: &TsQuery,
     options: &Options,
 ) -> Result<String, Error> {
-    let mut document = Document::new(dictionary, text, query, options)?;
+    let mut document = Document::new(analyzer, text, query, options)?;
     let Some(last) = document.entries.len().checked_sub(1) else { return Ok(String::new()) };
     if options.highlight_all && options.max_fragments == 0 {
         document.show((0, last));
@@ -66,9 +66,9 @@ pub(super) fn headline(
 }
 
 impl<'a> Document<'a> {
-    fn new(dictionary: &Dictionary, text: &'a str, query: &TsQuery, options: &'a Options) -> Result<Self, Error> {
+    fn new(analyzer: &Analyzer<'_>, text: &'a str, query: &TsQuery, options: &'a Options) -> Result<Self, Error> {
         let (mut entries, mut occurrences) = (Vec::new(), Occurrences(vec![Vec::new(); query.terms().count()]));
-        dictionary.for_each_word(text, 0, |word| {
+        analyzer.for_each_word(text, 0, |word| {
             let mut entry = Entry { token: word.token, is_match: false, is_repeat: false, is_shown: false };
             if let Some(lexeme) = &word.lexeme {
                 for (term, found) in query.terms().rev().zip(occurrences.0.iter_mut().rev()) {

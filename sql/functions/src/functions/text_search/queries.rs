@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use super::dictionary::Dictionary;
-use super::{Context, text, with_dictionary};
+use super::analyzer::Analyzer;
+use super::{Context, text, with_analyzer};
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::extended::text_search::{Item, Node, Operator, QueryBuilder, Syntax, Term, TsQuery, parse_query};
@@ -14,10 +14,10 @@ use crate::value::Value;
 pub(super) const FOLLOWED_BY: Operator = Operator::Phrase(1);
 
 /// Adds the lexemes of an operand's text as one subtree, joined by `operator`.
-fn add_words(dictionary: &Dictionary, operand: &Term, operator: Operator, out: &mut QueryBuilder) -> Result<(), Error> {
+fn add_words(analyzer: &Analyzer<'_>, operand: &Term, operator: Operator, out: &mut QueryBuilder) -> Result<(), Error> {
     check_interrupt()?;
     let mut previous = None;
-    dictionary.for_each_word(&operand.text, 0, |word| {
+    analyzer.for_each_word(&operand.text, 0, |word| {
         let Some(lexeme) = word.lexeme else { return Ok(()) };
         out.push(Item::Term(Term { text: lexeme.into(), is_prefix: operand.is_prefix, weights: operand.weights }))?;
         // Stop words between two lexemes add to their distance.
@@ -37,16 +37,16 @@ fn add_words(dictionary: &Dictionary, operand: &Term, operator: Operator, out: &
 
 /// `to_tsquery` and `websearch_to_tsquery`
 pub(super) fn from_syntax(context: Context<'_>, arguments: &[Value], syntax: Syntax) -> Result<Value, Error> {
-    let (dictionary, arguments) = with_dictionary(context, arguments)?;
-    parse_query(text(&arguments[0])?, syntax, |term, out| add_words(dictionary, &term, FOLLOWED_BY, out)).map(Value::of)
+    let (ref analyzer, arguments) = with_analyzer(context, arguments)?;
+    parse_query(text(&arguments[0])?, syntax, |term, out| add_words(analyzer, &term, FOLLOWED_BY, out)).map(Value::of)
 }
 
 /// `plainto_tsquery` and `phraseto_tsquery`
 pub(super) fn from_words(context: Context<'_>, arguments: &[Value], operator: Operator) -> Result<Value, Error> {
-    let (dictionary, arguments) = with_dictionary(context, arguments)?;
+    let (ref analyzer, arguments) = with_analyzer(context, arguments)?;
     let mut builder = QueryBuilder::default();
     let operand = Term { text: text(&arguments[0])?.into(), is_prefix: false, weights: 0 };
-    add_words(dictionary, &operand, operator, &mut builder)?;
+    add_words(analyzer, &operand, operator, &mut builder)?;
     builder.finish().map(Value::of)
 }
 

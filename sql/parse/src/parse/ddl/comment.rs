@@ -48,6 +48,10 @@ impl Reader<'_> {
             Ok(CommentTarget::Publication(self.identifier()?))
         } else if self.word("COLLATION") {
             Ok(CommentTarget::Collation(self.table_name()?))
+        } else if self.word("CAST") {
+            Ok(CommentTarget::Cast(self.cast_types()?))
+        } else if let Some(kind) = self.text_search_kind() {
+            Ok(CommentTarget::TextSearch(kind, self.table_name()?))
         } else if self.word("COLUMN") {
             let mut table = self.parser.parse_object_name(false)?;
             let Some(column) = table.0.pop().filter(|_| !table.0.is_empty()).and_then(|part| part.as_ident().map(fold))

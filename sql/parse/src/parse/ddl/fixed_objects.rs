@@ -2,8 +2,6 @@
 //!
 //! Migrations and dumps drop such objects with IF EXISTS, which must succeed if there is none.
 
-use sqlparser::ast::DataType;
-
 use super::{Change, Ddl};
 use crate::parse::{ParseError, Reader, Statement, TableName};
 
@@ -23,7 +21,6 @@ pub enum FixedObject {
     Named(CatalogKind, TableName),
     /// An operator class or family, with its access method.
     OfMethod(CatalogKind, TableName, String),
-    Cast(Box<[DataType; 2]>),
     Rule {
         name: String,
         table: TableName,
@@ -41,8 +38,6 @@ const NAMED_KINDS: &[[&str; 4]] = &[
     ["DROP OPERATOR CLASS", "operator class", "pg_opclass", "opc"],
     ["DROP OPERATOR FAMILY", "operator family", "pg_opfamily", "opf"],
     ["DROP SERVER", "server", "pg_foreign_server", "srv"],
-    ["DROP TEXT SEARCH CONFIGURATION", "text search configuration", "pg_ts_config", "cfg"],
-    ["DROP TEXT SEARCH DICTIONARY", "text search dictionary", "pg_ts_dict", "dict"],
     ["DROP TEXT SEARCH PARSER", "text search parser", "pg_ts_parser", "prs"],
     ["DROP TEXT SEARCH TEMPLATE", "text search template", "pg_ts_template", "tmpl"],
 ];
@@ -53,8 +48,7 @@ impl<'r> Reader<'r> {
     /// The rest of a statement that begins with DROP; `None`, with nothing read, if it drops another kind of object.
     pub(in crate::parse) fn drop_fixed_objects(&mut self) -> Result<Option<Statement>, ParseError> {
         let mut begins = |tag: &str| self.words(&Vec::from_iter(tag.split(' ').skip(1)));
-        let others: [(&str, ReadObjects<'r>); 3] = [
-            ("DROP CAST", Self::cast_object),
+        let others: [(&str, ReadObjects<'r>); 2] = [
             ("DROP RULE", Self::rule_object),
             ("DROP FOREIGN TABLE", |reader| reader.list(|reader| reader.table_name().map(FixedObject::ForeignTable))),
         ];
@@ -76,14 +70,6 @@ impl<'r> Reader<'r> {
         self.cascade();
         let change = Change::DropFixed { objects, if_exists };
         Ok(Some(Statement::Ddl(Box::new(Ddl { tag, concurrently: false, change }))))
-    }
-
-    fn cast_object(&mut self) -> Result<Vec<FixedObject>, ParseError> {
-        self.in_parentheses(|reader| {
-            let source = reader.parser.parse_data_type()?;
-            reader.expect_word("AS")?;
-            Ok(vec![FixedObject::Cast(Box::new([source, reader.parser.parse_data_type()?]))])
-        })
     }
 
     fn rule_object(&mut self) -> Result<Vec<FixedObject>, ParseError> {

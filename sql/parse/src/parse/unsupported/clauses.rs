@@ -12,7 +12,6 @@ use crate::parse::{Positions, is_word};
 /// Kinds of object that do not exist here, as they follow CREATE, ALTER or DROP. Longer names come first.
 const OBJECT_KINDS: &[&str] = &[
     "ACCESS METHOD",
-    "CAST",
     "CONVERSION",
     "DEFAULT CONVERSION",
     "EVENT TRIGGER",
@@ -27,8 +26,6 @@ const OBJECT_KINDS: &[&str] = &[
     "SERVER",
     "SUBSCRIPTION",
     "TABLESPACE",
-    "TEXT SEARCH CONFIGURATION",
-    "TEXT SEARCH DICTIONARY",
     "TEXT SEARCH PARSER",
     "TEXT SEARCH TEMPLATE",
     "TRANSFORM",

@@ -121,7 +121,11 @@ impl Binder<'_> {
             && (operator_extension(op, left, right) != Some(INTARRAY) || self.catalog.extension(INTARRAY).is_some())
     }
 
-    fn call_supporting(&mut self, function: &SupportingFunction, values: Vec<TypedExpr>) -> Result<TypedExpr, Error> {
+    pub(super) fn call_supporting(
+        &mut self,
+        function: &SupportingFunction,
+        values: Vec<TypedExpr>,
+    ) -> Result<TypedExpr, Error> {
         if let Some(name) = &function.built_in {
             return self.call(name, values);
         }

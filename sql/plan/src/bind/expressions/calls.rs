@@ -7,6 +7,7 @@ use super::domains::Declaration;
 use super::literals::coalesce_to_empty;
 use super::records::row_items;
 use super::sql_json::has_json_syntax;
+use super::user_casts::is_exact_parameter;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::init_calls::SubqueryStart;
 use crate::bind::name_scope::Clause;
@@ -229,7 +230,21 @@ impl Binder<'_> {
                     let values = values.collect::<Result<_, _>>()?;
                     return self.call_with(name, Arguments { values, ..given });
                 }
-                resolved => resolved?,
+                Err(error) => {
+                    let fits = |types: &[Type], is_cast: &[bool]| {
+                        let found = resolve_call(name, Call { types, ..call }, &|found| self.is_installed(found));
+                        found.is_ok_and(|found| {
+                            found.sources.iter().zip(&found.function.arguments).all(|(source, parameter)| {
+                                !matches!(source, Argument::Given(at)
+                                    if is_cast[*at] && !is_exact_parameter(parameter, &types[*at]))
+                            })
+                        })
+                    };
+                    let types = self.implicit_targets(&types, &fits).ok_or(error)?;
+                    let values = self.all_implicitly_cast(given.values, &types)?;
+                    return self.call_with(name, Arguments { values, ..given });
+                }
+                Ok(resolved) => resolved,
             };
         self.require_open_level_to_store(function.feature_level, format_args!("{name}()"))?;
         let is_stored = matches!(self.level.scope.clause, Clause::Index | Clause::Generation);
@@ -255,6 +270,10 @@ impl Binder<'_> {
             };
             arguments.push(self.coerce(value, target, CastContext::Implicit)?);
         }
+        // A configuration that is chosen at run time must be read from the current catalog.
+        self.dependencies.shows_catalog |= (name.contains("to_ts") || name == "ts_headline")
+            && !matches!(arguments.first(), Some(Expr::Constant(Value::Datum(_))))
+            && self.catalog.text_search_objects().next().is_some();
         if let Some(flags) = regex_flags(&function, &arguments) {
             self.set_regex_syntax(&mut arguments[1], &function.arguments[1], flags, name)?;
         }

@@ -7,6 +7,7 @@ use super::collation::{Collation, key_of};
 use super::domains::Declaration;
 use super::literals::{coalesce_to_empty, number, text_of};
 use super::records::row_items;
+use super::user_casts::is_exact_parameter;
 use crate::bind::binder::{Binder, TypedExpr, strip_parentheses};
 use crate::bind::writes::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
@@ -165,8 +166,20 @@ impl Binder<'_> {
                 let (left, right) = (as_text(left)?, as_text(right)?);
                 return self.binary(op, left, right);
             }
-            resolved => resolved?,
+            Err(error) => {
+                let fits = |types: &[Type], is_cast: &[bool]| {
+                    resolve_binary(op, &types[0], &types[1]).is_ok_and(|found| {
+                        let mut operands = [&found.left, &found.right].into_iter().zip(types).zip(is_cast);
+                        operands.all(|((parameter, ty), is_cast)| !is_cast || is_exact_parameter(parameter, ty))
+                    })
+                };
+                let types = self.implicit_targets(&[left.ty.clone(), right.ty.clone()], &fits).ok_or(error)?;
+                let (left, right) = (self.implicitly_cast(left, &types[0])?, self.implicitly_cast(right, &types[1])?);
+                return self.binary(op, left, right);
+            }
+            Ok(function) => function,
         };
+        self.refuse_order_as_text(op, &left.ty, &right.ty)?;
         let order = self.order_of_comparison(op, [&left, &right], &function.left)?;
         // || takes anything on one side, which is then converted as for storing into text.
         let context = if op == BinaryOp::Concat { CastContext::Assignment } else { CastContext::Implicit };

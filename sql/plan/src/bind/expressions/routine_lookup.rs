@@ -21,7 +21,7 @@ use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
 use crate::functions::{
     Bindings, Call, ChosenOverload, Declared, Overload, OverloadParameter, Procedure, Pseudo, choose_routine,
-    is_aggregate, is_function, undefined_function,
+    is_aggregate, is_function, resolve_call, undefined_function,
 };
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Callee;
@@ -302,8 +302,7 @@ impl Binder<'_> {
             Resolution::BuiltIn(given) => {
                 let types = Vec::from_iter(given.values.iter().map(|value| value.ty.clone()));
                 let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
-                let is_built_in =
-                    is_aggregate(&name.name) || crate::functions::resolve_call(&name.name, call, &|_| true).is_ok();
+                let is_built_in = is_aggregate(&name.name) || resolve_call(&name.name, call, &|_| true).is_ok();
                 Err(located(match is_built_in {
                     true => wrong_kind(&name, call, RoutineKind::Procedure),
                     false => reword_for_procedure(undefined_function(&name.written(), call)),
@@ -349,6 +348,21 @@ impl Binder<'_> {
         };
         let reworded = |error| if kind == RoutineKind::Procedure { reword_for_procedure(error) } else { error };
         let chosen = choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)?;
+        let takes_casts = |types: &[Type], is_cast: &[bool]| {
+            let found = choose_routine(&name.name, Call { types, ..call }, &domains, &overloads, &built_in_rank);
+            matches!(found, Ok(ChosenOverload::Routine { arguments, .. })
+            if arguments.iter().zip(types).zip(is_cast).all(|(((_, parameter), ty), is_cast)| {
+                !is_cast || matches!(parameter, Declared::Exact(exact) if exact.same_base(ty))
+            }))
+        };
+        let is_built_in = || is_aggregate(&name.name) || resolve_call(&name.name, call, &|_| true).is_ok();
+        if matches!(chosen, ChosenOverload::Nothing)
+            && let Some(types) = self.implicit_targets(&types, &takes_casts)
+            && (name.excludes_built_ins || !is_built_in())
+        {
+            let values = self.all_implicitly_cast(given.values, &types)?;
+            return self.resolve_routine(name, Arguments { values, ..given }, kind);
+        }
         // A built-in function of that name may take the row as it is.
         if matches!(chosen, ChosenOverload::Nothing)
             && (name.excludes_built_ins || crate::functions::overloads(&name.name).is_empty())

@@ -66,10 +66,12 @@ impl Binder<'_> {
         });
         let uses = |(part, texts, ty): (Part, Vec<&str>, Option<&Type>)| {
             let mut used = Vec::new();
-            for text in texts
-                .into_iter()
-                .filter(|text| self.catalog.has_routines() || text.contains('\'') || text.contains("COLLATE"))
-            {
+            for text in texts.into_iter().filter(|text| {
+                self.catalog.has_routines()
+                    || self.catalog.has_casts()
+                    || text.contains('\'')
+                    || text.contains("COLLATE")
+            }) {
                 let mut binder = self.for_table(table, Clause::Check);
                 let typed = binder.stored(text).ok()?;
                 used.extend(binder.uses().into_iter().filter(|used| self.catalog.routine(used.object).is_some()));

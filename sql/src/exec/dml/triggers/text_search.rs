@@ -3,10 +3,10 @@
 use quorate_sql_types::extended::text_search::Config;
 
 use crate::catalog::BuiltInTrigger;
-use crate::databases::Stemmers;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::exec::context::TriggerCall;
-use crate::functions::vector_of_texts;
+use crate::functions::{config_named, vector_of_texts};
 use crate::parse::ddl::TriggerTime;
 use crate::parse::stored::name_parts;
 use crate::types::Extended;
@@ -14,7 +14,11 @@ use crate::value::{Row, Value};
 
 /// Returns the new row with its `tsvector` column recomputed. An UPDATE leaves that column unchanged unless one of the
 /// text columns is `assigned`.
-pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize], stemmers: Stemmers) -> Result<Row, Error> {
+pub(super) fn update_vector(
+    call: &TriggerCall<'_>,
+    assigned: &[usize],
+    context: &dyn EvalContext,
+) -> Result<Row, Error> {
     let misuse = |problem: &str| Error::new(SqlState::new("39P01"), format!("tsvector_update_trigger: {problem}"));
     let (Some(new), TriggerTime::Before) = (call.new, call.trigger.time) else {
         return Err(misuse("must be fired BEFORE INSERT or UPDATE, for each row"));
@@ -39,12 +43,12 @@ pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize], stemmers
         let message = format!("text search configuration name \"{configuration}\" must be schema-qualified");
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     } else {
-        Config::named(configuration)?
+        config_named(context, configuration)?
     };
     let texts = texts.iter().map(|name| column(name, "a character", &|ty| ty.is_string()));
     let (texts, mut row) = (texts.collect::<Result<Vec<_>, _>>()?, new.to_vec());
     if call.old.is_none() || texts.iter().any(|i| assigned.contains(&call.table.columns[*i].id)) {
-        row[vector] = Value::of(vector_of_texts(config, stemmers, texts.iter().filter_map(|i| new[*i].as_str()))?);
+        row[vector] = Value::of(vector_of_texts(context, config, texts.iter().filter_map(|i| new[*i].as_str()))?);
     }
     Ok(row)
 }

@@ -51,11 +51,17 @@ impl Interpreter<'_, '_> {
             if *from == to.ty && !to.ty.is_record() || value.is_null() {
                 return Ok(value);
             }
-            if !to.ty.element().unwrap_or(&to.ty).is_record() {
+            if !self.needs_plan(from, &to.ty) {
                 return convert_scalar(value, from, &to.ty, self.invocation.context());
             }
         }
         self.convert_record_or_domain(value, from, to).await
+    }
+
+    /// Whether the conversion may call a routine: for the domain of a field, or for a user-defined cast.
+    fn needs_plan(&self, from: &Type, to: &Type) -> bool {
+        let catalog = &self.invocation.context().catalog;
+        to.element().unwrap_or(to).is_record() || (catalog.has_casts() && catalog.cast(from.oid(), to.oid()).is_some())
     }
 
     fn convert_record_or_domain<'s>(
@@ -73,7 +79,7 @@ impl Interpreter<'_, '_> {
                     self.convert_row(record.values().to_vec(), &types, &to.ty).await?
                 }
                 _ if to.ty == Type::RECORD => return Err(non_composite("record")),
-                _ if to.ty.element().unwrap_or(&to.ty).is_record() => {
+                _ if self.needs_plan(from, &to.ty) => {
                     return self.convert_by_plan(value, from, to).await;
                 }
                 _ => convert_scalar(value, from, &to.ty, self.invocation.context())?,

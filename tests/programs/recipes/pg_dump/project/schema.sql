@@ -153,3 +153,26 @@ CREATE MATERIALIZED VIEW shop.daily AS SELECT day, count(*) AS orders FROM shop.
 CREATE UNIQUE INDEX daily_day ON shop.daily (day);
 CREATE MATERIALIZED VIEW busy AS SELECT day FROM shop.daily WHERE orders > 0;
 CREATE MATERIALIZED VIEW unfilled AS SELECT 1 AS one WITH NO DATA;
+
+CREATE TYPE shop.id_span AS RANGE (subtype = uuid);
+CREATE TYPE wordrange AS RANGE (subtype = text, collation = "C", multirange_type_name = shop.words);
+CREATE FUNCTION mood_level(mood) RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT length($1::text)';
+CREATE CAST (mood AS integer) WITH FUNCTION mood_level(mood) AS ASSIGNMENT;
+CREATE CAST (varchar AS mood) WITH INOUT AS IMPLICIT;
+COMMENT ON CAST (varchar AS mood) IS 'For drivers';
+CREATE EXTENSION unaccent;
+CREATE TEXT SEARCH DICTIONARY shop.stems (TEMPLATE = snowball, LANGUAGE = french, STOPWORDS = french);
+CREATE TEXT SEARCH CONFIGURATION shop.plain (COPY = simple);
+ALTER TEXT SEARCH CONFIGURATION shop.plain ALTER MAPPING FOR word, asciiword WITH unaccent, shop.stems;
+ALTER TEXT SEARCH DICTIONARY shop.stems OWNER TO dump_owner;
+COMMENT ON TEXT SEARCH CONFIGURATION shop.plain IS 'Without accents';
+CREATE TABLE shop.shelf (
+    ids shop.id_span,
+    titles wordrange DEFAULT wordrange('a'::text, 'm'::text),
+    free shop.words,
+    mood mood CHECK (mood::integer > 0),
+    language regconfig DEFAULT 'shop.plain',
+    note text
+);
+CREATE INDEX shelf_note ON shop.shelf USING gin (to_tsvector('shop.plain', note));
+INSERT INTO shop.shelf (ids, free, mood, note) VALUES ('(,)', '{["a b",c)}', 'fine', 'Hôtels');

@@ -22,7 +22,7 @@ pub(super) struct Descriptor {
     pub acl: Option<Acl>,
     #[prost(message, repeated, tag = "6")]
     pub comments: Vec<Comment>,
-    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27")]
+    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29")]
     pub body: Option<Body>,
 }
 
@@ -52,6 +52,10 @@ pub(super) enum Body {
     Range(Box<Range>),
     #[prost(message, boxed, tag = "27")]
     Multirange(Box<Table>),
+    #[prost(bytes = "vec", tag = "28")]
+    Cast(Vec<u8>),
+    #[prost(bytes = "vec", tag = "29")]
+    TextSearch(Vec<u8>),
 }
 
 /// The body of a range type.

@@ -6,8 +6,8 @@ use rand::{Rng as _, SeedableRng as _};
 use super::*;
 use crate::catalog::testing::table;
 use crate::catalog::{
-    Address, Estimate, PinnedName, PinnedNames, Policy, Role, RoutineParameter, SignatureType, Trigger, Updatability,
-    View,
+    Address, CastDefinition, DictionaryTemplate, Estimate, PinnedName, PinnedNames, Policy, Role, RoutineParameter,
+    SignatureType, TextSearchDefinition, Trigger, Updatability, View,
 };
 use crate::corrections::Semantics;
 use crate::parse::ddl;
@@ -264,6 +264,36 @@ fn every_kind_of_object_survives_its_descriptor_and_unknown_fields() {
         // Field 15, a varint.
         row.extend([15 << 3, 1]);
         assert_eq!(ObjectDescriptor::decode(&row), Ok(object));
+    }
+}
+
+#[test]
+fn ranges_casts_and_text_search_objects_survive_their_descriptors_and_need_level_5() {
+    let mut rng = StdRng::seed_from_u64(5);
+    for _ in 0..100 {
+        let rng = &mut rng;
+        let mut shape = Table { acl: acl(rng), ..Table::new(rng.random(), &text(rng)) };
+        (shape.columns, shape.layout) = (table(1, "t").columns[..1].to_vec(), table(1, "t").layout[..1].to_vec());
+        let (source, target) = (SignatureType::Defined(rng.random()), SignatureType::BuiltIn(Type::JSONB));
+        let function = rng.random_bool(0.5).then(|| rng.random());
+        let definition = CastDefinition { source, target, function, scope: ddl::CastScope::Assignment };
+        let comments = Comments::from([(Part::Whole, text(rng))]);
+        let cast = UserCast { id: rng.random(), acl: Acl::default(), comments: comments.clone(), definition };
+        let types = [TypeKind::Range(rng.random()), TypeKind::Multirange]
+            .map(|kind| ObjectDescriptor::Type(TypeDefinition { shape: shape.clone(), kind }));
+        let text_search = [
+            TextSearchDefinition::Configuration([(rng.random(), vec![rng.random(), rng.random()])].into()),
+            TextSearchDefinition::Dictionary(DictionaryTemplate::Snowball, vec![(text(rng), text(rng))]),
+        ];
+        let text_search = text_search.map(|definition| {
+            let (id, name, schema, comments) = (rng.random(), text(rng), SchemaName::default(), comments.clone());
+            ObjectDescriptor::TextSearch(TextSearchObject { id, name, schema, acl: acl(rng), comments, definition })
+        });
+        for object in types.into_iter().chain(text_search).chain([ObjectDescriptor::Cast(cast)]) {
+            let row = object.encode(5);
+            assert_eq!(ObjectDescriptor::feature_level_to_use(&row), 5);
+            assert_eq!(ObjectDescriptor::decode(&row), Ok(object));
+        }
     }
 }
 

@@ -6,7 +6,6 @@ use super::parts::{self, Step};
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::arrays::not_subscriptable;
 use crate::bind::name_scope::Clause;
-use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
@@ -175,7 +174,7 @@ impl Binder<'_> {
     pub(crate) fn assign_to(&mut self, value: TypedExpr, target: &AssignmentTarget) -> Result<Expr, Error> {
         let AssignmentTarget { name, ty, .. } = target;
         let subject = match target.last_step {
-            Some(_) if resolve_cast(&value.ty, ty, CastContext::Assignment).is_ok() => None,
+            Some(_) if self.can_assign(&value.ty, ty) => None,
             Some(Step::Field) => Some(format!("subfield \"{name}\" is of type")),
             Some(_) => Some(format!("subscripted assignment to \"{name}\" requires type")),
             None => None,

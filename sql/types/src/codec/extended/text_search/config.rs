@@ -1,4 +1,4 @@
-//! `regconfig`: a text search configuration. All configurations are built in, so a value can be stored and folded.
+//! `regconfig`: the OID of a text search configuration. Only the names of the built-in ones are known here.
 
 use bytes::{BufMut, BytesMut};
 
@@ -41,12 +41,12 @@ const UNSUPPORTED: &[&str] =
 pub struct Config(pub u32);
 
 impl Config {
-    /// All configurations, in the order of their OIDs.
+    /// All built-in configurations, in the order of their OIDs.
     pub fn all() -> impl Iterator<Item = Config> {
         OFFERED.iter().map(|(oid, _)| Config(*oid))
     }
 
-    /// The configuration with this name, which may be quoted and qualified.
+    /// The built-in configuration with this name, which may be quoted and qualified.
     ///
     /// # Errors
     /// 0A000 for a language that only PostgreSQL has, and 42704 for other unknown names.
@@ -74,7 +74,7 @@ impl Config {
         self.0
     }
 
-    /// The name, or an empty string if no configuration has this OID.
+    /// The name, or an empty string if no built-in configuration has this OID.
     pub fn name(self) -> &'static str {
         OFFERED.iter().find(|(oid, _)| *oid == self.0).map_or("", |(_, name)| name)
     }
