@@ -737,13 +737,17 @@ fn reindex_table_concurrently_rebuilds_every_index_of_a_table_or_its_partitions(
 }
 
 #[test]
-fn ranges_casts_and_text_search_objects_need_feature_level_5() {
+fn new_kinds_of_objects_and_expressions_need_feature_level_5() {
     let mut client = Client::at_level(4);
+    client.run("create type pair as (a int, b int)");
     let statements = [
         "create type span as range (subtype = uuid)",
         "create cast (text as jsonb) with inout as assignment",
         "create text search configuration own (copy = english)",
         "create text search dictionary own (template = simple)",
+        "create table pairs of pair",
+        "create view ranked as select rank(1) within group (order by n) from generate_series(1, 2) n",
+        "create view identical as select row(1) *= row(1)",
     ];
     for statement in statements {
         assert_eq!(client.refused(statement), SqlState::FEATURE_NOT_SUPPORTED, "{statement}");

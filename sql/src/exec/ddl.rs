@@ -39,6 +39,7 @@ mod sequences;
 mod tables;
 mod text_search;
 mod triggers;
+mod typed_tables;
 mod types;
 mod user_collations;
 mod user_types;

@@ -291,10 +291,15 @@ impl Session {
         Ok(commit_mode)
     }
 
-    /// A failed block refuses every statement but COMMIT, ROLLBACK and ROLLBACK TO.
+    /// A failed block refuses every statement but those that end it, and ROLLBACK TO.
     pub(super) fn refuse_in_failed_block(&self, statement: &Statement) -> Result<(), Error> {
-        let ends =
-            matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo(_));
+        let ends = matches!(
+            statement,
+            Statement::Commit { .. }
+                | Statement::Rollback { .. }
+                | Statement::RollbackTo(_)
+                | Statement::PrepareTransaction
+        );
         if self.block == Block::Failed && !ends {
             return Err(Error::in_failed_transaction());
         }

@@ -241,6 +241,7 @@ impl Session {
             Statement::Begin(modes, tag) => self.begin_block(*modes, tag),
             Statement::Commit { chain } => self.end_block(true, *chain).await,
             Statement::Rollback { chain } => self.end_block(false, *chain).await,
+            Statement::PrepareTransaction => self.refuse_to_prepare().await,
             Statement::Savepoint(name) => self.savepoint(name),
             Statement::Release(name) => self.release(name),
             Statement::RollbackTo(name) => self.roll_back_to(name).await,
@@ -344,6 +345,14 @@ impl Session {
         if let (Some(catalog), Some(open)) = (statement.changed_catalog(), &mut self.open) {
             open.catalog = Some(catalog);
         }
+    }
+
+    /// A transaction manager sends no ROLLBACK after a failed PREPARE TRANSACTION, because PostgreSQL ends the block.
+    async fn refuse_to_prepare(&mut self) -> Result<CommandTag, Error> {
+        if self.block != Block::None {
+            self.end_block(false, false).await?;
+        }
+        Err(Error::unsupported("PREPARE TRANSACTION", "Use COMMIT, which is already atomic across replica sets."))
     }
 
     async fn end_block(&mut self, commit: bool, chain: bool) -> Result<CommandTag, Error> {

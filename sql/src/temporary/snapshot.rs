@@ -117,14 +117,18 @@ impl Snapshot {
         }
     }
 
-    /// As DROP TABLE … CASCADE: also drops the table's sequences, and the foreign keys and defaults that refer to the
-    /// table or those sequences.
+    /// As DROP TABLE … CASCADE: also drops the table's partitions, children and sequences, and the foreign keys and
+    /// defaults that refer to the table or those sequences.
     fn drop_table(&mut self, id: u32) {
+        let parent = self.tables().find(|table| table.id == id).and_then(|table| Some(table.parent.as_ref()?.table));
         self.objects.remove_mut(&id);
-        // Drop the views and routines that use the table.
         for object in self.objects.clone().values() {
             let is_dependent = match object {
-                Object::Table(view) => view.uses.iter().any(|(part, used)| *part == Part::Query && used.object == id),
+                Object::Table(table) => {
+                    table.parent.as_ref().is_some_and(|link| link.table == id)
+                        || table.inheritance.parents.contains(&id)
+                        || table.uses.iter().any(|(part, used)| *part == Part::Query && used.object == id)
+                }
                 Object::Routine(routine) => {
                     let mut types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
                     routine.uses.iter().any(|used| used.object == id)
@@ -149,6 +153,10 @@ impl Snapshot {
             let mut table = Table::clone(old);
             table.foreign_keys.retain(|key| key.parent != id);
             table.references.retain(|reference| reference.child != id);
+            table.inheritance.children.retain(|child| *child != id);
+            if let Some(partitioning) = table.partitioning.as_mut().filter(|_| parent == Some(old.id)) {
+                Arc::make_mut(partitioning).partitions.retain(|partition| partition.table != id);
+            }
             let uses_it = |part: Part| old.uses.iter().any(|(own, used)| *own == part && used.object == id);
             table.policies.retain(|policy| !uses_it(Part::Policy(policy.id)));
             table.triggers.retain(|trigger| trigger.referenced != Some(id) && !uses_it(Part::Trigger(trigger.id)));
@@ -157,7 +165,8 @@ impl Snapshot {
                     column.default = None;
                 }
             }
-            if table != **old {
+            // The constraint of a default partition depends on the bounds of the other partitions.
+            if table != **old || (parent.is_some() && table.parent.is_some()) {
                 table.version += 1;
                 table.prune_comments();
                 self.objects.insert_mut(table.id, Object::Table(Arc::new(table)));

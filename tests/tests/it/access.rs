@@ -231,7 +231,7 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
     /// These statements affect only the session, or are open to all roles, as in PostgreSQL.
     const HARMLESS: &str = "SetConstraints Begin Commit Rollback Savepoint Release RollbackTo SetTransaction Reset Show \
         Prepare Deallocate Fetch CloseCursor Discard Vacuum Analyze Hint CreateEpoch Call Do Listen Unlisten Notify \
-        SetSnapshot Checkpoint DropFixed";
+        SetSnapshot Checkpoint DropFixed PrepareTransaction";
     const REFUSED: &[(&str, &str)] = &[
         ("Query", "SELECT count(*) FROM t"),
         ("Query", "SELECT 1 WHERE EXISTS (SELECT FROM t a JOIN t b USING (id))"),

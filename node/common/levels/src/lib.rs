@@ -174,4 +174,6 @@ features! {
     UserCasts = 5,
     /// User-defined text search configurations and dictionaries. Older binaries cannot decode their descriptors.
     UserTextSearch = 5,
+    /// Tables of a composite type. Older binaries would let their columns differ from its attributes.
+    TypedTables = 5,
 }

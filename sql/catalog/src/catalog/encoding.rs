@@ -205,6 +205,7 @@ impl ObjectDescriptor {
         let has_exclusion = table.indexes.iter().any(|index| index.role == Role::Exclusion);
         let to_decode = if has_exclusion { Feature::ExclusionConstraints.level() } else { to_decode };
         let to_decode = if table.is_in_inheritance_tree() { Feature::Inheritance.level() } else { to_decode };
+        let to_decode = if table.of_type().is_some() { Feature::TypedTables.level() } else { to_decode };
         let is_referenced_tree = table.is_partitioned() && !table.references.is_empty();
         let to_decode = if is_referenced_tree { Feature::PartitionedReferences.level() } else { to_decode };
         let is_unenforced = table.constraints().any(|it| !it.is_enforced());

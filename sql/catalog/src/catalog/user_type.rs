@@ -136,6 +136,11 @@ impl Table {
         }))
     }
 
+    /// The id of the composite type of a typed table. It is the only use that a table as a whole records.
+    pub fn of_type(&self) -> Option<u32> {
+        self.uses.iter().find(|(part, _)| *part == super::Part::Whole).map(|(_, used)| used.object)
+    }
+
     /// Replaces its snapshots of user-defined types by the versions in `catalog`.
     pub fn refresh_types(&mut self, catalog: &Catalog) {
         // ALTER ATTRIBUTE cannot see the temporary tables of other sessions, whose rows must stay readable.

@@ -6,6 +6,7 @@
 
 pub(super) use definitions::{LEVEL_2, LEVEL_3, LEVEL_4};
 pub use resolve::{ResolvedAggregate, is_aggregate, resolve_aggregate, resolve_aggregate_call};
+pub(super) use transitions::TRANSITIONS;
 
 use crate::error::Error;
 use crate::types::{Field, Type};
@@ -15,6 +16,7 @@ mod definitions;
 mod regression;
 mod resolve;
 mod sums;
+mod transitions;
 mod variance;
 
 /// The state of one aggregate for one group.

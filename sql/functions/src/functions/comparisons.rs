@@ -109,8 +109,16 @@ pub(super) fn comparison(op: BinaryOp, left: &Type, right: &Type) -> BinaryEval 
     }
 }
 
-/// Compares records field by field. Their types may be known only now, so they are checked here.
 fn compare_records(_: &dyn EvalContext, a: &Value, b: &Value) -> Result<Ordering, Error> {
+    compare_fields(a, b, |ty, a, b| require_comparable(ty, "a comparison function").map(|()| a.cmp(b)))
+}
+
+/// Compares records field by field. Their types may be known only now, so they are checked here.
+pub(super) fn compare_fields(
+    a: &Value,
+    b: &Value,
+    compare: impl Fn(&Type, &Value, &Value) -> Result<Ordering, Error>,
+) -> Result<Ordering, Error> {
     let (a, b) = (a.as_record()?, b.as_record()?);
     let mismatch = |message: String| Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
     for (n, (left, right)) in a.fields().iter().zip(b.fields()).enumerate() {
@@ -120,8 +128,7 @@ fn compare_records(_: &dyn EvalContext, a: &Value, b: &Value) -> Result<Ordering
                 "cannot compare dissimilar column types {left} and {right} at record column {number}"
             ));
         }
-        require_comparable(&left.ty, "a comparison function")?;
-        let order = a.values()[n].cmp(&b.values()[n]);
+        let order = compare(&left.ty, &a.values()[n], &b.values()[n])?;
         if order.is_ne() {
             return Ok(order);
         }

@@ -84,11 +84,13 @@ const LEVEL_4: &[&[Definition]] = &[
 /// The open level.
 const LEVEL_5: &[&[Definition]] = &[
     math::LEVEL_5,
+    super::aggregate::TRANSITIONS,
     super::extensions::intarray::DEFINITIONS,
     super::extensions::pgcrypto::encryption::DEFINITIONS,
     super::money::DEFINITIONS,
     super::points::DEFINITIONS,
     super::ranges::multiranges::DEFINITIONS,
+    super::record_images::DEFINITIONS,
     super::replication::LEVEL_5,
     super::routines::LEVEL_5,
     super::row_versions::LEVEL_5,

@@ -84,6 +84,15 @@ impl Reader<'_> {
         }
     }
 
+    /// The name of a function. As in PostgreSQL, a list of types after it means nothing.
+    fn supporting_function(&mut self) -> Result<TableName, ParseError> {
+        let name = self.function_name()?;
+        if self.peek_parenthesis() {
+            self.skip_value();
+        }
+        Ok(name)
+    }
+
     /// The rest of CREATE AGGREGATE, in the current syntax or in the old one with BASETYPE.
     pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<CreateAggregate, ParseError> {
         let name = self.function_name()?;
@@ -93,10 +102,10 @@ impl Reader<'_> {
         let (mut has_extra_arguments, mut parallel, mut hints) = (false, Parallel::Unsafe, Vec::new());
         self.definition(|reader, option| {
             match &option[..] {
-                "sfunc" | "sfunc1" => transition = Some(reader.function_name()?),
+                "sfunc" | "sfunc1" => transition = Some(reader.supporting_function()?),
                 "stype" | "stype1" => state = Some(reader.written_type()?),
                 "initcond" | "initcond1" => initial = Some(reader.setting_value()?),
-                "finalfunc" => finalizer = Some(reader.function_name()?),
+                "finalfunc" => finalizer = Some(reader.supporting_function()?),
                 "finalfunc_extra" => has_extra_arguments = reader.word("TRUE") || !reader.word("FALSE"),
                 "parallel" => parallel = reader.parallel()?,
                 "basetype" if is_old => {

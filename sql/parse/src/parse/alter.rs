@@ -12,7 +12,7 @@ use crate::error::Error;
 
 /// First words of actions that PostgreSQL has and this does not.
 const REFUSED: &[&str] =
-    &["ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "NO", "NOT", "OF", "RESET", "SET"];
+    &["ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "NO", "RESET", "SET"];
 
 impl Reader<'_> {
     /// Parses the rest of the statement after ALTER and the kind of relation.
@@ -159,6 +159,10 @@ impl Reader<'_> {
             AlterOperation::Inherit(self.table_name()?)
         } else if self.words(&["NO", "INHERIT"]) {
             AlterOperation::NoInherit(self.table_name()?)
+        } else if self.word("OF") {
+            AlterOperation::OfType(Some(self.type_name(false)?))
+        } else if self.words(&["NOT", "OF"]) {
+            AlterOperation::OfType(None)
         } else if self.words(&["DISTRIBUTE", "BY", "DEFAULT"]) {
             AlterOperation::Distribute(None)
         } else if self.words(&["DISTRIBUTE", "BY", "HASH"]) {

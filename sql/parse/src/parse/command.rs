@@ -83,6 +83,7 @@ impl Reader<'_> {
             "REINDEX" => self.reindex(),
             "COPY" => self.copy(),
             "EXPLAIN" => self.explain(tokens),
+            "PREPARE" if self.transaction_to_prepare() => Ok(Statement::PrepareTransaction),
             "PREPARE" => self.prepare(tokens),
             "EXECUTE" => self.execute(),
             "DEALLOCATE" => {
@@ -149,6 +150,17 @@ impl Reader<'_> {
             ast::Statement::Delete(delete) => Ok(Statement::Delete(Box::new(delete))),
             other => Err(Error::unsupported(format_args!("the statement {other}"), "").into()),
         }
+    }
+
+    /// Reads `TRANSACTION 'identifier'` if it comes next. A prepared statement may be named `transaction`.
+    fn transaction_to_prepare(&mut self) -> bool {
+        let next = &self.parser.peek_nth_token_ref(1).token;
+        let is_next =
+            (*next == Token::EOF || super::adapter::strings::text_of(next).is_some()) && self.word("TRANSACTION");
+        if is_next {
+            self.parser.advance_token();
+        }
+        is_next
     }
 
     fn optional_work(&mut self) {

@@ -53,6 +53,7 @@ impl CreateTable {
             distribute_by: None,
             partition_by: None,
             partition_of: None,
+            of_type: None,
             inherits: Vec::new(),
             likes,
             on_commit: None,
@@ -127,6 +128,10 @@ impl Reader<'_> {
         let mut create = CreateTable { is_unlogged, ..CreateTable::new(name, if_not_exists) };
         let tag = if self.has_query() {
             self.table_query(&mut create).map(|()| "CREATE TABLE AS")?
+        } else if self.word("OF") {
+            create.of_type = Some(self.type_name(false)?);
+            create.columns = self.options_of_columns(&mut create.constraints)?;
+            self.table_options(&mut create).map(|()| "CREATE TABLE")?
         } else {
             create.partition_of = self.partition_of(&mut create.constraints)?.map(Box::new);
             if create.partition_of.is_none() {

@@ -182,6 +182,7 @@ pub enum CommentTarget {
     Constraint(TableName, String),
     Schema(String),
     Type(TypeName),
+    DomainConstraint(TypeName, String),
     Database(String),
     Extension(String),
     Routine(RoutineName),
@@ -226,6 +227,8 @@ pub struct CreateTable {
     pub distribute_by: Option<DistributeBy>,
     pub partition_by: Option<PartitionBy>,
     pub partition_of: Option<Box<PartitionOf>>,
+    /// The composite type after OF. `columns` then has only options for its attributes.
+    pub of_type: Option<TypeName>,
     pub inherits: Vec<TableName>,
     pub likes: Vec<Like>,
     pub on_commit: Option<OnCommit>,
@@ -477,6 +480,8 @@ pub enum AlterOperation {
     Partition(PartitionAction),
     Inherit(TableName),
     NoInherit(TableName),
+    /// OF with a composite type, or NOT OF.
+    OfType(Option<TypeName>),
     /// A new distribution; `None` for DISTRIBUTE BY DEFAULT. A hash without columns is that of the rows' key.
     Distribute(Option<DistributeBy>),
     ReplicaIdentity(ReplicaIdentity<String>),

@@ -55,6 +55,8 @@ pub enum Statement {
         /// AND CHAIN.
         chain: bool,
     },
+    /// PREPARE TRANSACTION, which always fails and so ends the block.
+    PrepareTransaction,
     /// SAVEPOINT.
     Savepoint(String),
     /// RELEASE.

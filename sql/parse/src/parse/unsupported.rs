@@ -27,7 +27,6 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     ),
     (&["CREATE", "TABLESPACE"], "CREATE TABLESPACE", NO_HINT),
     (&["CREATE", "SERVER"], "CREATE SERVER", NO_HINT),
-    (&["PREPARE", "TRANSACTION"], "PREPARE TRANSACTION", "Use COMMIT, which is already atomic across replica sets."),
     (&["COMMIT", "PREPARED"], "COMMIT PREPARED", NO_HINT),
     (&["ROLLBACK", "PREPARED"], "ROLLBACK PREPARED", NO_HINT),
     (&["SECURITY"], "SECURITY LABEL", NO_HINT),

@@ -320,6 +320,11 @@ impl<'a> Binder<'a> {
         {
             return Ok(row);
         }
+        if self.mode.is_in_default {
+            let message = format!("cannot use column reference \"{name}\" in a DEFAULT expression or partition bound");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_hint("Write a string in single quotes. To compute a column from others, use GENERATED."));
+        }
         let refusal = match qualifier {
             Some((schema, table)) if !self.level.is_visible(schema, table) => self.no_from_entry(table),
             Some((_, table)) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {table}.{name} does not exist")),

@@ -55,6 +55,8 @@ pub(crate) struct BindMode<'a> {
     pub(crate) is_in_compared_subquery: bool,
     /// In a key of ORDER BY or DISTINCT ON, whose aggregates and window functions may repeat earlier ones.
     pub(crate) is_in_sort_key: bool,
+    /// In the default of a column, or in a partition bound.
+    pub(crate) is_in_default: bool,
 }
 
 /// The input parameters of an inlined function.

@@ -149,6 +149,24 @@ impl<'a> Binder<'a> {
         Err(error.located(wanted.position))
     }
 
+    /// As [`Binder::relation_of_wildcard`], but enclosing queries are searched too. The first number is the depth of
+    /// the relation's query, from 0 for the outermost.
+    pub(crate) fn level_of_wildcard(&self, name: &ast::ObjectName) -> Result<(usize, usize), Error> {
+        let error = match self.relation_of_wildcard(name) {
+            Err(error) if error.code == SqlState::UNDEFINED_TABLE => error,
+            found => return Ok((self.outer.len(), found?)),
+        };
+        let wanted = TableName::of_column(name, self.mode.positions)?.in_database(self.context.database());
+        let found = self.outer.iter().enumerate().rev().find_map(|(depth, level)| {
+            let is_named = |n: &usize| {
+                let relation = &level.relations[*n];
+                relation.alias == wanted.name && (wanted.schema.is_none() || relation.schema == wanted.schema)
+            };
+            Some((depth, level.nameable(true).find(is_named)?))
+        });
+        found.ok_or(error)
+    }
+
     /// 42P01 for a qualifier that means no visible relation.
     pub(crate) fn no_from_entry(&self, table: &str) -> Error {
         let is_there = self.level.relations.iter().any(|relation| relation.alias == table);

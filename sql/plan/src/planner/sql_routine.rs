@@ -153,6 +153,7 @@ fn check_allowed(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
         _ if !parsed.positions.as_of().is_empty() => "AS OF SYSTEM TIME",
         Statement::Begin(_, command) => *command,
         Statement::Commit { .. } => "COMMIT",
+        Statement::PrepareTransaction => "PREPARE TRANSACTION",
         Statement::Rollback { .. } | Statement::RollbackTo(_) => "ROLLBACK",
         Statement::Savepoint(_) => "SAVEPOINT",
         Statement::Release(_) => "RELEASE",

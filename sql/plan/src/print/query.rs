@@ -405,6 +405,7 @@ impl Printer<'_> {
     }
 
     fn select_item(&mut self, item: &SelectItem, types: &[Type], items: &mut Vec<Item>) -> Option<()> {
+        let mut depth = self.binder.outer.len();
         let stars = match item {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } if is_all_fields(expr) => {
                 for (name, text) in self.fields(expr)? {
@@ -427,19 +428,26 @@ impl Printer<'_> {
                         .try_for_each(|it| self.select_item(&SelectItem::UnnamedExpr(it), types, items));
                 }
                 self.binder.level.columns_of_join(name).or_else(|| {
-                    let relation = self.binder.relation_of_wildcard(name).ok()?;
-                    let columns = self.binder.level.relations[relation].visible_columns();
+                    let relation;
+                    (depth, relation) = self.binder.level_of_wildcard(name).ok()?;
+                    let level = self.binder.outer.get(depth).unwrap_or(&self.binder.level);
+                    let columns = level.relations[relation].visible_columns();
                     Some(columns.into_iter().map(|column| Star::Column { relation, column }).collect())
                 })?
             }
             _ => self.binder.level.star.clone(),
         };
+        let levels = &self.layout.as_ref()?.levels;
+        let (level, names) = match self.binder.outer.get(depth) {
+            Some(outer) => (outer, levels.get(depth)),
+            None => (&self.binder.level, levels.last()),
+        };
         for star in stars {
-            if self.binder.level.is_unexpanded(star) {
+            if level.is_unexpanded(star) {
                 continue;
             }
-            let name = self.binder.level.star_name(star).to_owned();
-            let (text, own_name) = self.layout.as_ref()?.levels.last()?.reference(star)?;
+            let name = level.star_name(star).to_owned();
+            let (text, own_name) = names?.reference(star)?;
             items.push(Item { key: text.clone(), text, name, own_name: Some(own_name) });
         }
         Some(())

@@ -64,6 +64,10 @@ fn writable(
     sources.catalog.writable_events(table.id, column, false)
 }
 
+fn type_of_table<'a>(sources: &TableContext<'a>, schema: &str, name: &str) -> Option<&'a crate::catalog::Table> {
+    Some(&sources.catalog.type_definition(sources.catalog.table(schema, name)?.of_type()?)?.shape)
+}
+
 system_table! {
     TABLES_VIEW = "information_schema"."tables"(13102, PerObject(1)),
     |sources| tables(sources), |(database, schema, name, stored)| {
@@ -78,11 +82,11 @@ system_table! {
         };
         "self_referencing_column_name" "name" = Value::Null;
         "reference_generation" "varchar" = Value::Null;
-        "user_defined_type_catalog" "name" = Value::Null;
-        "user_defined_type_schema" "name" = Value::Null;
-        "user_defined_type_name" "name" = Value::Null;
+        "user_defined_type_catalog" "name" = type_of_table(sources, schema, name).map(|_| database);
+        "user_defined_type_schema" "name" = type_of_table(sources, schema, name).map(|shape| &*shape.schema.name);
+        "user_defined_type_name" "name" = type_of_table(sources, schema, name).map(|shape| shape.name.as_str());
         "is_insertable_into" "varchar" = yes(writable(sources, schema, name, None).insert);
-        "is_typed" "varchar" = "NO";
+        "is_typed" "varchar" = yes(type_of_table(sources, schema, name).is_some());
         "commit_action" "varchar" = Value::Null;
     }
 }

@@ -143,7 +143,7 @@ system_table! {
             None if relation.kind == "c" => relation.oid,
             None => 0,
         });
-        "reloftype" "oid" = Value::Oid(0);
+        "reloftype" "oid" = Value::Oid(relation.table.and_then(Table::of_type).unwrap_or(0));
         "relowner" "oid" = Value::Oid(sources.owner(relation.acl).0);
         "relam" "oid" = Value::Oid(relation.method(sources));
         "relfilenode" "oid" = Value::Oid(relation.storage);

@@ -106,6 +106,8 @@ impl Editor<'_> {
         while let Some(id) = unvisited.pop() {
             for user in catalog.dependents(id).into_iter().map(|edge| edge.dependent) {
                 let stored = match catalog.object(user.object) {
+                    // A typed table holds no values of its type.
+                    Some(Object::Table(table)) if user.part == Part::Whole && table.of_type() == Some(id) => continue,
                     Some(Object::Table(_)) => Some(user),
                     Some(Object::Type(definition)) => {
                         let Table { checks, columns, .. } = &definition.shape;

@@ -3,6 +3,7 @@
 use quorate_levels::Feature;
 
 use super::Editor;
+use super::domains::find_check;
 use super::names::of_kind;
 use crate::catalog::{
     Address, Comments, Distribution, IndexPlacement, Object, Part, Role, Table, TypeKind, check_key_types,
@@ -174,6 +175,10 @@ impl Editor<'_> {
             CommentTarget::Database(_) => return Err(Error::internal("a database has no address")),
             CommentTarget::Schema(name) => Address::whole(self.owned_schema(name)?.id),
             CommentTarget::Type(name) => Address::whole(self.owned_type(name)?.shape.id),
+            CommentTarget::DomainConstraint(domain, name) => {
+                let domain = &self.owned_type(domain)?.shape;
+                Address { object: domain.id, part: Part::Constraint(domain.checks[find_check(domain, name)?].id) }
+            }
             CommentTarget::Extension(name) => Address::whole(self.owned_extension(name)?.id),
             CommentTarget::Publication(name) => Address::whole(self.owned_publication(name)?.id),
             CommentTarget::Collation(name) => Address::whole(self.owned_collation(name)?.id),

@@ -13,7 +13,7 @@ use crate::types::Type;
 /// The maximum length of a chain of domains that are based on one another.
 const MAX_DEPTH: usize = 16;
 
-fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {
+pub(super) fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {
     domain.checks.iter().position(|check| check.name == name).ok_or_else(|| {
         let message = format!("constraint \"{name}\" of domain \"{}\" does not exist", domain.name);
         Error::new(SqlState::UNDEFINED_OBJECT, message)

@@ -14,7 +14,7 @@ use super::partitions::require_parent_columns;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
-use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, OnCommit, Rule, ValueSource};
+use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, Rule, ValueSource};
 
 fn wrong_type(message: impl Into<String>) -> Error {
     Error::new(SqlState::WRONG_OBJECT_TYPE, message.into())
@@ -179,7 +179,8 @@ impl Editor<'_> {
         definition: &ConstraintDefinition,
     ) -> Result<bool, Error> {
         let nonlocal = &table.inheritance.nonlocal_checks;
-        let known = table.checks.iter().find(|check| check.name == name && nonlocal.contains(&check.id));
+        let is_new_copy = |id| self.created == Some(table.id) && table.inherited_from(id).is_some();
+        let known = table.checks.iter().find(|it| it.name == name && (nonlocal.contains(&it.id) || is_new_copy(it.id)));
         let (Some(known), Rule::Check(text), false) = (known, &definition.rule, definition.is_no_inherit) else {
             return Ok(false);
         };
@@ -194,11 +195,6 @@ impl Editor<'_> {
     }
 
     fn link_to_parent(&mut self, id: u32, parent: &Table) -> Result<(), Error> {
-        // The commit drops an ON COMMIT DROP table without DDL, which would leave a dangling link in its parent or
-        // child.
-        if [id, parent.id].into_iter().any(|id| self.context.session_state.temporary.on_commit(id) == OnCommit::Drop) {
-            return Err(Error::unsupported("inheritance with ON COMMIT DROP", "Drop the table yourself."));
-        }
         match (parent.is_temporary(), self.table(id).is_temporary()) {
             (true, false) => {
                 return Err(wrong_type(format!("cannot inherit from temporary relation \"{}\"", parent.name)));

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::exec::table_locks::wait_for_exclusive_lock;
 use crate::parse::ddl::{
     AlterOperation, CastStatement, Change, CollationStatement, CommentTarget, PartitionAction, PublicationStatement,
-    RoutineName, RoutineStatement, Rule, TextSearchStatement, TriggerAction, TypeName, TypeStatement,
+    RoutineName, RoutineStatement, Rule, TextSearchStatement, TriggerAction, TypeAction, TypeName, TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
@@ -30,6 +30,7 @@ fn excludes_all_readers(ddl: &Ddl) -> bool {
         Change::DropSchemas { .. }
         | Change::DropOwned { .. }
         | Change::Type(TypeStatement::Drop { .. } | TypeStatement::DropExtensions { .. })
+        | Change::Type(TypeStatement::Alter(_, TypeAction::Attributes(_, true)))
         | Change::Routine(RoutineStatement::Drop { .. }) => true,
         _ => false,
     }
@@ -224,7 +225,13 @@ impl Editor<'_> {
             Change::CreateView(create) => Vec::from_iter(self.replaced_view(create).map(|view| view.id)),
             Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
             Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),
-            Change::Type(TypeStatement::Alter(name, _)) | Change::Comment(CommentTarget::Type(name), _) => {
+            Change::Type(TypeStatement::Alter(name, TypeAction::Attributes(_, true))) => {
+                let is_owned = |id: &u32| self.rights.owns(&self.table(*id).acl);
+                let tables = owned_type(name).into_iter().flat_map(|id| self.typed_tables(id)).filter(is_owned);
+                owned_type(name).into_iter().chain(tables).collect()
+            }
+            Change::Type(TypeStatement::Alter(name, _))
+            | Change::Comment(CommentTarget::Type(name) | CommentTarget::DomainConstraint(name, _), _) => {
                 Vec::from_iter(owned_type(name))
             }
             Change::Type(TypeStatement::Drop { names, .. })

@@ -48,6 +48,14 @@ impl Editor<'_> {
         }
     }
 
+    /// Fails with 42501 for a name that [`Editor::find`] would report as missing although queries can read it.
+    pub(super) fn refuse_system_table(&self, name: &TableName) -> Result<(), Error> {
+        let found = resolve(&self.context.catalog, &self.context.search_path()?, name.schema.as_deref(), &name.name);
+        let Some(Resolved::System(_)) = found else { return Ok(()) };
+        let message = format!("permission denied: \"{}\" is a system catalog", name.name);
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+    }
+
     pub(super) fn find_table(&self, name: &TableName) -> Result<u32, Error> {
         of_kind(RelationKind::Table, name, self.find(name)?)
     }

@@ -67,6 +67,9 @@ impl Editor<'_> {
                 if child.parent.is_some() {
                     return Err(wrong_type(format!("\"{}\" is already a partition", child.name)));
                 }
+                if child.of_type().is_some() {
+                    return Err(wrong_type("cannot attach a typed table as partition"));
+                }
                 if child.is_in_inheritance_tree() {
                     let role = if child.inheritance.parents.is_empty() { "parent" } else { "child" };
                     return Err(wrong_type(format!("cannot attach inheritance {role} as partition")));
@@ -102,10 +105,10 @@ impl Editor<'_> {
         bound: &PartitionBound<String>,
     ) -> Result<(), Error> {
         let (old, table) = (self.table(parent), self.table(child));
-        if table.is_temporary() {
+        if table.is_temporary() != old.is_temporary() {
             let verb = if self.created == Some(child) { "create" } else { "attach" };
-            let message =
-                format!("cannot {verb} a temporary relation as partition of permanent relation \"{}\"", old.name);
+            let [own, other] = [&table, &old].map(|it| if it.is_temporary() { "temporary" } else { "permanent" });
+            let message = format!("cannot {verb} a {own} relation as partition of {other} relation \"{}\"", old.name);
             return Err(wrong_type(message));
         }
         let bound = self.evaluate_bound(&old, &table.name, bound).await?;

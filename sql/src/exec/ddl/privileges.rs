@@ -77,7 +77,7 @@ impl Editor<'_> {
             | Change::DropFixed { .. }
             | Change::Comment(CommentTarget::Publication(_) | CommentTarget::Collation(_), _)
             | Change::CreateView(_)
-            | Change::Comment(CommentTarget::Routine(_), _)
+            | Change::Comment(CommentTarget::Routine(_) | CommentTarget::DomainConstraint(..), _)
             | Change::Grant(Grant { on: Objects::Routines(_) | Objects::AllRoutines(..), .. })
             | Change::Comment(CommentTarget::Schema(_) | CommentTarget::Type(_) | CommentTarget::Extension(_), _)
             | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. })

@@ -6,6 +6,7 @@ mod storage_options;
 use quorate_levels::Feature;
 
 use super::Editor;
+use super::typed_tables::check_typed_table;
 use super::views::check_operation;
 use crate::catalog::{Distribution, Index, Table};
 use crate::error::{Error, SqlState};
@@ -34,6 +35,9 @@ impl Editor<'_> {
         let mut parent = None;
         if let Some(of) = &create.partition_of {
             definitions = self.partition_columns(parent.insert(self.find_parent(&of.parent)?), &of.columns)?;
+        }
+        if let Some(name) = &create.of_type {
+            definitions = self.partition_columns(&self.type_for_table(name)?.shape, &create.columns)?;
         }
         let (parents, local_columns) =
             (self.find_parents(create)?, Vec::from_iter(definitions.iter().map(|it| it.name.clone())));
@@ -70,6 +74,9 @@ impl Editor<'_> {
             self.set_partition_key(&mut table, by)?;
         }
         self.save(table)?;
+        if let Some(name) = &create.of_type {
+            self.set_type_of_table(id, Some(name))?;
+        }
         if let Some((parent, of)) = parent.as_ref().zip(create.partition_of.as_ref()) {
             Box::pin(self.attach(parent.id, id, &of.bound)).await?;
         }
@@ -219,6 +226,7 @@ impl Editor<'_> {
         if_exists: bool,
         operations: &[AlterOperation],
     ) -> Result<(), Error> {
+        self.refuse_system_table(name)?;
         if self.if_exists(if_exists, self.find(name))?.is_none() {
             return Ok(());
         }
@@ -238,8 +246,22 @@ impl Editor<'_> {
         if operations.iter().all(is_ignored) {
             return Ok(());
         }
-        let id = self.find_table_or_view(name)?;
+        let table = self.table(self.find_table_or_view(name)?);
+        operations.iter().try_for_each(|operation| check_typed_table(&table, operation))?;
+        self.alter_table_by_id(table.id, operations, only).await
+    }
+
+    pub(super) async fn alter_table_by_id(
+        &mut self,
+        id: u32,
+        operations: &[AlterOperation],
+        only: bool,
+    ) -> Result<(), Error> {
         let table = self.table(id);
+        let changes_type = operations.iter().any(|operation| matches!(operation, AlterOperation::OfType(Some(_))));
+        if changes_type && operations.len() > 1 {
+            return Err(Error::unsupported("OF combined with other actions", "Run it as a separate statement."));
+        }
         operations.iter().try_for_each(|operation| check_operation(&table, operation))?;
         operations.iter().try_for_each(|operation| self.check_partition_tree(&table, operation, only))?;
         operations.iter().try_for_each(|operation| self.check_allowed_with_children(&table, operation, only))?;
@@ -356,6 +378,7 @@ impl Editor<'_> {
                 AlterOperation::SetColumnOptions(name, options) => self.set_column_options(id, name, options)?,
                 AlterOperation::Inherit(parent) => self.add_parent(id, parent)?,
                 AlterOperation::NoInherit(parent) => self.remove_parent(id, parent)?,
+                AlterOperation::OfType(name) => self.set_type_of_table(id, name.as_ref())?,
                 AlterOperation::ClusterOn(name) => {
                     let table = self.table(id);
                     if table.visible_indexes().all(|index| index.name != *name) {

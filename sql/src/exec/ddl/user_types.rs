@@ -202,7 +202,10 @@ impl Editor<'_> {
             }
             TypeAction::Labels(change) if self.change_labels(&old, change)? => self.invalidate_dependents(*id)?,
             TypeAction::Labels(_) => return Ok(()),
-            TypeAction::Attributes(changes) => return self.alter_attributes(&old, changes),
+            TypeAction::Attributes(changes, cascade) => {
+                self.alter_attributes(&old, changes)?;
+                return Box::pin(self.alter_typed_tables(&old.shape, changes, *cascade)).await;
+            }
             TypeAction::Domain(change) => return self.alter_domain(*id, change).await,
         }
         self.follow_changes(&before, [*id])?;

@@ -71,6 +71,7 @@ impl Invocation<'_> {
             Statement::Begin(..)
             | Statement::Commit { .. }
             | Statement::Rollback { .. }
+            | Statement::PrepareTransaction
             | Statement::Savepoint(_)
             | Statement::Release(_)
             | Statement::RollbackTo(_)

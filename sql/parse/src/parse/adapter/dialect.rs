@@ -57,11 +57,13 @@ pub(super) fn unreserve_names(tokens: &mut [TokenWithSpan]) {
     }
 }
 
-/// Makes ordinary operators of those that the library splits, such as `<+>` and `?@>`, and of `<=>`, which it ranks as
+/// Makes ordinary operators of those that the library splits, such as `<+>`, `*=` and `?@>`, and of `<=>`, which it ranks as
 /// a comparison.
 pub(super) fn repair_operators(tokens: &mut Vec<TokenWithSpan>) {
     let mut has_joined = false;
     for at in 0..tokens.len() {
+        // In `a.*=b.*`, the star belongs to the operand.
+        let is_star_operator = tokens[at].token == Token::Mul && at > 0 && tokens[at - 1].token != Token::Period;
         match &mut tokens[at..] {
             [only, ..] if only.token == Token::Spaceship => only.token = Token::CustomBinaryOperator("<=>".to_owned()),
             [first, second, third, ..]
@@ -72,7 +74,10 @@ pub(super) fn repair_operators(tokens: &mut Vec<TokenWithSpan>) {
                 (second.token, third.token, has_joined) = (Token::EOF, Token::EOF, true);
             }
             [first, second, ..]
-                if matches!((&first.token, &second.token), (Token::DoubleEq, Token::Eq) | (Token::Mul, Token::Mul))
+                if (matches!(
+                    (&first.token, &second.token),
+                    (Token::DoubleEq, Token::Eq) | (Token::Mul, Token::Mul)
+                ) || (is_star_operator && is_comparison(&second.token)))
                     && first.span.end == second.span.start =>
             {
                 (first.token, first.span.end) =
@@ -93,6 +98,10 @@ pub(super) fn repair_operators(tokens: &mut Vec<TokenWithSpan>) {
     if has_joined {
         tokens.retain(|token| token.token != Token::EOF);
     }
+}
+
+fn is_comparison(token: &Token) -> bool {
+    matches!(token, Token::Eq | Token::Neq | Token::Lt | Token::LtEq | Token::Gt | Token::GtEq)
 }
 
 /// Whether PostgreSQL lets the word name a column or a table.

@@ -63,7 +63,8 @@ impl Reader<'_> {
             let name = self.identifier()?;
             self.expect_word("ON")?;
             if self.peek_word("DOMAIN") && !is_word(self.parser.peek_nth_token_ref(1), "IS") {
-                return Err(Error::unsupported("a comment on the constraint of a domain", "").into());
+                self.parser.next_token();
+                return Ok(CommentTarget::DomainConstraint(self.type_name(true)?, name));
             }
             Ok(CommentTarget::Constraint(self.table_name()?, name))
         } else if let Token::Word(kind) = &self.parser.peek_token_ref().token {

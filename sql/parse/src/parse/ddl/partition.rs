@@ -112,7 +112,16 @@ impl Reader<'_> {
         if !self.words(&["PARTITION", "OF"]) {
             return Ok(None);
         }
-        let (parent, mut columns) = (self.table_name()?, Vec::new());
+        let (parent, columns) = (self.table_name()?, self.options_of_columns(constraints)?);
+        Ok(Some(PartitionOf { parent, columns, bound: self.partition_bound()? }))
+    }
+
+    /// The optional list after PARTITION OF or OF, whose columns have no types.
+    pub(in crate::parse) fn options_of_columns(
+        &mut self,
+        constraints: &mut Vec<ConstraintDefinition>,
+    ) -> Result<Vec<super::ColumnDefinition>, ParseError> {
+        let mut columns = Vec::new();
         let element = |reader: &mut Self| {
             match reader.constraint()? {
                 Some(constraint) => constraints.push(constraint),
@@ -127,7 +136,7 @@ impl Reader<'_> {
         if self.peek_parenthesis() {
             self.in_parentheses(|reader| reader.list(element))?;
         }
-        Ok(Some(PartitionOf { parent, columns, bound: self.partition_bound()? }))
+        Ok(columns)
     }
 
     /// Reads ATTACH PARTITION or DETACH PARTITION of a table if it comes next.

@@ -58,7 +58,8 @@ pub enum TypeAction {
     Owner(RoleName),
     Labels(LabelChange),
     Domain(DomainChange),
-    Attributes(Vec<AttributeChange>),
+    /// With whether every change has CASCADE, which extends it to typed tables.
+    Attributes(Vec<AttributeChange>, bool),
 }
 
 /// A change of a composite type's attributes.
@@ -257,12 +258,13 @@ impl Reader<'_> {
             let from = self.identifier()?;
             self.expect_word("TO")?;
             let to = self.identifier()?;
-            self.cascade();
-            TypeAction::Attributes(vec![AttributeChange::Rename { from, to }])
+            TypeAction::Attributes(vec![AttributeChange::Rename { from, to }], self.cascade())
         } else if let Some(change) = self.label_change()? {
             TypeAction::Labels(change)
         } else {
-            TypeAction::Attributes(self.list(Self::attribute_change)?)
+            let changes = self.list(|reader| Ok((reader.attribute_change()?, reader.cascade())))?;
+            let cascade = changes.iter().all(|(_, cascade)| *cascade);
+            TypeAction::Attributes(changes.into_iter().map(|(change, _)| change).collect(), cascade)
         })
     }
 
@@ -283,8 +285,6 @@ impl Reader<'_> {
         if let AttributeChange::Add(column) | AttributeChange::SetType(column) = &mut change {
             column.collation = self.byte_order()?;
         }
-        // CASCADE extends the change to typed tables, which do not exist.
-        self.cascade();
         Ok(change)
     }
 

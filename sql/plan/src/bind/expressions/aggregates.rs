@@ -6,6 +6,7 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::collation::Collation;
+use super::records::construct;
 use super::routine_lookup::FunctionName;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::OUTER_AGGREGATES;
@@ -13,14 +14,15 @@ use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call, value_of_collation_key,
+    FunctionSig, ResolvedAggregate, hypothetical_function, require_comparable, resolve_aggregate,
+    resolve_aggregate_call, value_of_collation_key,
 };
 use crate::logical::expression::Expr;
 use crate::logical::fold::Fold;
 use crate::logical::relational::AggregateCall;
 use crate::logical::routine_call::Callee;
 use crate::parse::{SortOrder, sort_order};
-use crate::types::Type;
+use crate::types::{Field, Type};
 
 /// The steps that turn an aggregate's result into the call's.
 pub(crate) struct Finalizer {
@@ -60,6 +62,11 @@ pub(super) fn add_call<T: std::fmt::Debug>(calls: &mut Vec<T>, call: T, may_repe
     })
 }
 
+/// Whether a call with WITHIN GROUP is one of `rank` or its relatives, which are otherwise window functions.
+pub(super) fn is_hypothetical(name: &str, call: &ast::Function) -> bool {
+    !call.within_group.is_empty() && hypothetical_function(name, Vec::new()).is_some()
+}
+
 fn wrong_kind(message: String) -> Error {
     Error::new(SqlState::WRONG_OBJECT_TYPE, message)
 }
@@ -78,7 +85,9 @@ impl Binder<'_> {
         let levels =
             bound.as_ref().ok().and_then(|(call, _)| call.parts().filter_map(Expr::min_referenced_level).min());
         let Some(levels) = levels.filter(|levels| *levels > 0) else {
-            admitted?;
+            if bound.is_ok() || !self.mode.is_in_default {
+                admitted?;
+            }
             let (call, finalizer) = bound?;
             let ty = call.function.result.clone();
             let may_repeat = self.mode.is_in_sort_key && !call.parts().any(Expr::is_volatile);
@@ -124,6 +133,12 @@ impl Binder<'_> {
             [] if counts_rows => return Err(needs_star()),
             arguments => self.positional_arguments(arguments)?,
         };
+        if is_hypothetical(name, call) {
+            if distinct || !list.clauses.is_empty() {
+                return Err(Error::syntax("cannot use DISTINCT or ORDER BY with WITHIN GROUP"));
+            }
+            return self.hypothetical_call(name, call, bound);
+        }
         let mut fold = None;
         if let Some(defined) = defined.filter(|_| call.within_group.is_empty()) {
             let (row, bound_fold, ty) = self.defined_aggregate(defined, bound.into())?;
@@ -214,17 +229,56 @@ impl Binder<'_> {
                 order_by.push((expr, ty, false, false));
             }
         }
-        let filter = match &call.filter {
-            Some(filter) => {
-                let typed = self.expression(filter)?;
-                Some(self.condition(typed, "FILTER")?)
-            }
-            None => None,
-        };
+        let filter = self.aggregate_filter(call)?;
         self.operand_collation = result_collation;
         let finalizer = finalizer.or_else(|| compares_keys.then(|| value_of_collation_key(&function.result)));
         let finalizer = Finalizer { function: finalizer.map(|finalizer| (finalizer, direct_values)), fold };
         Ok((AggregateCall { function, arguments, distinct, filter, order_by }, finalizer))
+    }
+
+    fn aggregate_filter(&mut self, call: &ast::Function) -> Result<Option<Expr>, Error> {
+        let Some(filter) = &call.filter else { return Ok(None) };
+        let typed = self.expression(filter)?;
+        self.condition(typed, "FILTER").map(Some)
+    }
+
+    /// Collects the sort keys of the group, to compare them with the direct arguments.
+    fn hypothetical_call(
+        &mut self,
+        name: &str,
+        call: &ast::Function,
+        direct: Vec<TypedExpr>,
+    ) -> Result<(AggregateCall, Finalizer), Error> {
+        if direct.len() != call.within_group.len() {
+            let message = format!("function {name} with {} direct arguments does not exist", direct.len());
+            return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message)
+                .with_hint("Pass one argument for each sort key of WITHIN GROUP."));
+        }
+        let (mut keys, mut fields, mut values, mut types) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for (value, written) in direct.into_iter().zip(&call.within_group) {
+            let pair = vec![self.expression(&written.expr)?, value];
+            let collation = Collation::of_all(&pair);
+            let (pair, ty) = self.coerce_to_common_type("WITHIN GROUP", pair)?;
+            for (expr, is_direct) in pair.into_iter().zip([false, true]) {
+                let typed = TypedExpr { collation: collation.clone(), ..TypedExpr::new(expr, ty.clone()) };
+                let (expr, ty, descending, nulls_first) = self.sort_key(typed, written)?;
+                if is_direct {
+                    values.extend([expr, Expr::boolean(descending), Expr::boolean(nulls_first)]);
+                    types.extend([ty, Type::Bool, Type::Bool]);
+                } else {
+                    keys.push(expr);
+                    fields.push(Field::new(format!("f{}", keys.len()), ty));
+                }
+            }
+        }
+        let row = construct(Type::record(fields), keys);
+        let function = resolve_aggregate("array_agg", &[row.ty])?;
+        types.push(function.result.clone());
+        let rank = hypothetical_function(name, types).ok_or_else(|| Error::internal("no hypothetical aggregate"))?;
+        self.require_open_level_to_store(rank.feature_level, format_args!("{name}() WITHIN GROUP"))?;
+        let filter = self.aggregate_filter(call)?;
+        let call = AggregateCall { function, arguments: vec![row.expr], distinct: false, filter, order_by: Vec::new() };
+        Ok((call, Finalizer { function: Some((rank, values)), fold: None }))
     }
 
     /// A key of the ORDER BY in an aggregate or window: expression, type, descending, NULLs first.

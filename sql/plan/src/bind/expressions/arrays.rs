@@ -42,6 +42,9 @@ pub(crate) fn slice_bounds(values: &[Value]) -> Option<Vec<SliceBounds>> {
 }
 
 pub(crate) fn not_subscriptable(ty: &Type) -> Error {
+    if ty.extended() == Some(Extended::Point) {
+        return Error::unsupported("a slice or a second subscript of a point", "Use the subscripts 0 and 1.");
+    }
     let message = format!("cannot subscript type {} because it does not support subscripting", ty.plain_name());
     Error::new(SqlState::DATATYPE_MISMATCH, message)
 }

@@ -334,18 +334,11 @@ impl Binder<'_> {
         if let ("array", FunctionArguments::Subquery(query)) = (name.as_str(), &function.args) {
             return self.array_subquery(query);
         }
-        if is_aggregate(&name) {
+        if is_aggregate(&name) || super::aggregates::is_hypothetical(&name, function) {
             return self.aggregate(&name, function, None);
         }
         if !function.within_group.is_empty() {
-            if matches!(&name[..], "rank" | "dense_rank" | "percent_rank" | "cume_dist") {
-                return Err(Error::unsupported(
-                    format_args!("{name} with WITHIN GROUP"),
-                    "Use it as a window function.",
-                ));
-            }
-            let message = format!("WITHIN GROUP specified, but {name} is not an aggregate function");
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            return Err(self.not_an_aggregate("WITHIN GROUP", &name, function));
         }
         if function.filter.is_some() {
             return Err(self.not_an_aggregate("FILTER", &name, function));

@@ -390,7 +390,16 @@ impl Binder<'_> {
     fn with_common_list_type(&mut self, operand: &Type, values: Vec<TypedExpr>) -> Result<Vec<TypedExpr>, Error> {
         let fixed = values.iter().filter(|value| !value.expr.uses_columns()).map(|value| &value.ty);
         let common = common_type("IN", &distinct_runs([operand].into_iter().chain(fixed)));
-        let Some(ty) = common.ok().filter(|ty| !ty.same_base(operand)).map(|ty| ty.base()) else { return Ok(values) };
+        // The `=` of `regclass` and its relatives is that of `oid`, which cannot read names.
+        let has_names = (matches!(operand, Type::Regclass | Type::Regtype) || operand.is_named_oid())
+            && values.len() > 1
+            && values.iter().any(is_name_literal);
+        if has_names {
+            self.require_open_level_to_store(5, "a list of object names after IN")?;
+        }
+        let Some(ty) = common.ok().filter(|ty| has_names || !ty.same_base(operand)).map(|ty| ty.base()) else {
+            return Ok(values);
+        };
         let typed = |value: TypedExpr| match value.ty {
             Type::Unknown => Ok(TypedExpr::new(self.coerce(value, &ty, CastContext::Implicit)?, ty.clone())),
             _ => Ok(value),
@@ -653,6 +662,12 @@ impl Binder<'_> {
             Type::Bool,
         ))
     }
+}
+
+/// Whether a value is an untyped string that is no number.
+fn is_name_literal(value: &TypedExpr) -> bool {
+    value.ty == Type::Unknown
+        && matches!(&value.expr, Expr::Constant(Value::Text(text)) if text.trim().parse::<i64>().is_err())
 }
 
 fn is_ordering(op: BinaryOp) -> bool {

@@ -160,6 +160,7 @@ impl<'a> Binder<'a> {
     /// Resolves an operator, unless it belongs to `pg_trgm` and that is not installed.
     pub(crate) fn installed_operator(&mut self, op: BinaryOp, left: &Type, right: &Type) -> Result<BinaryFn, Error> {
         let function = resolve_binary(op, left, right)?;
+        self.require_open_level_to_store(function.feature_level, format_args!("the operator {}", op.symbol()))?;
         // Other extensions' operators need one of their types, which cannot be named without them.
         let provider = match function.feature_level {
             ..5 => trigram::provides(&function).then_some(trigram::PG_TRGM),

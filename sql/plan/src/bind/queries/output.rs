@@ -127,11 +127,20 @@ impl Binder<'_> {
                 if let Some(fields) = self.variable_fields(name)? {
                     return fields.iter().try_for_each(|field| self.output_column(field, None, output));
                 }
-                let relation = self.relation_of_wildcard(name)?;
-                for column in self.level.relations[relation].visible_columns() {
-                    output_star(&mut self.level, Star::Column { relation, column }, output);
+                let (depth, relation) = self.level_of_wildcard(name)?;
+                let (distance, first) = (self.outer.len() - depth, output.exprs.len());
+                let level = self.outer.get_mut(depth).unwrap_or(&mut self.level);
+                for column in level.relations[relation].visible_columns() {
+                    output_star(level, Star::Column { relation, column }, output);
                 }
-                Ok(())
+                if distance == 0 {
+                    return Ok(());
+                }
+                for expr in &mut output.exprs[first..] {
+                    expr.increment_levels(0, distance);
+                    expr.columns_to_outer(distance);
+                }
+                self.require_open_level_to_store(5, format_args!("{name}.* in a subquery"))
             }
             other => Err(Error::unsupported(format_args!("the output {other}"), "")),
         }

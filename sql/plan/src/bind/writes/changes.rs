@@ -242,13 +242,15 @@ impl Binder<'_> {
     /// A stored default, converted to its column's type. Its positions mean nothing in the current statement.
     ///
     /// # Errors
-    /// 0A000 for subqueries, 42703 for columns, 42804 for a type that does not fit.
+    /// 0A000 for subqueries and columns, 42804 for a type that does not fit.
     pub fn default_expression(&mut self, text: &str, name: &str, ty: &Type) -> Result<Expr, Error> {
         let mut parsed = parse_expression(text)?;
         self.pin_relations(&mut parsed);
         let before = self.init_plans.len();
-        let typed = self.in_scope(Clause::Default.with_relations(0..0), |binder| {
-            or_with_text_results(|| binder.expression(&parsed))
+        let typed = self.in_mode(crate::bind::mode::BindMode { is_in_default: true, ..self.mode.clone() }, |binder| {
+            binder.in_scope(Clause::Default.with_relations(0..0), |binder| {
+                or_with_text_results(|| binder.expression(&parsed))
+            })
         });
         let bound = typed.and_then(|typed| {
             if matches!(typed.expr, Expr::Parameter(_)) || self.init_plans.len() > before {

@@ -15,9 +15,6 @@ use crate::virtual_tables::operator_class_name;
 impl Editor<'_> {
     pub(in crate::exec::ddl) fn set_partition_key(&self, table: &mut Table, by: &PartitionBy) -> Result<(), Error> {
         self.require_descriptors("a partitioned table")?;
-        if table.is_temporary() {
-            return Err(Error::unsupported("a temporary partitioned table", "Leave out PARTITION BY or TEMPORARY."));
-        }
         if by.strategy == PartitionStrategy::List && by.keys.len() > 1 {
             return Err(invalid_definition("cannot use \"list\" partition strategy with more than one column"));
         }

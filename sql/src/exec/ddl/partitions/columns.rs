@@ -66,14 +66,18 @@ impl Editor<'_> {
         }
     }
 
-    /// The columns of a new partition: the parent's, with the `options` that PARTITION OF lists.
+    /// The columns of a new partition or typed table: those of its parent or type, with the listed `options`.
     pub(in crate::exec::ddl) fn partition_columns(
         &self,
         parent: &Table,
         options: &[ColumnDefinition],
     ) -> Result<Vec<ColumnDefinition>, Error> {
         let mut columns = Vec::from_iter(parent.columns.iter().map(|column| self.inherited_column(column)));
-        for option in options {
+        for (index, option) in options.iter().enumerate() {
+            if options[..index].iter().any(|earlier| earlier.name == option.name) {
+                let message = format!("column \"{}\" specified more than once", option.name);
+                return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+            }
             let missing =
                 || Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{}\" does not exist", option.name));
             let column = &mut columns[parent.column(&option.name).ok_or_else(missing)?];
@@ -85,8 +89,8 @@ impl Editor<'_> {
                     column.value_source.clone_from(&option.value_source)
                 }
                 _ => {
-                    let feature = "an identity or generated column in PARTITION OF";
-                    return Err(Error::unsupported(feature, "Declare it in the partitioned table."));
+                    let feature = "an identity or generated column in PARTITION OF or OF";
+                    return Err(Error::unsupported(feature, "Declare it in the partitioned table, or use LIKE."));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Evaluation of assignments to parts of a value: elements, slices, fields, and paths within `jsonb`.
+//! Evaluation of assignments to parts of a value: elements, slices, fields, coordinates, and paths within `jsonb`.
 //!
 //! All assignments to one column are one flat call, so that their number adds no depth to the expression. Its first
 //! argument is the old value. Each assignment follows as its steps, and each step as a [`Step`] code, the number of
@@ -11,6 +11,7 @@ use crate::bind::expressions::arrays::{element_subscripts, slice_bounds};
 use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::extended::point::Point;
 use crate::format::decode_text;
 use crate::functions::{Body, FunctionSig, resolve_function};
 use crate::logical::expression::Expr;
@@ -32,10 +33,12 @@ pub(super) enum Step {
     Slice,
     /// The operands are the path, and whether it begins with an integer.
     Jsonb,
+    /// The operand is the subscript of a point.
+    Coordinate,
 }
 
 impl Step {
-    const ALL: [Step; 5] = [Step::Store, Step::Field, Step::Element, Step::Slice, Step::Jsonb];
+    const ALL: [Step; 6] = [Step::Store, Step::Field, Step::Element, Step::Slice, Step::Jsonb, Step::Coordinate];
 
     /// The arguments that encode this step.
     pub(super) fn with(self, operands: Vec<TypedExpr>) -> impl Iterator<Item = TypedExpr> {
@@ -111,6 +114,20 @@ fn assign(context: &dyn EvalContext, old: Value, ty: &Type, steps: &mut &[Value]
                 Value::Null => array.into(),
                 source => array.with_slice(&bounds, source.as_array()?.values())?.into(),
             })
+        }
+        Step::Coordinate => {
+            let subscript = operands[0].as_i64().ok_or_else(|| null_subscript("array"))?;
+            // A point cannot be half NULL, so PostgreSQL leaves it as it is.
+            let (Value::Float8(new), false) = (assign(context, Value::Null, &Type::Float8, steps)?, old.is_null())
+            else {
+                return Ok(old);
+            };
+            match (subscript, old.datum::<Point>()?.coordinates()) {
+                (0, [_, y]) => Ok(Value::of(Point::new(new, y))),
+                (1, [x, _]) => Ok(Value::of(Point::new(x, new))),
+                _ => Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "array subscript out of range")
+                    .with_hint("The coordinates of a point have the subscripts 0 and 1.")),
+            }
         }
         Step::Jsonb => {
             if operands[0].as_array()?.values().iter().any(Value::is_null) {

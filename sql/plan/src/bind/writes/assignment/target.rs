@@ -10,7 +10,7 @@ use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::parse::{fold, target_subscript};
-use crate::types::Type;
+use crate::types::{Extended, Type};
 
 /// The most subscripts and field names in one target. Evaluation recurses once for each.
 const MAX_PARTS: usize = 100;
@@ -125,6 +125,10 @@ impl Binder<'_> {
             let (path, starts_with_index) = self.jsonb_path(&written)?;
             let starts_with_index = TypedExpr::new(Expr::boolean(starts_with_index), Type::Bool);
             target.descend(Step::Jsonb, vec![path, starts_with_index], container);
+            return Ok(());
+        }
+        if let (Some(Extended::Point), [ast::Subscript::Index { .. }]) = (container.extended(), &written[..]) {
+            target.descend(Step::Coordinate, self.array_subscripts(&written)?.values, Type::Float8);
             return Ok(());
         }
         let element = container.element().ok_or_else(|| not_subscriptable(&container))?.clone();
