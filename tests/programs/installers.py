@@ -71,10 +71,12 @@ class Conda:
 class Npm:
     """node_modules for the recipe's package-lock.json. Write that with `--omit-lockfile-registry-resolved`.
 
-    A program that needs a newer Node.js than Debian's names the major version, which comes from conda-forge.
+    A program that needs a newer Node.js than Debian's names the major version, which comes from conda-forge. One whose
+    peer dependencies conflict passes `--legacy-peer-deps` in `flags`, and writes the lock file with it.
     """
 
     node: int | None = None
+    flags: tuple[str, ...] = ()
 
     def key(self, source: Path) -> str:
         return f"{self.node or ''}{(source / 'package-lock.json').read_text()}"
@@ -82,7 +84,10 @@ class Npm:
     def install(self, source: Path, target: Path) -> None:
         for name in ("package.json", "package-lock.json"):
             shutil.copy(source / name, target)
-        run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"], cwd=target)
+        run(
+            ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier", *self.flags],
+            cwd=target,
+        )
         if self.node:
             Conda(f"nodejs={self.node}").install(source, target / "runtime")
             (target / "bin").mkdir()

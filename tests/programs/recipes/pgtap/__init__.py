@@ -9,7 +9,9 @@ RECIPE = Recipe(Debian(("postgresql-15-pgtap=1.2.0-*",), private="pgtap"))
 
 
 def psql(context: Context, script: str) -> str:
-    return context.run("psql", "--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "-vON_ERROR_STOP=1", "-f", script)
+    return context.run(
+        "psql", "--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "-vON_ERROR_STOP=1", "-f", script
+    )
 
 
 @RECIPE.check("install")

@@ -179,7 +179,8 @@ INSERT INTO shop.shelf (ids, free, mood, note) VALUES ('(,)', '{["a b",c)}', 'fi
 
 COMMENT ON CONSTRAINT upper_case ON DOMAIN code IS 'No small letters';
 CREATE TYPE shop.reading AS (sensor integer, unit code, value real);
-CREATE TABLE latest OF shop.reading (sensor PRIMARY KEY, value DEFAULT 0 NOT NULL);
-INSERT INTO latest (sensor, unit) VALUES (1, 'KG');
+CREATE TABLE shop.latest OF shop.reading (sensor PRIMARY KEY, value DEFAULT 0 NOT NULL);
+INSERT INTO shop.latest (sensor, unit) VALUES (1, 'KG');
 CREATE AGGREGATE mean(float8) (SFUNC = float8_accum, STYPE = float8[], FINALFUNC = float8_avg, INITCOND = '{0,0,0}');
-CREATE VIEW placing AS SELECT rank(1) WITHIN GROUP (ORDER BY a.sensor DESC) FROM latest a JOIN latest b ON a *= b;
+CREATE VIEW ranking AS
+    SELECT rank(1) WITHIN GROUP (ORDER BY a.sensor DESC) FROM shop.latest a JOIN shop.latest b ON a *= b;
