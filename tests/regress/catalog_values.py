@@ -50,6 +50,7 @@ _NAMES = {
     "pg_am": ("amname",),
     "pg_attrdef": ("adrelid", "adnum"),
     "pg_authid": ("rolname",),
+    "pg_cast": ("castsource", "casttarget"),
     "pg_class": ("relname",),
     "pg_collation": ("collname",),
     "pg_constraint": ("conname", "conrelid"),

@@ -2,6 +2,7 @@
 
 It compares the catalogs and their columns, the settings, the signatures and volatility of functions, and the rows
 that describe a sample schema. The result must equal `catalog_differences.txt`, so that a new difference is a decision.
+Likewise `missing.txt` must list what Quorate lacks altogether.
 With `--postgres-18`, only the rows are compared, for a database that reports that version.
 """
 
@@ -16,9 +17,11 @@ from harness import servers
 from harness.ports import Ports
 from harness.process import HarnessError, exit_on_signals
 from harness.servers import Database
-from regress import catalog_values
+from regress import catalog_values, missing
+from regress.missing import Described
 
 KNOWN = Path(__file__).with_name("catalog_differences.txt")
+MISSING = KNOWN.with_name("missing.txt")
 KNOWN_18 = KNOWN.with_name("catalog_differences_18.txt")
 HEADER = "# How Quorate's catalogs differ from PostgreSQL {}'s. `make catalogs ARGS=--update` writes this file.\n"
 # Each query gives an object, one of its members, and what is compared of that member.
@@ -41,8 +44,6 @@ FUNCTIONS = """
         AND p.oid NOT IN (SELECT typsend::oid FROM pg_type)"""
 SUBJECTS = {"Catalogs": COLUMNS, "Settings": SETTINGS, "Functions": FUNCTIONS}
 
-Described = dict[str, dict[str, str]]
-
 
 def describe(database: Database, query: str) -> Described:
     described: Described = {}
@@ -57,9 +58,6 @@ def wrapped(words: list[str], first: str = "") -> str:
 
 
 def differences(subject: str, own: Described, theirs: Described) -> Iterator[str]:
-    missing = sorted(theirs.keys() - own.keys())
-    yield f"\n## {subject}: {len(missing)} of {len(theirs)} are missing\n"
-    yield wrapped(missing)
     yield f"\n## {subject} with missing (-) or different (Quorate's <> PostgreSQL's) parts\n"
     for name in sorted(theirs.keys() & own.keys()):
         parts = [
@@ -74,7 +72,7 @@ def differences(subject: str, own: Described, theirs: Described) -> Iterator[str
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/regress/run catalogs", description=__doc__)
     parser.add_argument("--quorate", type=Path, required=True, metavar="BINARY")
-    parser.add_argument("--update", action="store_true", help=f"write the result to {KNOWN.name}")
+    parser.add_argument("--update", action="store_true", help=f"write the result to {KNOWN.name} and {MISSING.name}")
     parser.add_argument("--base-port", type=int, metavar="N", help="search for free ports from here (default: random)")
     parser.add_argument("--postgres-18", type=Path, metavar="DIRECTORY", help="the binaries of PostgreSQL 18")
     parser.add_argument("--verbose", action="store_true", help="show every row that differs")
@@ -83,6 +81,7 @@ def main() -> None:
     exit_on_signals()
     ports = Ports(arguments.base_port)
     lines: list[str] = []
+    results: dict[Path, str] = {}
     with (
         servers.quorate(arguments.quorate, ports, instances=1, replica_sets=1) as grid,
         servers.postgres(ports, arguments.postgres_18) as reference,
@@ -92,17 +91,22 @@ def main() -> None:
         if arguments.postgres_18:
             quorate.sql("ALTER DATABASE catalogs SET quorate.postgres_version = 18")
         else:
-            for subject, query in SUBJECTS.items():
-                lines.extend(differences(subject, describe(quorate, query), describe(postgres, query)))
+            described = {name: (describe(quorate, it), describe(postgres, it)) for name, it in SUBJECTS.items()}
+            for subject, (own, theirs) in described.items():
+                lines.extend(differences(subject, own, theirs))
+            results[MISSING] = missing.report(quorate, postgres, described)
         lines.extend(catalog_values.compare(quorate, postgres, is_verbose=arguments.verbose))
-    found = HEADER.format(version) + "\n".join(lines) + "\n"
-    if arguments.update:
-        known_file.write_text(found, encoding="utf-8")
-    known = known_file.read_text(encoding="utf-8")
-    if found != known:
-        sys.stdout.writelines(difflib.unified_diff(known.splitlines(True), found.splitlines(True), "known", "found"))
+    results[known_file] = HEADER.format(version) + "\n".join(lines) + "\n"
+    changes: list[str] = []
+    for file, found in results.items():
+        if arguments.update:
+            file.write_text(found, encoding="utf-8")
+        known = file.read_text(encoding="utf-8")
+        changes.extend(difflib.unified_diff(known.splitlines(True), found.splitlines(True), file.name, "found"))
+    if changes:
+        sys.stdout.writelines(changes)
         sys.exit("The differences have changed. If that is intended, run again with --update.")
-    print(f"The differences are those of {known_file.name}.")
+    print(f"The differences are those of {' and '.join(file.name for file in results)}.")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,5 @@
-//! Checks the repository's Markdown files: links resolve, the contents list every page, and prose is wrapped.
+//! Checks the repository's Markdown files: links resolve, the contents list every page, prose is wrapped, and the page
+//! of differences agrees with the measured list of what Quorate lacks.
 //!
 //! The parser handles only what the manual uses: `#` headings, fenced and indented code, and inline links. Anchors
 //! follow GitHub's rules. Links to other sites are not checked.
@@ -171,6 +172,50 @@ fn long_lines(text: &str) -> Vec<usize> {
     let too_long =
         |line: &str| line.chars().count() > MAX_COLUMNS && !line.trim_start().starts_with('|') && !is_lone_link(line);
     prose(text).into_iter().filter(|(_, line)| too_long(line)).map(|(number, _)| number).collect()
+}
+
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// Where the page of differences contradicts `missing`, the list that `make catalogs` measures against PostgreSQL.
+fn contradictions(page: &str, missing: &str) -> Vec<String> {
+    let section = page.split("\n## ").find(|section| section.starts_with("Missing statements, types and catalogs"));
+    let (mut found, mut lacked) = (Vec::new(), BTreeSet::new());
+    for list in missing.split("\n## ").skip(1) {
+        let (subject, names) = (list.split(':').next().unwrap(), list.split_once('\n').unwrap().1);
+        let names = BTreeSet::from_iter(names.split(',').map(str::trim).filter(|name| !name.is_empty()));
+        // The page only links to the long list of functions.
+        if subject != "Functions" {
+            let row = section.unwrap_or("").lines().find(|line| line.starts_with(&format!("| {subject} |")));
+            let listed = BTreeSet::from_iter(code_spans(row.unwrap_or("")));
+            found.extend(names.difference(&listed).map(|name| format!("{name} is missing, but not listed")));
+            found.extend(listed.difference(&names).map(|name| format!("{name} is listed, but not missing")));
+        }
+        lacked.extend(names);
+    }
+    let features = page.split("\n## ").find(|section| section.starts_with("Features")).unwrap();
+    let supported = features.lines().filter_map(|row| row.split(" | ").nth(1)).flat_map(code_spans);
+    found
+        .extend(supported.filter(|name| lacked.contains(name)).map(|name| format!("{name} is missing, but supported")));
+    found
+}
+
+#[test]
+fn the_differences_agree_with_what_is_missing() {
+    let read = |path| std::fs::read_to_string(root().join(path)).unwrap();
+    let found = contradictions(&read("docs/sql/differences.md"), &read("tests/regress/missing.txt"));
+    assert!(found.is_empty(), "docs/sql/differences.md contradicts tests/regress/missing.txt:\n{}", found.join("\n"));
+}
+
+#[test]
+fn the_check_of_differences_finds_planted_mistakes() {
+    let page = "\n## Features\n| Text | `upper`, `to_ascii` | `box` |\n\
+                \n## Missing statements, types and catalogs\n| Types | `box`, `point` |\n";
+    let missing = "\n## Types: 2 of 9\n\nbox,\ncircle\n\n## Functions: 1 of 9\n\nto_ascii\n";
+    let expected =
+        ["circle is missing, but not listed", "point is listed, but not missing", "to_ascii is missing, but supported"];
+    assert_eq!(contradictions(page, missing), expected);
 }
 
 #[test]
