@@ -32,8 +32,11 @@ struct Cast {
     method: &'static str,
 }
 
+/// The extensions that provide the source type and the target type of a cast.
+type Providers = [Option<&'static str>; 2];
+
 /// A built-in cast, with the extensions that provide its types.
-fn built_in(from: &Type, to: &Type) -> Option<(Cast, [Option<&'static str>; 2])> {
+fn built_in(from: &Type, to: &Type) -> Option<(Cast, Providers)> {
     let context = listed_context(from, to)?;
     let method = if resolve_cast(from, to, context).ok()?.is_identity() { "b" } else { "f" };
     let cast = Cast { types: (from.oid(), to.oid()), function: 0, context: CONTEXTS[context as usize], method };
@@ -41,7 +44,7 @@ fn built_in(from: &Type, to: &Type) -> Option<(Cast, [Option<&'static str>; 2])>
 }
 
 fn casts<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (u32, Cast)> + 'a {
-    static ALL: LazyLock<Vec<(Cast, [Option<&str>; 2])>> = LazyLock::new(|| {
+    static ALL: LazyLock<Vec<(Cast, Providers)>> = LazyLock::new(|| {
         let types = Type::built_in().filter(|ty| !matches!(ty.category(), Category::Pseudo | Category::Unknown));
         let types = Vec::from_iter(types.map(|ty| ty.base()));
         types.iter().flat_map(|from| types.iter().filter_map(move |to| built_in(from, to))).collect()

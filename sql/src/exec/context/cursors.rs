@@ -460,13 +460,13 @@ mod tests {
     use super::CursorMove::{Absolute, Backward, Forward, Relative};
     use super::*;
 
-    fn cursor(may_scroll: bool) -> Cursor {
+    fn cursor(is_scrollable: bool) -> Cursor {
         Cursor {
             columns: Arc::from([]),
             rows: Arc::new(vec![Row::new(); 3]),
             lazy: None,
             position: 0,
-            may_scroll,
+            shown: OpenCursor { statement: "".into(), is_holdable: false, is_scrollable, time: 0 },
             savepoints: 0,
             seen_at: None,
         }
