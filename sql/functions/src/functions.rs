@@ -32,6 +32,7 @@ mod extensions;
 mod fuzzy_match;
 mod hashes;
 mod hstore;
+mod hypothetical_set;
 mod input_checks;
 mod json;
 mod jsonpath;
@@ -49,6 +50,7 @@ mod pattern;
 mod points;
 mod privileges;
 mod ranges;
+mod record_images;
 mod records;
 mod reg;
 mod regexp;
@@ -97,6 +99,7 @@ pub use collation::{
 pub use comparisons::require_comparable;
 pub use connection::address_as_text;
 pub use date_parts::extract;
+pub use hypothetical_set::hypothetical_function;
 pub use input_checks::IS_JSON;
 pub use json::json_array_of_rows;
 pub use jsonpath::sql_json::{JsonQueryOption, json_query_function, json_table_function};
@@ -104,6 +107,7 @@ pub use operator_list::ListedOperator;
 pub use operators::{operator_extension, operator_oid, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use points::point_coordinate;
+pub use ranges::construct_range;
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
 pub use reg::{SupportFunction, io_function, regproc, support_function, support_functions};
 pub use regexp::{is_postgres_regex, regex_is_unchanged, rust_regex};
@@ -115,8 +119,10 @@ pub use replication::changes_replication;
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use row_versions::{key_of_address, row_address, written_xmin, xmin_of_address};
 pub use system::{SUPPORT_TYPES, format_type, quote_literal};
-pub use text_search::vector_of_texts;
-pub use text_search_objects::{DEFAULT_PARSER, dictionaries, token_dictionaries};
+pub use text_search::{check_dictionary, is_built_in_config, vector_of_texts};
+pub use text_search_objects::{
+    DEFAULT_PARSER, config_named, dictionaries, text_search_name, text_search_oid, token_dictionaries, token_type,
+};
 pub use user_types::{domain_check, domain_type_of, domain_violation, user_type_name};
 
 /// Whether a function may return different results for the same arguments.

@@ -291,10 +291,15 @@ impl Session {
         Ok(commit_mode)
     }
 
-    /// A failed block refuses every statement but COMMIT, ROLLBACK and ROLLBACK TO.
+    /// A failed block refuses every statement but those that end it, and ROLLBACK TO.
     pub(super) fn refuse_in_failed_block(&self, statement: &Statement) -> Result<(), Error> {
-        let ends =
-            matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo(_));
+        let ends = matches!(
+            statement,
+            Statement::Commit { .. }
+                | Statement::Rollback { .. }
+                | Statement::RollbackTo(_)
+                | Statement::PrepareTransaction
+        );
         if self.block == Block::Failed && !ends {
             return Err(Error::in_failed_transaction());
         }
@@ -565,6 +570,8 @@ pub(super) async fn plan(
             if plan.effects.locks || locks_tables || (!single_statement && open.transaction.has_written()) {
                 session_context.session_state.holds_tables.store(true, Ordering::Relaxed);
             }
+            open.may_have_read_rows |=
+                !plan.tables.is_empty() || !plan.effects.is_read_only() || plan.effects.nests_statements();
             if plan.effects.calls_routines {
                 // A routine may create temporary objects.
                 open.wrap(&session_context.session_state.temporary);

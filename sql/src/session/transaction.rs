@@ -40,6 +40,8 @@ pub(super) struct OpenTransaction {
     pub(super) single_statement: bool,
     /// The transaction has started a statement for which PostgreSQL would take a snapshot.
     pub(super) has_queried: bool,
+    /// A statement may have read stored rows, as opposed to system tables and constants.
+    pub(super) may_have_read_rows: bool,
     /// A READ COMMITTED statement has returned before it was complete, and may still be running.
     pub(super) has_streamed: bool,
     /// The session holds changes that take effect at the commit. See [`Session::open_for_session_change`].
@@ -112,6 +114,7 @@ impl Session {
             statement_count: 0,
             single_statement: false,
             has_queried: false,
+            may_have_read_rows: false,
             has_streamed: false,
             has_session_changes: false,
             is_wrapped,
@@ -238,6 +241,7 @@ impl Session {
             Statement::Begin(modes, tag) => self.begin_block(*modes, tag),
             Statement::Commit { chain } => self.end_block(true, *chain).await,
             Statement::Rollback { chain } => self.end_block(false, *chain).await,
+            Statement::PrepareTransaction => self.refuse_to_prepare().await,
             Statement::Savepoint(name) => self.savepoint(name),
             Statement::Release(name) => self.release(name),
             Statement::RollbackTo(name) => self.roll_back_to(name).await,
@@ -341,6 +345,14 @@ impl Session {
         if let (Some(catalog), Some(open)) = (statement.changed_catalog(), &mut self.open) {
             open.catalog = Some(catalog);
         }
+    }
+
+    /// A transaction manager sends no ROLLBACK after a failed PREPARE TRANSACTION, because PostgreSQL ends the block.
+    async fn refuse_to_prepare(&mut self) -> Result<CommandTag, Error> {
+        if self.block != Block::None {
+            self.end_block(false, false).await?;
+        }
+        Err(Error::unsupported("PREPARE TRANSACTION", "Use COMMIT, which is already atomic across replica sets."))
     }
 
     async fn end_block(&mut self, commit: bool, chain: bool) -> Result<CommandTag, Error> {

@@ -174,4 +174,12 @@ features! {
     MoreTypes = 5,
     /// LOCK TABLE in SHARE mode admits FOR UPDATE. Older binaries do not know that mode of the leaders' locks.
     TableShares = 5,
+    /// CREATE TYPE AS RANGE. Older binaries cannot decode the descriptors of the types and their constructors.
+    UserRanges = 5,
+    /// CREATE CAST. Older binaries cannot decode its descriptor.
+    UserCasts = 5,
+    /// User-defined text search configurations and dictionaries. Older binaries cannot decode their descriptors.
+    UserTextSearch = 5,
+    /// Tables of a composite type. Older binaries would let their columns differ from its attributes.
+    TypedTables = 5,
 }

@@ -87,6 +87,8 @@ impl ObjectDescriptor {
             ObjectDescriptor::Routine(routine) => routine.id,
             ObjectDescriptor::Publication(publication) => publication.id,
             ObjectDescriptor::Collation(collation) => collation.id,
+            ObjectDescriptor::Cast(cast) => cast.id,
+            ObjectDescriptor::TextSearch(object) => object.id,
         }
     }
 
@@ -113,6 +115,8 @@ impl ObjectDescriptor {
             | ObjectDescriptor::Extension(_)
             | ObjectDescriptor::Routine(_)
             | ObjectDescriptor::Collation(_)
+            | ObjectDescriptor::Cast(_)
+            | ObjectDescriptor::TextSearch(_)
             | ObjectDescriptor::Publication(_) => None,
         }
     }
@@ -127,6 +131,8 @@ impl ObjectDescriptor {
             ObjectDescriptor::Routine(_) => return Some("a function or procedure"),
             ObjectDescriptor::Publication(_) => return Some("a publication"),
             ObjectDescriptor::Collation(_) => return Some("a collation"),
+            ObjectDescriptor::Cast(_) => return Some("a cast"),
+            ObjectDescriptor::TextSearch(object) => return Some(object.kind().noun()),
             ObjectDescriptor::Type(_) => return Some("a user-defined type"),
             ObjectDescriptor::Extension(_) => return Some("an extension"),
             ObjectDescriptor::Schema(_) | ObjectDescriptor::InitialSchemaDropped | ObjectDescriptor::Names(_) => {
@@ -182,12 +188,16 @@ impl ObjectDescriptor {
             Ok(ObjectDescriptor::Extension(extension)) => {
                 return Extension::available(&extension.name).map_or(to_decode, |it| it.feature_level);
             }
+            Ok(ObjectDescriptor::Type(ty)) if ty.is_of_ranges() => return Feature::UserRanges.level(),
+            Ok(ObjectDescriptor::Routine(it)) if it.is_range_constructor() => return Feature::UserRanges.level(),
             Ok(ObjectDescriptor::Routine(routine)) if routine.composition.is_some() => {
                 return Feature::AggregatesAndOperators.level();
             }
             Ok(ObjectDescriptor::Type(ty)) if ty.shape.has_case_rules() => return Feature::CaseRules.level(),
             Ok(ObjectDescriptor::Publication(_)) => return Feature::LogicalReplication.level(),
             Ok(ObjectDescriptor::Collation(_)) => return Feature::UserCollations.level(),
+            Ok(ObjectDescriptor::Cast(_)) => return Feature::UserCasts.level(),
+            Ok(ObjectDescriptor::TextSearch(_)) => return Feature::UserTextSearch.level(),
             _ => return to_decode,
         };
         let has_identity = table.replica_identity != Default::default();
@@ -195,6 +205,7 @@ impl ObjectDescriptor {
         let has_exclusion = table.indexes.iter().any(|index| index.role == Role::Exclusion);
         let to_decode = if has_exclusion { Feature::ExclusionConstraints.level() } else { to_decode };
         let to_decode = if table.is_in_inheritance_tree() { Feature::Inheritance.level() } else { to_decode };
+        let to_decode = if table.of_type().is_some() { Feature::TypedTables.level() } else { to_decode };
         let is_referenced_tree = table.is_partitioned() && !table.references.is_empty();
         let to_decode = if is_referenced_tree { Feature::PartitionedReferences.level() } else { to_decode };
         let is_unenforced = table.constraints().any(|it| !it.is_enforced());
@@ -225,6 +236,8 @@ impl ObjectDescriptor {
             ObjectDescriptor::Routine(routine) => descriptor::encode_routine(routine),
             ObjectDescriptor::Publication(publication) => descriptor::encode_publication(publication),
             ObjectDescriptor::Collation(collation) => descriptor::encode_collation(collation),
+            ObjectDescriptor::Cast(cast) => descriptor::encode_cast(cast),
+            ObjectDescriptor::TextSearch(object) => descriptor::encode_text_search(object),
             ObjectDescriptor::Acl(acl) => match acl.extension() {
                 Some(extension) => write(EXTENDED_ACL, &(acl, extension, &acl.comment, acl.captures_changes)),
                 None => write(ACL, acl),

@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps
 //! ([`super::stored`]).
 
+mod cast;
 mod collation;
 mod comment;
 mod fixed_objects;
@@ -11,12 +12,14 @@ mod policy;
 mod publication;
 mod routine;
 mod schema;
+mod text_search;
 mod trigger;
 mod types;
 mod view;
 
 use std::sync::Arc;
 
+pub use cast::{CastScope, CastStatement, CastTypes};
 pub use collation::{CollationAction, CollationSource, CollationStatement};
 pub use fixed_objects::{CatalogKind, FixedObject};
 pub use index_method::{AccessMethod, IndexMethod, option_list};
@@ -30,9 +33,12 @@ pub use routine::{
 };
 use serde::{Deserialize, Serialize};
 use sqlparser::ast;
+pub use text_search::{
+    ConfigurationSource, DictionaryOptions, MappingChange, TextSearchAction, TextSearchKind, TextSearchStatement,
+};
 pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
 pub use types::{
-    AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement,
+    AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewRange, NewType, TypeAction, TypeName, TypeStatement,
 };
 
 use super::TableName;
@@ -157,6 +163,8 @@ pub enum Change {
     },
     Publication(PublicationStatement),
     Collation(CollationStatement),
+    Cast(CastStatement),
+    TextSearch(TextSearchStatement),
     CreateView(Box<CreateView>),
     /// REFRESH MATERIALIZED VIEW. Unlike an index build, it may run CONCURRENTLY in a transaction block.
     Refresh {
@@ -174,6 +182,7 @@ pub enum CommentTarget {
     Constraint(TableName, String),
     Schema(String),
     Type(TypeName),
+    DomainConstraint(TypeName, String),
     Database(String),
     Extension(String),
     Routine(RoutineName),
@@ -181,6 +190,8 @@ pub enum CommentTarget {
     Policy(TableName, String),
     Publication(String),
     Collation(TableName),
+    Cast(CastTypes),
+    TextSearch(TextSearchKind, TableName),
 }
 
 /// The kinds of objects that share a schema's namespace.
@@ -216,6 +227,8 @@ pub struct CreateTable {
     pub distribute_by: Option<DistributeBy>,
     pub partition_by: Option<PartitionBy>,
     pub partition_of: Option<Box<PartitionOf>>,
+    /// The composite type after OF. `columns` then has only options for its attributes.
+    pub of_type: Option<TypeName>,
     pub inherits: Vec<TableName>,
     pub likes: Vec<Like>,
     pub on_commit: Option<OnCommit>,
@@ -467,6 +480,8 @@ pub enum AlterOperation {
     Partition(PartitionAction),
     Inherit(TableName),
     NoInherit(TableName),
+    /// OF with a composite type, or NOT OF.
+    OfType(Option<TypeName>),
     /// A new distribution; `None` for DISTRIBUTE BY DEFAULT. A hash without columns is that of the rows' key.
     Distribute(Option<DistributeBy>),
     ReplicaIdentity(ReplicaIdentity<String>),

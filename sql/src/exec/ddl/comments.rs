@@ -3,6 +3,7 @@
 use quorate_levels::Feature;
 
 use super::Editor;
+use super::domains::find_check;
 use super::names::of_kind;
 use crate::catalog::{
     Address, Comments, Distribution, IndexPlacement, Object, Part, Role, Table, TypeKind, check_key_types,
@@ -46,6 +47,14 @@ impl Editor<'_> {
             }
             Some(Object::Collation(collation)) => {
                 self.edit_collation(collation, |collation| change(&mut collation.comments));
+                Ok(())
+            }
+            Some(Object::Cast(cast)) => {
+                self.edit_cast(cast, |cast| change(&mut cast.comments));
+                Ok(())
+            }
+            Some(Object::TextSearch(object)) => {
+                self.edit_text_search(object, |object| change(&mut object.comments));
                 Ok(())
             }
             Some(Object::Sequence(sequence)) => {
@@ -166,9 +175,15 @@ impl Editor<'_> {
             CommentTarget::Database(_) => return Err(Error::internal("a database has no address")),
             CommentTarget::Schema(name) => Address::whole(self.owned_schema(name)?.id),
             CommentTarget::Type(name) => Address::whole(self.owned_type(name)?.shape.id),
+            CommentTarget::DomainConstraint(domain, name) => {
+                let domain = &self.owned_type(domain)?.shape;
+                Address { object: domain.id, part: Part::Constraint(domain.checks[find_check(domain, name)?].id) }
+            }
             CommentTarget::Extension(name) => Address::whole(self.owned_extension(name)?.id),
             CommentTarget::Publication(name) => Address::whole(self.owned_publication(name)?.id),
             CommentTarget::Collation(name) => Address::whole(self.owned_collation(name)?.id),
+            CommentTarget::Cast(types) => Address::whole(self.owned_cast(types)?.id),
+            CommentTarget::TextSearch(kind, name) => Address::whole(self.owned_text_search(*kind, name)?.id),
             CommentTarget::Routine(name) => Address::whole(self.owned_routine(name)?.id),
             CommentTarget::Trigger(table, name) => {
                 let table = self.table(self.find_table_or_view(table)?);

@@ -8,8 +8,8 @@ use super::Editor;
 use crate::error::Error;
 use crate::exec::table_locks::wait_for_exclusive_lock;
 use crate::parse::ddl::{
-    AlterOperation, Change, CollationStatement, CommentTarget, PartitionAction, PublicationStatement, RoutineName,
-    RoutineStatement, Rule, TriggerAction, TypeName, TypeStatement,
+    AlterOperation, CastStatement, Change, CollationStatement, CommentTarget, PartitionAction, PublicationStatement,
+    RoutineName, RoutineStatement, Rule, TextSearchStatement, TriggerAction, TypeAction, TypeName, TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
@@ -30,6 +30,7 @@ fn excludes_all_readers(ddl: &Ddl) -> bool {
         Change::DropSchemas { .. }
         | Change::DropOwned { .. }
         | Change::Type(TypeStatement::Drop { .. } | TypeStatement::DropExtensions { .. })
+        | Change::Type(TypeStatement::Alter(_, TypeAction::Attributes(_, true)))
         | Change::Routine(RoutineStatement::Drop { .. }) => true,
         _ => false,
     }
@@ -165,7 +166,16 @@ impl Editor<'_> {
         let routine = |name: &RoutineName| self.owned_routine(name).ok().map(|found| found.id);
         let publication = |name: &String| self.owned_publication(name).ok().map(|found| found.id);
         let collation = |name: &TableName| self.owned_collation(name).ok().map(|found| found.id);
+        let text_search = |kind, name: &TableName| self.owned_text_search(kind, name).ok().map(|found| found.id);
         match change {
+            Change::Cast(CastStatement::Drop { types, .. }) | Change::Comment(CommentTarget::Cast(types), _) => {
+                Vec::from_iter(self.owned_cast(types).ok().map(|cast| cast.id))
+            }
+            Change::TextSearch(TextSearchStatement::Alter(kind, name, _))
+            | Change::Comment(CommentTarget::TextSearch(kind, name), _) => Vec::from_iter(text_search(*kind, name)),
+            Change::TextSearch(TextSearchStatement::Drop { kind, names, .. }) => {
+                names.iter().filter_map(|name| text_search(*kind, name)).collect()
+            }
             Change::Collation(CollationStatement::Alter(name, _))
             | Change::Comment(CommentTarget::Collation(name), _) => Vec::from_iter(collation(name)),
             Change::Collation(CollationStatement::Drop { names, .. }) => names.iter().filter_map(collation).collect(),
@@ -215,7 +225,13 @@ impl Editor<'_> {
             Change::CreateView(create) => Vec::from_iter(self.replaced_view(create).map(|view| view.id)),
             Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
             Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),
-            Change::Type(TypeStatement::Alter(name, _)) | Change::Comment(CommentTarget::Type(name), _) => {
+            Change::Type(TypeStatement::Alter(name, TypeAction::Attributes(_, true))) => {
+                let is_owned = |id: &u32| self.rights.owns(&self.table(*id).acl);
+                let tables = owned_type(name).into_iter().flat_map(|id| self.typed_tables(id)).filter(is_owned);
+                owned_type(name).into_iter().chain(tables).collect()
+            }
+            Change::Type(TypeStatement::Alter(name, _))
+            | Change::Comment(CommentTarget::Type(name) | CommentTarget::DomainConstraint(name, _), _) => {
                 Vec::from_iter(owned_type(name))
             }
             Change::Type(TypeStatement::Drop { names, .. })

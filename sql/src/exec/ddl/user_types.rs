@@ -16,12 +16,14 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 use crate::types::Type;
 
-/// The ids of the given objects, and of all that depend on them directly or through types.
+/// The ids of the given objects, and of all relations, types and routines that depend on them directly or through types.
 pub(super) fn with_dependents(catalog: &Catalog, ids: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let mut unvisited = Vec::from_iter(ids);
     let mut found = BTreeSet::from_iter(unvisited.iter().copied());
     while let Some(id) = unvisited.pop() {
-        for dependent in catalog.dependent_objects(id) {
+        for dependent in
+            catalog.dependent_objects(id).filter(|it| !matches!(it, Object::Cast(_) | Object::TextSearch(_)))
+        {
             if found.insert(dependent.id()) && matches!(dependent, Object::Type(_)) {
                 unvisited.push(dependent.id());
             }
@@ -144,6 +146,7 @@ impl Editor<'_> {
                 self.is_name_available(&shape.schema, &shape.name, false)?;
                 self.add_attributes(&mut shape, attributes).map(|()| TypeKind::Composite)?
             }
+            NewType::Range(range) => return Box::pin(self.create_range(shape, range)).await,
             NewType::Domain(value, checks) => {
                 self.define_domain(&mut shape, value, checks).await.map(|()| TypeKind::Domain)?
             }
@@ -192,11 +195,17 @@ impl Editor<'_> {
                         &schema.name,
                     )?;
                 }
+                if let TypeKind::Range(multirange) = old.kind {
+                    self.edit_acl(multirange, |acl| acl.change_owner(owner.clone()))?;
+                }
                 return self.edit_acl(*id, |acl| acl.change_owner(owner));
             }
             TypeAction::Labels(change) if self.change_labels(&old, change)? => self.invalidate_dependents(*id)?,
             TypeAction::Labels(_) => return Ok(()),
-            TypeAction::Attributes(changes) => return self.alter_attributes(&old, changes),
+            TypeAction::Attributes(changes, cascade) => {
+                self.alter_attributes(&old, changes)?;
+                return Box::pin(self.alter_typed_tables(&old.shape, changes, *cascade)).await;
+            }
             TypeAction::Domain(change) => return self.alter_domain(*id, change).await,
         }
         self.follow_changes(&before, [*id])?;

@@ -14,7 +14,7 @@ use super::{DESCRIPTOR, PLACED_DESCRIPTOR};
 use crate::catalog::{
     Acl, AclItem, Check, Column, Comments, Distribution, Extension, ForeignKey, Index, IndexKey, LabelEntry, Labels,
     NewPlacement, ObjectDescriptor, Part, PrimaryKey, Publication, Reference, Routine, Schema, SchemaName, Sequence,
-    SequenceParams, ShadowTable, Table, TypeDefinition, TypeKind, UserCollation,
+    SequenceParams, ShadowTable, Table, TextSearchObject, TypeDefinition, TypeKind, UserCast, UserCollation,
 };
 use crate::collation::{Collation, KeyOrder};
 use crate::error::Error;
@@ -70,6 +70,10 @@ pub(super) fn encode_type(TypeDefinition { shape, kind }: &TypeDefinition) -> Ve
         TypeKind::Enum(labels) => Body::Enum(messages::Enum { labels: labels.iter().map(label).collect() }),
         TypeKind::Composite => Body::Composite(Box::new(table_message(shape))),
         TypeKind::Domain => Body::Domain(Box::new(table_message(shape))),
+        TypeKind::Range(multirange) => {
+            Body::Range(Box::new(messages::Range { shape: Some(table_message(shape)), multirange: *multirange }))
+        }
+        TypeKind::Multirange => Body::Multirange(Box::new(table_message(shape))),
     };
     encode(shape.id, Some(&shape.schema), &shape.name, &shape.acl, &shape.comments, body)
 }
@@ -93,6 +97,14 @@ pub(super) fn encode_collation(
 ) -> Vec<u8> {
     let body = Body::Collation(messages::UserCollation { locale: locale.clone(), tag: tag.clone() });
     encode(*id, Some(schema), name, acl, comments, body)
+}
+
+pub(super) fn encode_cast(UserCast { id, acl, comments, definition }: &UserCast) -> Vec<u8> {
+    encode(*id, None, "", acl, comments, Body::Cast(pack(definition)))
+}
+
+pub(super) fn encode_text_search(it: &TextSearchObject) -> Vec<u8> {
+    encode(it.id, Some(&it.schema), &it.name, &it.acl, &it.comments, Body::TextSearch(pack(&it.definition)))
 }
 
 fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
@@ -142,6 +154,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ObjectDescriptor, Error> {
             let shape = Table { id, name, acl, schema, comments, ..read_table(*stored)? };
             ObjectDescriptor::Type(TypeDefinition { shape, kind: TypeKind::Domain })
         }
+        Body::Range(stored) => {
+            let shape = Table { id, name, acl, schema, comments, ..read_one_column(stored.shape.unwrap_or_default())? };
+            ObjectDescriptor::Type(TypeDefinition { shape, kind: TypeKind::Range(stored.multirange) })
+        }
+        Body::Multirange(stored) => {
+            let shape = Table { id, name, acl, schema, comments, ..read_one_column(*stored)? };
+            ObjectDescriptor::Type(TypeDefinition { shape, kind: TypeKind::Multirange })
+        }
         Body::Routine(stored) => {
             ObjectDescriptor::Routine(Box::new(routines::read_routine(*stored, id, name, schema, acl, comments)?))
         }
@@ -154,6 +174,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<ObjectDescriptor, Error> {
         }),
         Body::Collation(messages::UserCollation { locale, tag }) => {
             ObjectDescriptor::Collation(UserCollation { id, name, schema, acl, comments, locale, tag })
+        }
+        Body::Cast(stored) => ObjectDescriptor::Cast(UserCast { id, acl, comments, definition: unpack(&stored)? }),
+        Body::TextSearch(stored) => {
+            let definition = unpack(&stored)?;
+            ObjectDescriptor::TextSearch(TextSearchObject { id, name, schema, acl, comments, definition })
         }
         Body::Extension(_) => {
             let schema = Some(schema).filter(|schema| schema.id != 0);
@@ -385,6 +410,11 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         inheritance: stored.inheritance.unwrap_or_default(),
         ..Table::new(0, "")
     })
+}
+
+/// The shape of a range or multirange type.
+fn read_one_column(stored: messages::Table) -> Result<Table, Error> {
+    if stored.columns.len() == 1 { read_table(stored) } else { Err(damaged("a range type has no subtype")) }
 }
 
 fn read_distribution(hash_columns: &[u32], is_duplicated: bool) -> Distribution {

@@ -48,6 +48,10 @@ impl Reader<'_> {
             Ok(CommentTarget::Publication(self.identifier()?))
         } else if self.word("COLLATION") {
             Ok(CommentTarget::Collation(self.table_name()?))
+        } else if self.word("CAST") {
+            Ok(CommentTarget::Cast(self.cast_types()?))
+        } else if let Some(kind) = self.text_search_kind() {
+            Ok(CommentTarget::TextSearch(kind, self.table_name()?))
         } else if self.word("COLUMN") {
             let mut table = self.parser.parse_object_name(false)?;
             let Some(column) = table.0.pop().filter(|_| !table.0.is_empty()).and_then(|part| part.as_ident().map(fold))
@@ -59,7 +63,8 @@ impl Reader<'_> {
             let name = self.identifier()?;
             self.expect_word("ON")?;
             if self.peek_word("DOMAIN") && !is_word(self.parser.peek_nth_token_ref(1), "IS") {
-                return Err(Error::unsupported("a comment on the constraint of a domain", "").into());
+                self.parser.next_token();
+                return Ok(CommentTarget::DomainConstraint(self.type_name(true)?, name));
             }
             Ok(CommentTarget::Constraint(self.table_name()?, name))
         } else if let Token::Word(kind) = &self.parser.peek_token_ref().token {

@@ -12,7 +12,6 @@ use crate::parse::{Positions, is_word};
 /// Kinds of object that do not exist here, as they follow CREATE, ALTER or DROP. Longer names come first.
 const OBJECT_KINDS: &[&str] = &[
     "ACCESS METHOD",
-    "CAST",
     "CONVERSION",
     "DEFAULT CONVERSION",
     "EVENT TRIGGER",
@@ -27,8 +26,6 @@ const OBJECT_KINDS: &[&str] = &[
     "SERVER",
     "SUBSCRIPTION",
     "TABLESPACE",
-    "TEXT SEARCH CONFIGURATION",
-    "TEXT SEARCH DICTIONARY",
     "TEXT SEARCH PARSER",
     "TEXT SEARCH TEMPLATE",
     "TRANSFORM",
@@ -41,8 +38,6 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("^ COLLATION FOR (", "COLLATION FOR", NO_HINT),
     ("FETCH _ ^ (", "WITH TIES with a count that is not a literal", NO_HINT),
     ("^ REPEATABLE ( _ _", "a seed of TABLESAMPLE that is not a number literal", NO_HINT),
-    ("TABLE name ^ OF", "CREATE TABLE … OF type", "List the columns."),
-    ("TABLE IF NOT EXISTS name ^ OF", "CREATE TABLE … OF type", "List the columns."),
     ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
     (", PERIOD ^ name", "PERIOD in a foreign key", "Check the periods in a trigger."),
     ("^ FORMAT JSON", "FORMAT JSON in this place", "Cast the value to json."),
@@ -180,10 +175,9 @@ mod tests {
             ("alter operator class c using btree rename to d", "a user-defined operator class or family"),
             ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),
-            ("create table s.t of pair", "CREATE TABLE … OF type"),
             ("grant select on large object 7 to public", "a privilege on a large object"),
             ("select xmlelement(name item, 1)", "XMLELEMENT"),
-            ("select row(1) *< row(2)", "the operator *<"),
+            ("select 1 *& 2", "the operator *&"),
             ("select 2 * any ('{1}')", "the operator * with ANY"),
             ("explain create table t as select 1", "EXPLAIN of this statement"),
         ] {

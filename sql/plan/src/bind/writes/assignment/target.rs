@@ -6,12 +6,11 @@ use super::parts::{self, Step};
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::arrays::not_subscriptable;
 use crate::bind::name_scope::Clause;
-use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::parse::{fold, target_subscript};
-use crate::types::Type;
+use crate::types::{Extended, Type};
 
 /// The most subscripts and field names in one target. Evaluation recurses once for each.
 const MAX_PARTS: usize = 100;
@@ -128,6 +127,10 @@ impl Binder<'_> {
             target.descend(Step::Jsonb, vec![path, starts_with_index], container);
             return Ok(());
         }
+        if let (Some(Extended::Point), [ast::Subscript::Index { .. }]) = (container.extended(), &written[..]) {
+            target.descend(Step::Coordinate, self.array_subscripts(&written)?.values, Type::Float8);
+            return Ok(());
+        }
         let element = container.element().ok_or_else(|| not_subscriptable(&container))?.clone();
         let subscripts = self.array_subscripts(&written)?;
         let (step, ty) = if subscripts.is_slice { (Step::Slice, container) } else { (Step::Element, element) };
@@ -175,7 +178,7 @@ impl Binder<'_> {
     pub(crate) fn assign_to(&mut self, value: TypedExpr, target: &AssignmentTarget) -> Result<Expr, Error> {
         let AssignmentTarget { name, ty, .. } = target;
         let subject = match target.last_step {
-            Some(_) if resolve_cast(&value.ty, ty, CastContext::Assignment).is_ok() => None,
+            Some(_) if self.can_assign(&value.ty, ty) => None,
             Some(Step::Field) => Some(format!("subfield \"{name}\" is of type")),
             Some(_) => Some(format!("subscripted assignment to \"{name}\" requires type")),
             None => None,
