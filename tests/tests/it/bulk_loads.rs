@@ -67,9 +67,14 @@ async fn loads_into_one_empty_table_do_not_wait_for_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_power_cut_right_after_a_file_leaves_equal_replicas() {
-    let mut grid = Grid::start_with(Options { power_cuts: true, ..Options::default() }).await;
-    grid.session(1).batch(TABLE).await.unwrap();
-    for step in [&*load(1, ROWS), "CREATE INDEX IF NOT EXISTS i ON t (v)"] {
+    for (loaded, step) in [(0, &*load(1, ROWS)), (ROWS, "CREATE INDEX IF NOT EXISTS i ON t (v)")] {
+        let mut grid = Grid::start_with(Options { power_cuts: true, ..Options::default() }).await;
+        let mut session = grid.session(1);
+        session.batch(TABLE).await.unwrap();
+        // In statements too small for a file, whose replay after the restart would reach the failpoint early.
+        for first in (1..=loaded).step_by(500) {
+            session.batch(&load(first, first + 499)).await.unwrap();
+        }
         grid.kill(3);
         grid.restart_with(3, &["element.after_ingest=exit".to_owned()]);
         grid.settled().await;
@@ -87,7 +92,28 @@ async fn a_power_cut_right_after_a_file_leaves_equal_replicas() {
         (1..=3).for_each(|number| grid.restart(number));
         grid.settled().await;
         assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
+        grid.finish().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_into_an_uncommitted_table_is_not_taken_for_dropped_rows() {
+    let config = "history_retention = '0s'".to_owned();
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let (mut loader, mut other) = (grid.session(1), grid.session(1));
+    loader.batch(&format!("BEGIN; {TABLE}; {}", load(1, ROWS))).await.unwrap();
+    for step in ["CREATE TABLE u AS SELECT 1", "DROP TABLE u"] {
+        other.batch(step).await.unwrap();
+    }
+    // The search for dropped rows runs every two seconds and shows no sign. Removal waits for the load's snapshot.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    loader.batch("COMMIT").await.unwrap();
+    eventually("the dropped table is removed", SETTLE, async || {
+        ensure!(grid.log_text(1).contains("dropped rows were removed"));
+        Ok(())
+    })
+    .await;
+    assert_eq!(other.number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
     grid.finish().await;
 }
 

@@ -90,7 +90,7 @@ fn has_complete_catalog(catalog_snapshot: &CatalogSnapshot, set: SetId) -> bool 
 /// The ids under which a store has committed rows.
 fn stored_ids(replica: &ReplicaSet) -> Result<Vec<u32>, StoreError> {
     let (mut ids, mut from) = (Vec::new(), FIRST_STORAGE_ID);
-    while let Some(key) = replica.first_key(&from.to_be_bytes())? {
+    while let Some(key) = replica.first_committed_key(&from.to_be_bytes())? {
         let id = key.first_chunk().map_or(u32::MAX, |id| u32::from_be_bytes(*id));
         let Some(next) = id.checked_add(1) else { break };
         ids.push(id);

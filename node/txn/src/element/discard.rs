@@ -18,7 +18,7 @@ use crate::command::{ApplyResult, Command};
 use crate::protocol::{EpochStatus, Failure};
 use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, ReclaimRequest};
-use crate::store::record;
+use crate::store::record::{self, VersionHead};
 
 /// Staged writes leave garbage once they are installed or dropped. It is compacted only if its files exceed this size.
 const DEAD_STAGED_BYTES_MAX: u64 = 1 << 20;
@@ -54,11 +54,24 @@ impl ReplicaSet {
         self.store.newest(key).map(|row| Some(row.committed_at).zip(row.value))
     }
 
-    /// The first key at or after `start` that has a version here, even a deletion.
+    /// The first key at or after `start` that has a version here, even a deletion or an uncommitted one of a load.
     pub fn first_key(&self, start: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.first_key_where(start, |_| true)
+    }
+
+    /// The first key at or after `start` that has a committed version here, even a deletion. It passes over the rows
+    /// of open loads one by one, so it may block for long.
+    pub fn first_committed_key(&self, start: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.first_key_where(start, |version| VersionHead::decode(version) != Some(VersionHead::NEVER_WRITTEN))
+    }
+
+    fn first_key_where(&self, start: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Bytes>, StoreError> {
         let mut first = None;
         let range = KeyRange { start: Some(start), ..KeyRange::default() };
-        self.store.scan_newest(self.store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, _| {
+        self.store.scan_newest(self.store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, version| {
+            if !is_wanted(version) {
+                return Ok(ControlFlow::Continue(()));
+            }
             first = Some(Bytes::copy_from_slice(key));
             Ok(ControlFlow::Break(()))
         })?;

@@ -1,8 +1,8 @@
 //! A [`Kv`] that shows each indirect version in `rows` as an ordinary one (rule 34, ingested files).
 //!
 //! A version of a committed [load](super::loads) gets that load's timestamps. Any other reads as
-//! [`VersionHead::NEVER_WRITTEN`], which no reader can tell from a key without a version. Readers above this module
-//! therefore know only ordinary versions.
+//! [`VersionHead::NEVER_WRITTEN`], which no snapshot can tell from a key without a version. Readers above this module
+//! therefore know only ordinary versions. But a key in `rows` does not prove that anything has committed under it.
 //!
 //! A load's timestamps are written before it leaves the open loads, so a reader that checks the staged writes first and
 //! the rows second misses nothing.
