@@ -40,16 +40,18 @@ async fn a_deadlock_through_a_backfill_and_an_advisory_lock_is_detected() {
     let grid = Grid::start_with(Options::slow_elections()).await;
     let (mut migration, mut other) = (grid.session(1), grid.session(2));
     must(&mut migration, "CREATE TABLE t (id int PRIMARY KEY, n int)").await;
-    must(&mut migration, &format!("INSERT INTO t SELECT generate_series(1, {ROWS}), 0")).await;
+    must(&mut migration, &format!("INSERT INTO t SELECT i, i - 1 FROM generate_series(1, {ROWS}) i")).await;
     let process_id = migration.number("SELECT pg_backend_pid() FROM pg_advisory_lock(1)").await.unwrap();
     // A serializable transaction holds no table lock, so the change can begin while it holds the row.
     must(&mut other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM t WHERE id = 1 FOR UPDATE").await;
-    tokio::join!(must(&mut migration, "ALTER TABLE t ALTER n TYPE text"), async {
+    // A backfill locks a row only if its conversion fails, to read it again.
+    let (state, ()) = tokio::join!(migration.refused("ALTER TABLE t ALTER n TYPE text USING 1 / n"), async {
         await_lock_wait(&grid, process_id).await;
         let ended = other.batch("SELECT pg_advisory_xact_lock(1)").await;
         assert!(ended.as_ref().is_err_and(|failure| failure.code() == Some("40P01")), "{ended:?}");
         must(&mut other, "ROLLBACK").await;
     });
-    assert_eq!(other.number("SELECT count(*) FROM t WHERE n = '0'").await.unwrap(), ROWS);
+    assert_eq!(state, "22012");
+    assert_eq!(other.number("SELECT count(*) FROM t WHERE n = id - 1").await.unwrap(), ROWS);
     grid.finish().await;
 }

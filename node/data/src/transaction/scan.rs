@@ -84,10 +84,11 @@ impl SessionTransaction {
         } else {
             progress.ahead = ReadAhead::default();
         }
-        // In a short scan, the further round trips would cost more than the rows.
+        // In a short scan, the further round trips would cost more than the rows. A merge of several sets keeps only
+        // what precedes the end of its shortest page.
+        let shortens = progress.had_full_page && batch.len() == 1;
         let mut shorten = |reads: &mut SetReads| self.txn.end_before_own_write(reads.set, &mut reads.ranges[0]);
-        let rests =
-            if progress.had_full_page { Vec::from_iter(batch.iter_mut().map(&mut shorten)) } else { Vec::new() };
+        let rests = if shortens { Vec::from_iter(batch.iter_mut().map(&mut shorten)) } else { Vec::new() };
         let mut rests = rests.into_iter();
         let results = self.read_batch(batch, scan.client && self.weak.is_some()).await?;
         let mut pages = Vec::with_capacity(sets.len());

@@ -171,9 +171,12 @@ impl Store {
 
     /// Adds a file to `rows`. `replicated` is the state of the written batches.
     pub(crate) fn ingest(&self, file: &SortedFile, replicated: &ReplicatedState) -> Result<(), StoreError> {
-        // The file may hide a deletion that the leader has already dropped. After a crash, a lower threshold would
-        // admit the reads that need it.
-        if self.durable_thresholds.get().gc_threshold < replicated.gc_threshold {
+        // The file may hide a deletion that the leader has already dropped. After a crash, a lower threshold or an
+        // older pinned epoch would admit the reads that need it.
+        let durable = self.durable_thresholds.get();
+        if durable.gc_threshold < replicated.gc_threshold
+            || durable.pinned.first() != replicated.ledger.pinned().first()
+        {
             self.flush(replicated)?;
         }
         self.kv.ingest(&file.bytes)

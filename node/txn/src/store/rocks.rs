@@ -389,6 +389,8 @@ impl RocksKv {
 fn logger(path: &Path) -> InfoLogger {
     let path = path.to_owned();
     InfoLogger::new_callback_logger(LogLevel::Warn, move |level, text| match level {
+        // Every ingested file causes these, and they need no action.
+        LogLevel::Warn if text.contains("Tail prefetch size") || text.contains("without unique ID") => {}
         LogLevel::Warn => tracing::info!(store = %path.display(), text, "RocksDB reports a warning"),
         LogLevel::Error | LogLevel::Fatal => tracing::warn!(store = %path.display(), text, "RocksDB reports an error"),
         // The dump of all options bypasses the logger's level.
