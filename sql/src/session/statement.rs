@@ -570,8 +570,12 @@ pub(super) async fn plan(
             if plan.effects.locks || locks_tables || (!single_statement && open.transaction.has_written()) {
                 session_context.session_state.holds_tables.store(true, Ordering::Relaxed);
             }
-            open.may_have_read_rows |=
-                !plan.tables.is_empty() || !plan.effects.is_read_only() || plan.effects.nests_statements();
+            let may_precede_export = match &*compiled.parsed.statement {
+                Statement::Lock(lock) => lock.mode == TableLock::AccessShare,
+                Statement::SetConstraints { .. } => true,
+                _ => plan.tables.is_empty() && plan.effects.is_read_only() && !plan.effects.nests_statements(),
+            };
+            open.may_have_read_rows |= !may_precede_export;
             if plan.effects.calls_routines {
                 // A routine may create temporary objects.
                 open.wrap(&session_context.session_state.temporary);

@@ -200,22 +200,21 @@ impl ObjectDescriptor {
             Ok(ObjectDescriptor::TextSearch(_)) => return Feature::UserTextSearch.level(),
             _ => return to_decode,
         };
-        let has_identity = table.replica_identity != Default::default();
-        let to_decode = if has_identity { Feature::LogicalReplication.level() } else { to_decode };
-        let has_exclusion = table.indexes.iter().any(|index| index.role == Role::Exclusion);
-        let to_decode = if has_exclusion { Feature::ExclusionConstraints.level() } else { to_decode };
-        let to_decode = if table.is_in_inheritance_tree() { Feature::Inheritance.level() } else { to_decode };
-        let to_decode = if table.of_type().is_some() { Feature::TypedTables.level() } else { to_decode };
-        let is_referenced_tree = table.is_partitioned() && !table.references.is_empty();
-        let to_decode = if is_referenced_tree { Feature::PartitionedReferences.level() } else { to_decode };
-        let is_unenforced = table.constraints().any(|it| !it.is_enforced());
-        let to_decode = if is_unenforced { Feature::UnenforcedConstraints.level() } else { to_decode };
         let mut built_in = table.triggers.iter().filter_map(|trigger| trigger.built_in());
         let updates_vector = built_in.any(|function| function != super::BuiltInTrigger::SuppressRedundantUpdates);
-        let to_decode = if updates_vector { Feature::TextSearchTriggers.level() } else { to_decode };
-        let has_interval_keys = table.stored_indexes().any(|index| index.has_interval_keys);
-        let to_decode = if has_interval_keys { Feature::IntervalKeys.level() } else { to_decode };
-        let to_decode = if table.has_case_rules() { Feature::CaseRules.level() } else { to_decode };
+        let features = [
+            (Feature::LogicalReplication, table.replica_identity != Default::default()),
+            (Feature::ExclusionConstraints, table.indexes.iter().any(|index| index.role == Role::Exclusion)),
+            (Feature::Inheritance, table.is_in_inheritance_tree()),
+            (Feature::TypedTables, table.of_type().is_some()),
+            (Feature::PartitionedReferences, table.is_partitioned() && !table.references.is_empty()),
+            (Feature::UnenforcedConstraints, table.constraints().any(|it| !it.is_enforced())),
+            (Feature::TextSearchTriggers, updates_vector),
+            (Feature::IntervalKeys, table.stored_indexes().any(|index| index.has_interval_keys)),
+            (Feature::CaseRules, table.has_case_rules()),
+        ];
+        let used = features.into_iter().filter(|(_, is_used)| *is_used);
+        let to_decode = used.map(|(feature, _)| feature.level()).fold(to_decode, u32::max);
         let of_indexes = table.stored_indexes().map(|index| index.semantics);
         let of_checks = table.checks.iter().map(|check| check.semantics);
         let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));

@@ -15,7 +15,7 @@ use crate::catalog::{
     permission_denied,
 };
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{CastScope, CastStatement, CastTypes, RoutineName};
+use crate::parse::ddl::{CastScope, CastStatement, CastTypes, RoutineBody, RoutineName};
 use crate::response::Notice;
 use crate::types::{Category, Type};
 
@@ -185,11 +185,10 @@ impl Editor<'_> {
         }
         let users = with_indirect_users(&catalog, ids.iter().copied());
         let readers = users.iter().flat_map(|id| catalog.dependent_objects(*id));
-        let user = users
-            .iter()
-            .filter_map(|id| catalog.object(*id))
-            .chain(readers)
-            .find(|object| object.shape().is_some_and(may_convert));
+        let user = users.iter().filter_map(|id| catalog.object(*id)).chain(readers).find(|object| match object {
+            Object::Routine(routine) => !matches!(routine.body, RoutineBody::Text(_)),
+            other => other.shape().is_some_and(may_convert),
+        });
         if let Some(user) = user {
             let user = self.describe(Address::whole(user.id()));
             let feature = format!("a cast function that could change the meaning of {user}");

@@ -11,8 +11,8 @@ use quorate_sql_types::extended::text_search::Config;
 use super::Editor;
 use super::routines::written_name;
 use crate::catalog::{
-    Acl, Address, DictionaryTemplate, ObjectDescriptor, Part, SchemaName, TextSearchDefinition, TextSearchObject,
-    TokenMapping, UNACCENT, undefined_schema,
+    Acl, Address, DictionaryTemplate, Index, IndexKey, ObjectDescriptor, Part, SchemaName, Table, TextSearchDefinition,
+    TextSearchObject, TokenMapping, UNACCENT, undefined_schema,
 };
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
@@ -23,6 +23,19 @@ use crate::parse::ddl::{
     is_temporary_schema,
 };
 use crate::parse::roles::RoleName;
+use crate::types::Extended;
+
+/// Whether the expressions of an index may choose their configuration row by row, from a column or from text. The
+/// catalog then records no dependency on it.
+fn chooses_configuration(table: &Table, index: &Index) -> bool {
+    let columns = Vec::from_iter(table.columns.iter().filter(|column| column.ty == Extended::Regconfig.ty()));
+    index.keys.iter().filter_map(IndexKey::expression).chain(index.predicate.as_deref()).any(|text| {
+        let text = text.to_lowercase();
+        let is_literal = |at: usize| text[..at].ends_with("'::") || text[..at].ends_with("' as ");
+        text.match_indices("regconfig").any(|(at, _)| !is_literal(at))
+            || columns.iter().any(|column| text.contains(&column.name.to_lowercase()))
+    })
+}
 
 fn undefined(kind: &str, name: &TableName) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("text search {kind} \"{}\" does not exist", written_name(name)))
@@ -55,6 +68,7 @@ impl Editor<'_> {
                         ids.push(self.owned_text_search(*kind, name)?.id);
                     }
                 }
+                ids.iter().try_for_each(|id| self.refuse_if_indexed(*id, None))?;
                 self.drop_with_columns(&ids, *cascade).await
             }
         }
@@ -176,6 +190,7 @@ impl Editor<'_> {
             return self.change_rules(new);
         }
         if new.schema != old.schema || matches!(action, TextSearchAction::Rename(_)) {
+            self.refuse_if_indexed(old.id, None)?;
             self.store_under_new_name(new, SqlState::DUPLICATE_OBJECT)?;
             self.follow_changes(&before, [old.id])?;
         }
@@ -223,12 +238,22 @@ impl Editor<'_> {
         let configurations = catalog.text_search_objects().filter(|it| it.dictionaries().any(|oid| oid == new.id));
         let changed = Vec::from_iter(configurations.map(|it| it.id).chain([new.id]));
         let mut users = changed.iter().flat_map(|id| catalog.dependents(*id)).map(|edge| edge.dependent);
-        if let Some(index) = users.find(|user| matches!(user.part, Part::Index(_))) {
-            let feature = format!("changing {} while an index uses it", self.describe(Address::whole(new.id)));
-            let hint = format!("Drop {}, and create it again after the change.", self.describe(index));
-            return Err(Error::unsupported(feature, hint));
-        }
+        self.refuse_if_indexed(new.id, users.find(|user| matches!(user.part, Part::Index(_))))?;
         self.store(ObjectDescriptor::TextSearch(new));
         changed.into_iter().try_for_each(|id| self.invalidate_dependents(id))
+    }
+
+    /// Fails with 0A000 if there is an index that names the object, or one that may use any configuration.
+    fn refuse_if_indexed(&self, id: u32, naming: Option<Address>) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let choosing = catalog.tables().find_map(|table| {
+            let index = table.indexes.iter().find(|index| chooses_configuration(table, index))?;
+            Some(Address { object: table.id, part: Part::Index(index.id) })
+        });
+        let Some(index) = naming.or(choosing) else { return Ok(()) };
+        let verb = if naming.is_some() { "uses" } else { "may use" };
+        let feature = format!("changing {} while an index {verb} it", self.describe(Address::whole(id)));
+        let hint = format!("Drop {}, and create it again after the change.", self.describe(index));
+        Err(Error::unsupported(feature, hint))
     }
 }

@@ -36,7 +36,9 @@ impl Binder<'_> {
                 if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("system_user") =>
             {
                 match self.column(std::slice::from_ref(ident)) {
-                    Err(error) if error.code == SqlState::UNDEFINED_COLUMN => self.call("system_user", Vec::new()),
+                    Err(error) if error.code == SqlState::UNDEFINED_COLUMN || self.mode.is_in_default => {
+                        self.call("system_user", Vec::new())
+                    }
                     column => column,
                 }
             }
