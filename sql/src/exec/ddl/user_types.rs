@@ -16,7 +16,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 use crate::types::Type;
 
-/// The ids of the given objects, and of all relations, types and routines that depend on them directly or through types.
+/// `ids`, and those of all relations, types and routines that depend on them directly or through types.
 pub(super) fn with_dependents(catalog: &Catalog, ids: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let mut unvisited = Vec::from_iter(ids);
     let mut found = BTreeSet::from_iter(unvisited.iter().copied());

@@ -57,8 +57,8 @@ pub(super) fn unreserve_names(tokens: &mut [TokenWithSpan]) {
     }
 }
 
-/// Makes ordinary operators of those that the library splits, such as `<+>`, `*=` and `?@>`, and of `<=>`, which it ranks as
-/// a comparison.
+/// Makes ordinary operators of those that the library splits, such as `<+>`, `*=` and `?@>`, and of `<=>`, which it
+/// ranks as a comparison.
 pub(super) fn repair_operators(tokens: &mut Vec<TokenWithSpan>) {
     let mut has_joined = false;
     for at in 0..tokens.len() {
