@@ -10,6 +10,7 @@ use quorate_tests::wait::eventually;
 
 use crate::backups::{destroy, open, take_backup};
 use crate::probes::{listen, metric};
+use crate::topology::{await_element_counts, await_topology, load_of};
 
 const ROWS: u64 = 40_000;
 const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, v text)";
@@ -114,6 +115,39 @@ async fn a_load_into_an_uncommitted_table_is_not_taken_for_dropped_rows() {
     })
     .await;
     assert_eq!(other.number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_loads_reach_a_new_replica_and_only_the_committed_one_reaches_a_slot() {
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::slow_elections() }).await;
+    let leader = grid.leader(1).await;
+    let (lost, mut session) = (leader % 3 + 1, grid.session(leader));
+    session.batch(TABLE).await.unwrap();
+    session.batch("SELECT pg_create_logical_replication_slot('s', 'test_decoding')").await.unwrap();
+    let (mut kept, mut undone) = (grid.session(leader), grid.session(leader));
+    kept.batch(&format!("BEGIN; {}", load(1, ROWS))).await.unwrap();
+    undone.batch(&format!("BEGIN; {}", load(ROWS + 1, 2 * ROWS))).await.unwrap();
+
+    grid.kill(lost);
+    std::fs::remove_dir_all(grid.instance(lost).data()).unwrap();
+    grid.restart(lost);
+    grid.instance(lost).await_exit(SETTLE).await;
+    let log = grid.log_text(lost);
+    let repair = Vec::from_iter(log.rsplit_once("quorate-admin ").unwrap().1.split_whitespace());
+    await_topology(&grid, "it is missed", |reply| load_of(reply, lost).status == "down").await;
+    grid.admin().run(&repair).await.done().unwrap();
+    grid.restart(lost);
+    assert_eq!(await_element_counts(&grid).await, [1; 3]);
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
+
+    kept.batch("COMMIT").await.unwrap();
+    undone.batch("ROLLBACK").await.unwrap();
+    let inserts = "SELECT count(*) FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data LIKE 'table%'";
+    assert_eq!(session.number(inserts).await.unwrap(), ROWS as i64);
+    grid.verify().await;
+    grid.admin().must("dbDistribute demo -replicaSets 2 -apply").await;
+    assert_eq!(grid.session(lost).number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
     grid.finish().await;
 }
 
