@@ -4,7 +4,8 @@
 //! the tables that are used together and the possible layouts of each. [`cost`] estimates the cost of one assignment of
 //! layouts to tables, and [`search`] picks an assignment. [`slots`] evens out the load of tables that are spread over
 //! the replica sets. These four modules are pure functions of the traces and the table statistics, and do not use the
-//! names of tables or columns. [`size`] needs no traces: it hashes a table that is too large for its home. The advisor itself changes nothing, and no result of a statement depends on it.
+//! names of tables or columns. [`size`] needs no traces: it hashes a table that is too large for its home. The advisor
+//! itself changes nothing, and no result of a statement depends on it.
 
 mod cost;
 mod groups;

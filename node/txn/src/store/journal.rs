@@ -2,8 +2,8 @@
 //!
 //! Each installed version adds an entry to the `meta` column family in the same write batch. The entry's key is the
 //! version's commit timestamp and row key. The journal is complete above [`Journal::since`], except for staged writes
-//! that are still in the backlog. A load adds one entry, whose value is the ranges of its keys. Changes that the journal
-//! does not cover are found by a scan of all rows.
+//! that are still in the backlog. A load adds one entry, whose value is the ranges of its keys. Changes that the
+//! journal does not cover are found by a scan of all rows.
 //!
 //! The journal's state is stored at the end of the `position` record in `meta`. An older binary, which keeps no
 //! journal, rewrites that record without that state and thereby ends the journal.

@@ -1,4 +1,5 @@
-//! Finds the rows of a join that name the same target row as an earlier one, for UPDATE … FROM, DELETE … USING and MERGE.
+//! Finds the rows of a join that name the same target row as an earlier one, for UPDATE … FROM, DELETE … USING and
+//! MERGE.
 //!
 //! The first keys are kept in memory, so that most statements learn of a repetition at once. Further keys are sorted
 //! externally, and their repetitions are known only when the join has ended. Those then take one bit per row.

@@ -116,7 +116,8 @@ impl RowCache {
     }
 }
 
-/// One store's part of the cache. All writes to the store must pass through `wrap_write` or `wrap_ingest`, one at a time.
+/// One store's part of the cache. All writes to the store must pass through `wrap_write` or `wrap_ingest`, one at a
+/// time.
 pub(super) struct CachedRows {
     cache: Arc<RowCache>,
     /// Unique among all stores. A new generation invalidates all of the store's entries, which are evicted over time.
