@@ -206,6 +206,24 @@ mod long {
 
         leave(400);
         await_verdict(&grid, "healthy").await;
+        must(&mut session, "CREATE TABLE loaded (id int PRIMARY KEY, v text)").await;
+        let noise = vec!["md5(random()::text)"; 32].join(" || ");
+        let load = format!("BEGIN; INSERT INTO loaded SELECT i, {noise} FROM generate_series(1, 40000) i");
+        eventually("a load is taken", SETTLE, async || {
+            let mut loader = grid.session(2);
+            loader.batch(&load).await?;
+            until_stored(&data, "the load's files are there", 30..).await;
+            leave(150);
+            await_verdict(&grid, "nearly full").await;
+            // Lets the compaction end that the lack of space has started. It shows no sign.
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            Ok(loader.batch("ROLLBACK").await?)
+        })
+        .await;
+        until_stored(&data, "the load has given its room back", ..15).await;
+
+        leave(400);
+        await_verdict(&grid, "healthy").await;
         let insert = insert_mib("t");
         eventually("rows are taken again", SETTLE, async || Ok(grid.session(2).batch(&insert).await?)).await;
         let refusal = loop {

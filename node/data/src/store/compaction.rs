@@ -29,8 +29,9 @@ pub(crate) struct Compaction {
     running: Option<JoinHandle<(Duration, bool)>>,
     paused_until: Option<Instant>,
     pending_writes: Option<Arc<AtomicU64>>,
-    /// The garbage threshold, oldest readable timestamp and backlog length at the last full compaction.
-    last_thresholds: Option<([Timestamp; 2], usize)>,
+    /// The garbage threshold, oldest readable timestamp, backlog length and last aborted load at the last full
+    /// compaction.
+    last_thresholds: Option<([Timestamp; 2], usize, Option<Timestamp>)>,
     sweeps: Sweeps,
 }
 
@@ -98,7 +99,8 @@ impl Compaction {
         }
         let kept = (disk.space_level() == SpaceLevel::Short).then(|| replica.epoch_status()).map(|kept| {
             // Thresholds beyond the last write make no difference.
-            ([kept.gc_threshold, kept.readable_from()].map(|from| from.min(kept.last_write)), replica.status().backlog)
+            let thresholds = [kept.gc_threshold, kept.readable_from()].map(|from| from.min(kept.last_write));
+            (thresholds, replica.status().backlog, replica.last_aborted_load())
         });
         let what = match &kept {
             Some(_) if kept != self.last_thresholds => ReclaimScope::Everything,

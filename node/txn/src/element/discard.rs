@@ -60,7 +60,7 @@ impl ReplicaSet {
     }
 
     /// The first key at or after `start` that has a committed version here, even a deletion. It passes over the rows
-    /// of open loads one by one, so it may block for long.
+    /// of open loads one by one, so it may block for long. It finds none if the element closes meanwhile.
     pub fn first_committed_key(&self, start: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.first_key_where(start, |version| VersionHead::decode(version) != Some(VersionHead::NEVER_WRITTEN))
     }
@@ -70,7 +70,8 @@ impl ReplicaSet {
         let range = KeyRange { start: Some(start), ..KeyRange::default() };
         self.store.scan_newest(self.store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, version| {
             if !is_wanted(version) {
-                return Ok(ControlFlow::Continue(()));
+                let is_closed = self.closed.load(Ordering::Acquire);
+                return Ok(if is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) });
             }
             first = Some(Bytes::copy_from_slice(key));
             Ok(ControlFlow::Break(()))
@@ -95,6 +96,11 @@ impl ReplicaSet {
     pub fn disk_space_to_install(&self) -> u64 {
         let has_staged = self.store.backlog().is_some() || !self.state.lock().staged.is_empty();
         if has_staged { self.store.kv().bytes_on_disk(Family::Staged) } else { 0 }
+    }
+
+    /// Changes when a load aborts. Its rows are garbage, although no threshold has moved.
+    pub fn last_aborted_load(&self) -> Option<Timestamp> {
+        self.state.lock().last_aborted_load
     }
 
     /// Whether [`ReclaimScope::Discarded`] has work to do. A restart forgets the discarded ranges, and leaves them to

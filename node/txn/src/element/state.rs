@@ -67,6 +67,8 @@ pub(crate) struct State {
     pub(crate) discarded: Vec<std::ops::Range<Bytes>>,
     /// Staged writes were added or removed since their size on disk was last checked.
     pub(crate) is_staged_check_due: bool,
+    /// The log's highest timestamp when a load last aborted.
+    pub(crate) last_aborted_load: Option<Timestamp>,
     // The state that is not replicated.
     pub(crate) leader: Option<Leader>,
     /// The locks of a leader that is transferring leadership to this element.
@@ -180,6 +182,7 @@ impl State {
             backlog_grew_at: Duration::ZERO,
             discarded: Vec::new(),
             is_staged_check_due: true,
+            last_aborted_load: None,
             leader: None,
             lock_export: None,
             waiters: Vec::new(),
@@ -233,6 +236,7 @@ impl State {
                     self.staged.clone_from(&replicated.staged);
                     self.staged_changes += 1;
                     self.is_staged_check_due = true;
+                    self.last_aborted_load = replicated.loads.aborted.values().max().copied();
                 }
                 Effect::Thresholds => {
                     self.level = replicated.level;
