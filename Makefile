@@ -19,7 +19,7 @@
 #   make catalogs catalogs, settings and functions beside PostgreSQL's; a change fails      (ARGS="--update")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make costs    rows read and function calls beside PostgreSQL's; a new excess fails      (ARGS="--case 12 …")
-#   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
+#   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; bulk; TLS    (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
 #   make bench NAME=tpch  one benchmark of bench/; `make bench-tpch` is the same            (ARGS=--help)
 #   make bench NAME=results  rewrites bench/RESULTS.md from one build: about 75 minutes     (ARGS="--short …")
@@ -224,6 +224,7 @@ bench: bench-$(NAME)
 else
 bench: bench-run
 	@bench/neighbours --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
+	@bench/bulk --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 	@exec bench/tls --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 endif
 compare: bench-compare
@@ -232,7 +233,7 @@ compare: bench-compare
 EXAMPLE :=
 bench-run: EXAMPLE := etcd_load
 bench-tpch bench-compare bench-results: EXAMPLE := tpch_rows
-NEED_BENCH_TOOLS := compare epochs hosts indexes instructions neighbours results run tls
+NEED_BENCH_TOOLS := bulk compare epochs hosts indexes instructions neighbours results run tls
 
 bench-%: bench/%
 	@scripts/install-prerequisites build $(if $(filter $*,$(NEED_BENCH_TOOLS)),bench)
