@@ -24,6 +24,23 @@ async fn with_homes(options: Options) -> Grid {
     grid
 }
 
+/// Makes a move of the table wait at the row with this id, until `blocker` rolls back. A backfill locks no rows, but it
+/// computes each row's index entries.
+async fn stop_backfills_at(blocker: &mut Session, table: &str, id: i32) {
+    let gate = format!(
+        "CREATE FUNCTION gate(id int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            IF id <> {id} THEN RETURN id; END IF;
+            WHILE EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory'
+                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))
+            LOOP PERFORM pg_sleep(0.05); END LOOP;
+            RETURN id;
+        END $$"
+    );
+    for step in [&*gate, &format!("CREATE INDEX ON {table} (gate(id))"), "BEGIN; SELECT pg_advisory_xact_lock(1)"] {
+        blocker.batch(step).await.unwrap();
+    }
+}
+
 /// The tables that the eviction of an instance would lose whole, each with its rows if they were counted.
 async fn fully_lost_tables(grid: &Grid, instance: usize) -> Vec<(String, Option<u64>)> {
     let printed =
@@ -321,18 +338,22 @@ async fn a_table_move_shows_progress_fires_no_trigger_and_outlasts_a_slot_move_a
         CREATE TRIGGER refuse BEFORE INSERT OR UPDATE OR DELETE ON parent FOR EACH ROW EXECUTE FUNCTION refuse()";
     admin.batch(more).await.unwrap();
     let (before, backups) = (contents(&grid).await, tempfile::tempdir().unwrap());
-    let location = backups.path().display();
+    let (location, is_moved) = (backups.path().display(), Cell::new(false));
 
-    // A serializable block takes no table lock, so the move begins, and its backfill stops at this row.
-    blocker.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM parent WHERE id = 5999 FOR UPDATE").await.unwrap();
+    stop_backfills_at(&mut blocker, "parent", 5999).await;
     let meanwhile = async {
         await_value(&grid, "SELECT count(*) FROM pg_stat_progress_create_index WHERE tuples_done > 0", "1").await;
         grid.admin().must(&format!("dbBackup demo -to {location}")).await;
         grid.admin().must("dbDistribute demo --replica-sets 2 -apply").await;
         assert_eq!(contents(&grid).await, before);
+        assert!(!is_moved.get());
         blocker.batch("ROLLBACK").await.unwrap();
     };
-    tokio::join!(mover.batch("ALTER TABLE parent DISTRIBUTE BY HASH"), meanwhile).0.unwrap();
+    let moving = async {
+        mover.batch("ALTER TABLE parent DISTRIBUTE BY HASH").await.unwrap();
+        is_moved.set(true);
+    };
+    tokio::join!(moving, meanwhile);
     assert_eq!(contents(&grid).await, before);
 
     admin.batch("ALTER TABLE heap DISTRIBUTE BY HASH").await.unwrap();
@@ -602,14 +623,12 @@ mod long {
     async fn an_automatic_move_yields_to_open_writers_and_survives_grants_and_comments() {
         with_busy_clients(false, async |grid, admin| {
             let (mut writer, mut blocker) = (grid.session(2), grid.session(3));
+            stop_backfills_at(&mut blocker, "sale", -1).await;
             writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
             admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
             await_log(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
             assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
 
-            // A serializable block takes no table lock. The move can begin, and its backfill stops at this row.
-            let lock = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM sale WHERE shop = 2 AND id = -1 FOR UPDATE";
-            blocker.batch(lock).await.unwrap();
             writer.batch("COMMIT").await.unwrap();
             await_value(grid, MOVES_OF_SALE, "1").await;
             writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30002)").await.unwrap();
