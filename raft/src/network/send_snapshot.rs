@@ -107,7 +107,9 @@ impl Checkpoint {
             let name = entry.file_name().into_string().map_err(|_| io::Error::other("file name is not UTF-8"))?;
             files.push(FileOffer { name, bytes: entry.metadata()?.len() });
         }
-        files.sort_by(|a, b| a.name.cmp(&b.name));
+        // Largest first, so that the concurrent transfers end together. It also keeps a simulation deterministic:
+        // RocksDB numbers the files of one flush in the order of memory addresses.
+        files.sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.name.cmp(&b.name)));
         let (last, membership) = machine::decode(Some(state.clone()))?;
         Ok(Self { id, directory, files, state, last, membership })
     }
