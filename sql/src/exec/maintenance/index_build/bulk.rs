@@ -31,7 +31,7 @@ type RowKeys = Vec<(Placement, Bytes)>;
 /// The chunks of the sort that are loaded together while no other session writes. They give each set a sorted file.
 const IDLE_CHUNKS: usize = 4;
 
-/// What a build derives from each row.
+/// The kind of records that a build derives from each row.
 enum Output {
     Entries {
         bound: Box<BoundIndex>,
