@@ -37,6 +37,34 @@ groups:
         annotations:
           summary: "An element of database {{ $labels.database }} has failed"
           next: "quorate-admin dbStatus {{ $labels.database }} -element"
+      - alert: QuorateElementDamaged
+        expr: quorate_element_damaged == 1
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Element {{ $labels.element }} of database {{ $labels.database }} is damaged: check its disk"
+          next: "quorate-admin dbStatus {{ $labels.database }} -element"
+      - alert: QuorateDamageRepaired
+        expr: increase(quorate_repairs_total[1h]) > 0
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired a damaged store: check its disk"
+          next: "quorate-admin gridEvents"
+      - alert: QuorateLogDamaged
+        expr: quorate_log_damaged == 1
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "The Raft log of {{ $labels.instance }} is damaged, so the instance must be replaced"
+          next: "quorate-admin instanceReplace --help"
+      - alert: QuorateScrubOverdue
+        expr: quorate_element_scrub_age_seconds > on (job, instance) group_left 2 * quorate_scrub_interval_seconds
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Element {{ $labels.element }} of database {{ $labels.database }} has missed a scrub"
+          next: "quorate-admin dbVerify {{ $labels.database }}"
       - alert: QuorateNotReady
         expr: quorate_ready == 0
         for: 5m

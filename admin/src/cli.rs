@@ -109,6 +109,18 @@ pub enum Command {
         /// Key fingerprint of the certificate, as printed by `quorate cert show` and in the audit log.
         key: String,
     },
+    /// Show or change the options of the grid.
+    ///
+    /// A new grid has them on. An upgraded grid has them off, and can change them once its upgrade is finalized.
+    GridOptions {
+        /// With postgresql, log_statement, log_min_duration_statement and temp_file_limit take effect, and ALTER ROLE
+        /// ... SET applies to all databases. With legacy, they are ignored, and it applies to the current database.
+        #[arg(long, value_name = "MODE", value_parser = ["postgresql", "legacy"])]
+        settings: Option<String>,
+        /// Rebuild the elements of an instance on other hosts once it has been down for this many seconds; 0 for never.
+        #[arg(long = "rebuild-after", value_name = "SECONDS")]
+        rebuild_after: Option<u32>,
+    },
     /// Show the grid and the status of its instances.
     ///
     /// Also shows which instances manage the grid. "Model version" counts every change of the grid's state; it is
@@ -123,6 +135,12 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=1000))]
         last: u32,
     },
+    /// Print diagnostics for a bug report, as one JSON document.
+    ///
+    /// It has the status of management, instances, databases and elements, with events, failovers and the findings of
+    /// configCheck. It has names and addresses, but no rows, statements or secrets. A part that is unavailable is
+    /// replaced by its error.
+    GridDiagnose,
     /// Show the progress of a rolling upgrade, or finalize it.
     ///
     /// Lists the feature level that each instance's binary supports, and what remains to be done.
@@ -569,6 +587,7 @@ impl Command {
 
         match self {
             Self::GridUpgrade { finalize, .. } => !finalize,
+            Self::GridOptions { settings, rebuild_after } => settings.is_none() && rebuild_after.is_none(),
             Self::GridBalance { start, pause, cancel, bandwidth, .. } => {
                 !(*start || *pause || *cancel || bandwidth.is_some())
             }

@@ -2,10 +2,12 @@
 
 mod advice;
 mod backup;
+mod diagnose;
 mod distribution;
 mod export;
 mod failover;
 mod grid_backup;
+mod grid_options;
 mod instances;
 mod managers;
 mod model;
@@ -35,7 +37,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the grid waits for a replica whose hash does not advance.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
-/// The delay before a notice that a comparison is still running.
+/// The delay before a notice that a comparison is still running, and between two questions about its progress.
 const VERIFY_NOTICE: Duration = Duration::from_secs(2);
 
 /// Runs a command and prints its result.
@@ -120,6 +122,12 @@ impl Session {
             Command::GridSecure { superuser, password_file } => {
                 self.grid_secure(superuser, password_file.as_deref()).await
             }
+            Command::GridOptions { settings, rebuild_after } => {
+                let enforce_settings = settings.as_ref().map(|mode| mode == "postgresql");
+                self.grid_options(pb::GridOptionsRequest { enforce_settings, rebuild_after_seconds: *rebuild_after })
+                    .await
+            }
+            Command::GridDiagnose => self.grid_diagnose().await,
             Command::GridRevoke { key } => self.grid_revoke(key).await,
             Command::GridDisplay => self.grid_display().await,
             Command::GridEvents { last } => self.grid_events(*last).await,
@@ -512,16 +520,10 @@ impl Session {
         let send = async |mut client: pb::AdminClient<_>| client.db_verify(request.clone()).await;
         // The time grows with the database, and the grid itself gives up on a copy that stalls.
         let answer = self.grid.call(Kind::ReadOnly, Duration::MAX, send);
-        let mut answer = std::pin::pin!(answer);
-        let reply = match tokio::time::timeout(VERIFY_NOTICE, &mut answer).await {
-            Ok(reply) => reply?,
-            Err(_) => {
-                note(&format!(
-                    "  comparing; a copy whose hash does not advance for {} s is reported as not compared",
-                    REPLICA_TIMEOUT.as_secs()
-                ));
-                answer.await?
-            }
+        let reply = tokio::select! {
+            biased;
+            reply = answer => reply?,
+            never = self.show_verify_progress(&request) => match never {},
         };
         let result = render::verification_result(&reply);
         let printed = self.print(&reply, || {
@@ -531,6 +533,29 @@ impl Session {
         match result {
             Ok(_) => printed.map(|()| Exit::Done),
             Err(refused) => Err(Failure::Refused(refused)),
+        }
+    }
+
+    /// Prints a line whenever the verification begins a phase, or has done another tenth of one.
+    async fn show_verify_progress(&self, request: &pb::DbVerifyRequest) -> std::convert::Infallible {
+        tokio::time::sleep(VERIFY_NOTICE).await;
+        let seconds = REPLICA_TIMEOUT.as_secs();
+        note_progress(&format!(
+            "comparing; a copy whose hash does not advance for {seconds} s is reported as not compared"
+        ));
+        let send = async |mut client: pb::AdminClient<_>| client.db_verify_progress(request.clone()).await;
+        let mut shown = None;
+        loop {
+            // An older manager does not know the request.
+            let progress = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await.unwrap_or_default();
+            if let Some(seconds) = progress.seconds_left {
+                let percent = (progress.fraction * 100.0) as u32;
+                let step = (progress.phase.clone(), percent / 10);
+                if shown.replace(step.clone()) != Some(step) {
+                    note_progress(&format!("{}: {percent} % compared, about {seconds} s left", progress.phase));
+                }
+            }
+            tokio::time::sleep(VERIFY_NOTICE).await;
         }
     }
 

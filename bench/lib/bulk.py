@@ -20,6 +20,8 @@ ITEMS_PER_ORDER = 4
 # The stores flush every 30 seconds, and merge their files afterwards.
 FLUSH_SECONDS = 35
 IDLE_SAMPLE_SECONDS = 5
+JOIN = "SELECT status, count(*), sum(price) FROM orders JOIN items USING (id) GROUP BY status ORDER BY status"
+INDEX = "CREATE INDEX ON orders (customer)"
 
 
 @dataclass(frozen=True)
@@ -44,7 +46,7 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def write_rows(folder: Path, rows: int) -> None:
+def write_rows(folder: Path, rows: int, item_rows: int | None = None) -> None:
     with (folder / "orders").open("w", encoding="utf-8") as orders:
         for row in range(1, rows + 1):
             note = hashlib.sha256(str(row).encode()).hexdigest()
@@ -53,7 +55,7 @@ def write_rows(folder: Path, rows: int) -> None:
                 f"{row}\t{row * 7919 % 100_003}\t{date}\t{row % 9973}.50\tstatus {row % 5}\t{note}{note[:32]}\n"
             )
     with (folder / "items").open("w", encoding="utf-8") as items:
-        for row in range(rows):
+        for row in range(item_rows or rows):
             items.write(f"{row // ITEMS_PER_ORDER + 1}\t{row % ITEMS_PER_ORDER}\t{row % 50_021}\t{row % 977}.25\n")
 
 
@@ -66,12 +68,11 @@ def schema(is_grid: bool) -> str:
 
 
 def steps(folder: Path) -> list[Step]:
-    join = "SELECT status, count(*), sum(price) FROM orders JOIN items USING (id) GROUP BY status ORDER BY status"
     return [
         Step("COPY of orders", f"\\copy orders FROM '{folder}/orders'", 1.3),
         Step("COPY of items", f"\\copy items FROM '{folder}/items'", 1.3),
-        Step("Co-located join", join, 1, writes=False),
-        Step("CREATE INDEX", "CREATE INDEX ON orders (customer)", 2),
+        Step("Co-located join", JOIN, 1, writes=False),
+        Step("CREATE INDEX", INDEX, 2),
         Step("COPY without a key", f"\\copy keyless FROM '{folder}/orders'"),
         Step("ADD PRIMARY KEY", "ALTER TABLE keyless ADD PRIMARY KEY (id)"),
     ]

@@ -25,6 +25,8 @@ class LocalGrid(Server):
         self.peer_ports = self.advertised_ports = [port + instances for port in self.ports]
         self.http_ports = [port + instances for port in self.peer_ports]
         self.options: dict[str, str] = {}
+        # A command that runs each instance.
+        self.under: list[str] = []
         self.instances: list[subprocess.Popen[bytes]] = []
 
     @property
@@ -55,10 +57,10 @@ class LocalGrid(Server):
         found = re.findall(r"(\S+:\d+\s+\S+:\d+) .*\bdata_segs_out:(\d+)", listing)
         return Counter({" ".join(socket.split()): int(count) for socket, count in found})
 
-    def _launch(self) -> None:
-        self.instances = []
+    def _launch(self, count: int) -> None:
+        """Starts instances until `count` are running."""
         ports = zip(self.ports, self.peer_ports, self.advertised_ports, self.http_ports, strict=True)
-        for number, (sql, peer, advertised, http) in enumerate(ports, 1):
+        for number, (sql, peer, advertised, http) in [*enumerate(ports, 1)][len(self.instances) : count]:
             options = {
                 "host": f"host{number}",
                 "data": f"{self.folder}/{number}",
@@ -70,7 +72,7 @@ class LocalGrid(Server):
                 "management-peers": self.managers,
                 "memory-limit": "512MiB",
             }
-            command = [self.program, "start", "--exit-with-parent", "--single-host"]
+            command = [*self.under, self.program, "start", "--exit-with-parent", "--single-host"]
             command += [f"--{name}={value}" for name, value in (options | self.options).items()]
             with open(f"{self.folder}/{number}.log", "w", encoding="utf-8") as log:
                 self.instances.append(subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log))
@@ -79,20 +81,29 @@ class LocalGrid(Server):
     def restart(self) -> None:
         """Kills all instances, starts them again, and gives them time to recover."""
         self.stop()
-        self._launch()
+        count, self.instances = len(self.instances), []
+        self._launch(count)
         time.sleep(10)
 
-    def start(self, replica_sets: int, placement: str | None = None) -> None:
-        self._launch()
-        self.admin("gridCreate bench")
+    def start(self, replica_sets: int, placement: str | None = None, spares: int = 0, copies: int = 3) -> None:
+        """Creates the database. The last `spares` instances wait for `add_spares`."""
+        self._launch(len(self.ports) - spares)
+        self.admin(f"gridCreate bench -k {copies}")
+        self._await_joins()
+        option = f"--placement {placement}" if placement else ""
+        self.admin(f"dbCreate bench --replica-sets {replica_sets} {option} -wait")
+        self.admin("dbOpen bench -wait")
+
+    def add_spares(self) -> None:
+        self._launch(len(self.ports))
+        self._await_joins()
+
+    def _await_joins(self) -> None:
         deadline = time.time() + START_SECONDS
         while len(set(re.findall(r"host\d+", self.admin("instanceList")))) < len(self.instances):
             if time.time() > deadline:
                 raise RuntimeError("not all instances have joined")
             time.sleep(0.2)
-        option = f"--placement {placement}" if placement else ""
-        self.admin(f"dbCreate bench --replica-sets {replica_sets} {option} -wait")
-        self.admin("dbOpen bench -wait")
 
     def admin(self, line: str) -> str:
         """Retries the command while the instances are starting."""

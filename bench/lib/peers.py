@@ -60,6 +60,7 @@ def argument_parser(name: str, description: str | None) -> argparse.ArgumentPars
     group.add_argument("--instances", type=positive, default=3, metavar="N", help="default: 3")
     group.add_argument("--replica-sets", type=positive, default=3, metavar="N", help="default: 3")
     group.add_argument("--placement", choices=("hash", "auto"), default="hash", help="of the database (default: hash)")
+    group.add_argument("--leader-lease", action="store_true", help="turn quorate.leader_lease on for the database")
     group.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     group.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
     return parser
@@ -101,6 +102,9 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
         if arguments.placement == "auto":
             with quorate.connect() as connection:
                 connection.execute(f"ALTER DATABASE {connection.info.dbname} PLACEMENT auto".encode())
+        if arguments.leader_lease:
+            with quorate.connect() as connection:
+                connection.execute(f"ALTER DATABASE {connection.info.dbname} SET quorate.leader_lease = on".encode())
         yield Peer("PostgreSQL", postgres), quorate
 
 

@@ -80,6 +80,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--runs", type=int, choices=range(1, 81), default=21, metavar="N", help="default: 21")
     parser.add_argument("--replica-sets", type=peers.positive, default=3, metavar="N", help="for trips (default: 3)")
     parser.add_argument("--placement", choices=("hash", "auto"), help="for trips (default: hash)")
+    parser.add_argument("--leader-lease", action="store_true", help="for trips: turn quorate.leader_lease on")
     parser.add_argument("--seconds", type=float, default=5, metavar="S", help="of each CPU measurement (default: 5)")
     parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     parser.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
@@ -105,6 +106,8 @@ def count_round_trips(arguments: argparse.Namespace) -> bool:
         grid = DelayedGrid(arguments.quorate, folder, arguments.base_port)
         cleanup.callback(grid.stop)
         grid.start(arguments.replica_sets, arguments.placement)
+        if arguments.leader_lease:
+            grid.sql(f"ALTER DATABASE {grid.database} SET quorate.leader_lease = on")
         peer, keys, rtt, met = load(grid), itertools.count(1), arguments.rtt / 1000, True
         added = grid.proxies.echo_time(rtt / 2) - grid.proxies.echo_time(0)
         connections = [cleanup.enter_context(peer.connect(level)) for level in LEVELS]

@@ -8,11 +8,15 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tracing::Metadata;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing::{Metadata, Subscriber};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format};
+use tracing_subscriber::registry::LookupSpan;
+
+use crate::config::LogFormat;
 
 /// The maximum size of the lines that wait to be written.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
@@ -34,6 +38,18 @@ struct Shared {
     queue: Mutex<Queue>,
     queued: Condvar,
     written: Condvar,
+    is_json: AtomicBool,
+}
+
+impl Shared {
+    /// A text that is not an event, as lines of the current format.
+    fn format_raw(&self, level: &str, text: &str) -> String {
+        if !self.is_json.load(Ordering::Relaxed) {
+            return format!("{text}\n");
+        }
+        let now = chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Micros, true);
+        format!("{}\n", serde_json::json!({ "timestamp": now, "level": level, "target": "quorate", "message": text }))
+    }
 }
 
 #[derive(Default)]
@@ -61,9 +77,14 @@ impl Log {
         Ok(Log { shared })
     }
 
-    /// Logs a text unchanged, followed by a line break.
+    /// Sets the format of later lines.
+    pub fn set_format(&self, format: LogFormat) {
+        self.shared.is_json.store(format == LogFormat::Json, Ordering::Relaxed);
+    }
+
+    /// Logs a text unchanged, followed by a line break. In the JSON format, it is the message of an error.
     pub fn write_raw(&self, text: &str) {
-        self.push(format!("{text}\n").as_bytes());
+        self.push(self.shared.format_raw("ERROR", text).as_bytes());
     }
 
     /// Waits up to half a second until everything logged so far is written or dropped. Call it before exiting.
@@ -83,6 +104,26 @@ impl Log {
         }
         drop(queue);
         self.shared.queued.notify_one();
+    }
+}
+
+impl<S, N> FormatEvent<S, N> for Log
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        writer: format::Writer<'_>,
+        event: &tracing::Event<'_>,
+    ) -> std::fmt::Result {
+        if !self.shared.is_json.load(Ordering::Relaxed) {
+            return format().format_event(context, writer, event);
+        }
+        // The fields of spans are stored as text, which the JSON formatter cannot read.
+        let json = format().json().flatten_event(true).with_current_span(false).with_span_list(false);
+        json.format_event(context, writer, event)
     }
 }
 
@@ -130,7 +171,7 @@ fn write_all(shared: &Shared, mut writer: Writer<impl Write>) {
         std::mem::swap(&mut lines, &mut queue.waiting);
         let (logged, lost) = (queue.logged, std::mem::take(&mut queue.lost));
         drop(queue);
-        writer.write(&lines, lost);
+        writer.write(shared, &lines, lost);
         shared.queue.lock().done = logged;
         shared.written.notify_all();
     }
@@ -146,17 +187,17 @@ struct Writer<W> {
 
 impl<W: Write> Writer<W> {
     /// Writes `lines`, after which `lost` further lines were dropped.
-    fn write(&mut self, lines: &[u8], lost: u64) {
-        self.report_lost();
+    fn write(&mut self, shared: &Shared, lines: &[u8], lost: u64) {
+        self.report_lost(shared);
         self.lost += self.put(lines);
         self.lost += lost;
-        self.report_lost();
+        self.report_lost(shared);
     }
 
-    fn report_lost(&mut self) {
+    fn report_lost(&mut self, shared: &Shared) {
         if self.lost > 0 {
-            let notice = format!("quorate: {} lines of the log were lost here: they could not be written\n", self.lost);
-            if self.put(notice.as_bytes()) == 0 {
+            let notice = format!("quorate: {} lines of the log were lost here: they could not be written", self.lost);
+            if self.put(shared.format_raw("WARN", &notice).as_bytes()) == 0 {
                 self.lost = 0;
             }
         }
@@ -290,6 +331,28 @@ mod tests {
         let written = String::from_utf8(disk.lock().1.clone()).expect("text");
         let notice = "quorate: 2 lines of the log were lost here: they could not be written";
         assert_eq!(written, format!("first\nsec\n{notice}\nfourth\n"));
+    }
+
+    #[test]
+    fn users_text_stays_within_its_field_in_both_formats() {
+        let disk = Arc::new(Mutex::new((10_000, Vec::new())));
+        let log = Log::start(Disk(disk.clone())).expect("started");
+        let subscriber =
+            tracing_subscriber::fmt().with_ansi(false).event_format(log.clone()).with_writer(log.clone()).finish();
+        let text = "a\"}\n{\"level\":\"ERROR\"}\u{1b}[2J";
+        tracing::subscriber::with_default(subscriber, || {
+            let _span = tracing::info_span!("outer", number = 1).entered();
+            tracing::info!(user = text, "first");
+            log.set_format(LogFormat::Json);
+            tracing::info!(user = text, "second");
+            log.write_raw(text);
+        });
+        log.flush();
+        let written = String::from_utf8(disk.lock().1.clone()).expect("text");
+        let lines: Vec<&str> = written.lines().collect();
+        assert!(lines.len() == 3 && !written.contains('\u{1b}'), "{written}");
+        let field = |line, name: &str| serde_json::from_str::<serde_json::Value>(line).expect("JSON")[name].clone();
+        assert_eq!([field(lines[1], "user"), field(lines[2], "message")], [text; 2]);
     }
 
     #[test]

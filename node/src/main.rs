@@ -11,19 +11,17 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use quorate_budget::CountingAllocator;
 use quorate_node::cli::{Arguments, Command};
-use quorate_node::config::{Config, ConfigError};
+use quorate_node::config::{Config, ConfigArgs, ConfigError};
 use quorate_node::logging::Log;
 use quorate_node::{certificates, demo, instance, signals};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, reload};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
-
-/// The default log filter. It silences openraft, whose errors are about its channels closing while a group stops. A
-/// real fault of a replica ends the process with a message of its own.
-const DEFAULT_LOG_FILTER: &str = "info,openraft=off";
 
 /// How long the remaining tasks may take to finish their current step after the instance has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,33 +36,59 @@ fn main() -> ExitCode {
         }
     };
     let is_server = matches!(arguments.command, Command::Start { .. } | Command::Supervise(_));
-    let logs = if is_server { filter_from_env(&log) } else { EnvFilter::new("warn") };
-    let fatal = format!("{}=error", quorate_raft::FATAL).parse().expect("a target and a level are a filter");
-    tracing_subscriber::fmt()
-        .with_env_filter(logs.add_directive(fatal))
-        .with_writer(log.clone())
-        .log_internal_errors(false)
-        .with_ansi(false)
-        .init();
+    let wanted = if is_server { filter_from_env(&log) } else { Some("warn".to_owned()) };
+    let (filter, filter_handle) = reload::Layer::new(log_filter(wanted.as_deref(), "info"));
+    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false).with_ansi(false);
+    tracing_subscriber::registry().with(filter).with(lines.event_format(log.clone()).with_writer(log.clone())).init();
+    let configured = log.clone();
+    let configure_log = Box::new(move |config: &Config| {
+        configured.set_format(config.log_format);
+        // This fails only without a subscriber, and the global one is never dropped.
+        drop(filter_handle.reload(log_filter(wanted.as_deref(), &config.log_level)));
+    });
     report_panics(log.clone(), is_server);
-    let code = run(arguments.command).unwrap_or_else(|error| {
+    let code = run(arguments.command, configure_log).unwrap_or_else(|error| {
         log.write_raw(&format!("quorate: {error:#}"));
+        if error.is::<instance::Restart>() {
+            log.flush();
+            log.write_raw(&format!("quorate: cannot start again: {}", restart()));
+        }
         // Exit code 2, as for flags that clap refuses.
-        let is_usage = error.is::<ConfigError>() || error.is::<demo::layout::UsageError>();
+        let is_usage = error.is::<ConfigError>()
+            || error.is::<quorate_gateway::LoginRulesError>()
+            || error.is::<demo::layout::UsageError>();
         if is_usage { ExitCode::from(2) } else { ExitCode::FAILURE }
     });
     log.flush();
     code
 }
 
-/// The filter from `QUORATE_LOG`.
-fn filter_from_env(log: &Log) -> EnvFilter {
-    let Ok(wanted) = std::env::var("QUORATE_LOG") else { return EnvFilter::new(DEFAULT_LOG_FILTER) };
-    EnvFilter::try_new(quorate_node::log_filter::expand(&wanted)).unwrap_or_else(|error| {
+/// Replaces this process with a new run of the same command. Returns only if that fails.
+fn restart() -> std::io::Error {
+    use std::os::unix::process::CommandExt as _;
+    match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
+}
+
+/// The filter from `QUORATE_LOG`, if that is set and valid.
+fn filter_from_env(log: &Log) -> Option<String> {
+    let wanted = std::env::var("QUORATE_LOG").ok()?;
+    let expanded = quorate_node::log_filter::expand(&wanted);
+    if let Err(error) = EnvFilter::try_new(&expanded) {
         let why = format!("invalid value {wanted:?} for QUORATE_LOG ({error}); using the default log level");
         log.write_raw(&format!("quorate: {why}"));
-        EnvFilter::new(DEFAULT_LOG_FILTER)
-    })
+        return None;
+    }
+    Some(expanded)
+}
+
+/// The `wanted` filter, or else one for `level`. That silences openraft, whose errors are about its channels closing
+/// while a group stops. A real fault of a replica ends the process with a message of its own.
+fn log_filter(wanted: Option<&str>, level: &str) -> EnvFilter {
+    let fatal = format!("{}=error", quorate_raft::FATAL).parse().expect("a target and a level are a filter");
+    EnvFilter::new(wanted.unwrap_or(&format!("{level},openraft=off"))).add_directive(fatal)
 }
 
 /// Sends panic messages to the log, because the default hook blocks the panicking thread until its output is read. In a
@@ -88,7 +112,7 @@ fn report_panics(log: Log, is_server: bool) {
     }));
 }
 
-fn run(command: Command) -> anyhow::Result<ExitCode> {
+fn run(command: Command, configure_log: instance::ConfigureLog) -> anyhow::Result<ExitCode> {
     if !matches!(command, Command::Sql(_)) {
         quorate_files::keep_new_files_private();
     }
@@ -101,16 +125,19 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     // Not for the demo, which stops its instances when its terminal is closed.
     if matches!(command, Command::Start { .. } | Command::Supervise(_)) {
         let _context = runtime.enter();
-        signals::ignore(SignalKind::hangup(), "SIGHUP")?;
         signals::ignore(SignalKind::user_defined2(), "SIGUSR2")?;
         if matches!(command, Command::Supervise(_)) {
+            signals::ignore(SignalKind::hangup(), "SIGHUP")?;
             signals::ignore(SignalKind::user_defined1(), "SIGUSR1")?;
         }
     }
     match command {
         Command::Start { config, exit_with_parent, failpoint } => {
             quorate_txn::failpoint::arm(&failpoint).map_err(anyhow::Error::msg)?;
-            let config = Config::load(&config)?;
+            let hangups = runtime.block_on(async { signal(SignalKind::hangup()) }).context("watch for SIGHUP")?;
+            let keys = Config::keys(&config)?;
+            let config = Config::from_keys(&keys, &config)?;
+            configure_log(&config);
             // Transparent huge pages gain no measurable speed, and keep the gaps between idle stores resident. A kernel
             // that refuses has none.
             #[cfg(target_os = "linux")]
@@ -119,7 +146,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
                 let stop = instance::Stop::default();
                 // Install the handlers before starting anything that needs an orderly stop.
                 tokio::spawn(watch_stop_signals(exit_with_parent, stop.clone())?);
-                instance::run(config, stop).await
+                instance::run_reloadable(config, stop, instance::Reloads { hangups, keys, configure_log }).await
             });
             // Wait for the tasks: one that still uses a store while the process exits would crash it.
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -133,7 +160,11 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Check { files } => {
             let result = runtime.block_on(quorate_node::config::check::files(&files));
             runtime.shutdown_background();
-            writeln!(std::io::stdout(), "{}", result?)?;
+            let report = result?;
+            for file in files {
+                instance::load_login_rules(&Config::load(&ConfigArgs { config: Some(file), flags: Vec::new() })?)?;
+            }
+            writeln!(std::io::stdout(), "{report}")?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Demo(args) => {
@@ -180,7 +211,10 @@ fn watch_stop_signals(exit_with_parent: bool, stop: instance::Stop) -> anyhow::R
     Ok(async move {
         let terminated_twice = async {
             tokio::select! {
-                _ = terminate.recv() => stop.mark_deliberate("SIGTERM"),
+                _ = terminate.recv() => {
+                    stop.mark_deliberate("SIGTERM");
+                    tracing::info!("received SIGTERM");
+                }
                 _ = supervisor.recv() => {}
             }
             stop.drained.cancel();

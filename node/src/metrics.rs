@@ -94,6 +94,10 @@ metrics! {
             "1 while free space is down to disk_reserve, so that writes other than deletions may be refused.";
         LOG_SIZE: gauge quorate_log_size_bytes()
             "Size of the Raft log that the instance's elements share, in bytes.";
+        LOG_DAMAGED: gauge quorate_log_damaged()
+            "1 if the Raft log is damaged, so that the instance must be replaced.";
+        SCRUB_INTERVAL: gauge quorate_scrub_interval_seconds()
+            "The configured scrub_interval, in seconds. Absent if scrubs are off.";
         SPILLED: gauge quorate_spilled_bytes()
             "Size of the temporary files of running queries, in bytes.";
         TABLE_SAMPLES: counter quorate_table_samples_total()
@@ -120,6 +124,8 @@ metrics! {
         GRID_WARNINGS: gauge quorate_grid_warnings()
             "Number of warnings that gridDisplay shows, such as an upgrade that is not finalized. Only the active \
              management instance reports it.";
+        REPAIRS: counter quorate_repairs_total()
+            "Damaged stores of this instance that were replaced by a sound copy.";
         FAILOVERS: counter quorate_failovers_total()
             "Times that this instance became a leader through a failover. Planned leadership transfers are not \
              counted.";
@@ -164,6 +170,11 @@ metrics! {
             "Age of the oldest unresolved prepared transaction, in seconds.";
         ELEMENT_SIZE: gauge quorate_element_size_bytes(database, replica_set, element)
             "Size of the element's data files, in bytes.";
+        ELEMENT_DAMAGED: gauge quorate_element_damaged(database, replica_set, element)
+            "1 while the element runs with a damaged store, until it is repaired from a sound copy.";
+        ELEMENT_SCRUB_AGE: gauge quorate_element_scrub_age_seconds(database, replica_set, element)
+            "Time since the element's last complete scrub, or since scrubs began for it, in seconds. Absent for a \
+             witness, and for an element that is not loaded.";
         ELEMENT_DEAD: gauge quorate_element_dead_bytes(database, replica_set, element)
             "Estimate of the expired rows and row versions in those files, in bytes.";
     }

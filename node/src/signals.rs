@@ -14,9 +14,7 @@ pub fn ignore(kind: SignalKind, name: &'static str) -> anyhow::Result<()> {
     let mut received = signal(kind).with_context(|| format!("install the handler for {name}"))?;
     tokio::spawn(async move {
         while received.recv().await.is_some() {
-            tracing::warn!(
-                "received {name} and ignored it: changes to the configuration take effect at the next start"
-            );
+            tracing::warn!("received {name} and ignored it: to reload its configuration, send an instance SIGHUP");
         }
     });
     Ok(())

@@ -4,13 +4,13 @@
 //! for each element (replica) on the instance. An element is a [`StateMachine`] that applies opaque commands. This
 //! crate knows nothing of SQL or transactions.
 //!
-//! Unless read leases are enabled, safety does not depend on clocks. Reads need a quorum check
+//! Unless read leases are used, safety does not depend on clocks. Reads need a quorum check
 //! ([`Group::confirm_leadership`]), and timeouts only decide when to try something. If a replica can no longer be
 //! trusted, the process aborts ([`fatal()`]) and its supervisor restarts it.
 //!
-//! Two kinds of lease are unrelated. A *read lease* lets an element serve reads without messages (see `lease`).
-//! openraft's *leader lease* lasts `election_max` from an acknowledged heartbeat: meanwhile the leader accepts
-//! proposals, and the follower refuses to vote for another candidate.
+//! Two kinds of lease are unrelated. A *read lease* lets an element serve reads without messages (see `lease` and
+//! `short_lease`). openraft's *leader lease* lasts `election_max` from an acknowledged heartbeat: meanwhile the leader
+//! accepts proposals, and the follower refuses to vote for another candidate.
 //!
 //! The modules are declared in layers, lowest first, with blank lines between. A module uses only lower layers.
 
@@ -42,6 +42,7 @@ mod openraft_suite;
 mod survivor_bootstrap;
 
 mod lease;
+mod short_lease;
 mod witness;
 
 mod liveness;
@@ -49,6 +50,9 @@ mod liveness;
 mod members;
 mod network;
 mod proposals;
+
+mod repair;
+
 mod services;
 
 mod startup;
@@ -58,6 +62,7 @@ pub use fatal::{FATAL, abort_on_panic, fatal};
 pub use group::host::{RaftHost, RaftTimeouts};
 pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, NOT_PROPOSED, OutcomeUnknown, QUORUM_WAIT};
 pub use messages::FIRST_FREE_SERVICE;
+pub use repair::FetchedCopy;
 pub use snapshot::{FREE_SPACE_MIN, SnapshotProgress};
 pub use state_machine::{CommittedEntry, StateMachine, StateMachineError};
 pub use survivor_bootstrap::{UnappliedEntries, bootstrap_raft_state};

@@ -171,9 +171,14 @@ impl RaftStateMachine<Types> for Adapter {
         };
         let machine = self.machine.clone();
         let position = codec::to_bytes(&AppliedState::new(meta.last_log_id.as_ref(), &meta.last_membership));
-        let install = move || match machine.is_witness() {
-            true => machine.apply(&[], position).and_then(|_| machine.flush()).map(drop),
-            false => machine.install(&directory),
+        let install = move || {
+            let installed = if machine.is_witness() { Ok(()) } else { machine.install(&directory) };
+            // A damaged snapshot makes a witness of its receiver.
+            if machine.is_witness() {
+                machine.apply(&[], position).and_then(|_| machine.flush()).map(drop)
+            } else {
+                installed
+            }
         };
         quorate_platform::spawn_blocking(install).await?.map_err(log_machine_error)?;
         let (applied, membership) = decode(self.machine.raft_state().map_err(log_machine_error)?)?;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, RaftMetrics};
 
@@ -91,6 +91,7 @@ impl Group {
                 // A joint configuration that the new voters cannot commit would block the group.
                 if responsive * 2 <= wanted.len()
                     || (needs_all && members.get_joint_config().len() == 1 && !self.await_caught_up(&voters).await)
+                    || (!stays && !self.has_any_store(&voters).await)
                     || (!stays && self.offer_leadership(|id| voters.contains(&id)).await != TransferOutcome::Declined)
                 {
                     return Ok(false);
@@ -112,6 +113,11 @@ impl Group {
                 .map(|_| false)
                 .map_err(|error| io::Error::other(format!("change members of {}: {error}", self.id())))
         })
+    }
+
+    /// Whether one of `members` has a store in use. Without one, they could never serve or be repaired.
+    async fn has_any_store(&self, members: &BTreeSet<ElementId>) -> bool {
+        join_all(members.iter().map(|member| self.query_has_store(*member))).await.contains(&Some(true))
     }
 
     /// Waits briefly until `members` have stored everything that is committed now, and returns whether they have. A

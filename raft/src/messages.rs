@@ -17,9 +17,11 @@ pub(crate) mod service {
     pub const LEASE: u8 = 9;
     pub const LEADER_STATE: u8 = 10;
     pub const SHARED_HEARTBEAT: u8 = 11;
+    pub const SHORT_LEASE: u8 = 12;
+    pub const REPAIR: u8 = 50;
 }
 
-/// The first service number that is available to users of this crate. The number 49 is taken too.
+/// The first service number that is available to users of this crate. The numbers 49 and 50 are taken too.
 pub const FIRST_FREE_SERVICE: u8 = 16;
 
 /// Starts a message with the ids of the target group and element. The caller appends the body.

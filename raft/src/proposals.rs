@@ -83,6 +83,8 @@ pub(crate) async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::Unbounde
 /// Sends the replies to the proposers. Dropping a sender instead tells its proposer that the outcome is unknown.
 fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies: Vec<oneshot::Sender<Bytes>>) {
     match result {
+        // The state machine has become a witness since the proposal, so only other members know the results.
+        Some(Ok(response)) if response.data.0.is_empty() => {}
         Some(Ok(response)) => {
             let applied_in = response.log_id.committed_leader_id().term;
             assert_eq!(applied_in, term, "a command is applied only in the term in which it was validated");

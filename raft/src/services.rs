@@ -48,6 +48,8 @@ impl Service for RaftService {
             service::TRANSFER => Box::pin(transfer(group, message)),
             service::DURABLE_INDEX => Box::pin(std::future::ready(Ok(codec::to_bytes(&group.durable_index())))),
             service::LEASE => Box::pin(std::future::ready(group.handle_lease_request(&message))),
+            service::SHORT_LEASE => Box::pin(std::future::ready(group.handle_short_lease_request(&message))),
+            service::REPAIR => Box::pin(group.handle_repair_request(from.instance, message)),
             service::LEADER_STATE => {
                 group.inner.machine.import_leader_state(&message);
                 Box::pin(std::future::ready(Ok(Bytes::new())))

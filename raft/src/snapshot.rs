@@ -225,7 +225,7 @@ impl Drop for Checkpoint {
 }
 
 impl Checkpoint {
-    fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.last.as_ref().map_or(0, |id| id.index)
     }
 }
@@ -275,15 +275,36 @@ impl IncomingSnapshots {
         progress
     }
 
+    /// The directory of a completely received snapshot that Raft is not to install. Other transfers are removed.
+    pub(crate) async fn take(&self, id: Uuid) -> Result<PathBuf, io::Error> {
+        let shared = self.shared.clone();
+        quorate_platform::spawn_blocking(move || shared.complete(id).inspect(|_| shared.remove_all_offers())).await?
+    }
+
+    /// Removes all unfinished transfers.
+    pub(crate) async fn discard(&self) -> Result<(), io::Error> {
+        let shared = self.shared.clone();
+        Ok(quorate_platform::spawn_blocking(move || shared.remove_all_offers()).await?)
+    }
+
     /// Handles one request. Calls `install` when the snapshot is complete.
     pub(crate) async fn handle<I, F>(&self, message: Bytes, witness: bool, install: I) -> Result<Bytes, String>
     where
         I: FnOnce(EncodedVote, PathBuf, Bytes) -> F,
         F: Future<Output = Result<EncodedVote, String>>,
     {
-        let shared = self.shared.clone();
-        // Disk I/O must not block the connection's task.
-        let step = quorate_platform::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
+        let step = match codec::from_bytes(&message, "snapshot message") {
+            // Leadership transfers ask this too, so it must not wait for the disk.
+            Ok(Request::Ready) => Ok(Step::Response(Response::Ready)),
+            Ok(Request::Offer { files, .. }) if files.is_empty() && !witness => {
+                return Err("this element was repaired meanwhile, and needs the files of a copy".to_owned());
+            }
+            _ => {
+                let shared = self.shared.clone();
+                // Disk I/O must not block the connection's task.
+                quorate_platform::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?
+            }
+        };
         let step = step.map_err(|e| format!("{}: {e}", self.shared.directory.display()))?;
         let response = match step {
             Step::Response(Response::Ready) if witness => Response::Witness,

@@ -20,8 +20,8 @@ pub struct CommittedEntry {
     pub commands: Vec<Bytes>,
 }
 
-/// A failure after which the state machine cannot be trusted. The process aborts, unless [`StateMachine::is_abandoned`]
-/// returns `true`.
+/// A failure after which the state machine cannot be trusted, so the process aborts. A state machine whose store is
+/// merely damaged continues as a [witness](StateMachine::is_witness) instead.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct StateMachineError(pub String);
@@ -31,12 +31,17 @@ pub trait StateMachine: Send + Sync + 'static {
     /// The `raft_state` of the last batch that the store holds; `None` for an empty store.
     fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError>;
     /// Applies committed entries in order, and stores `raft_state` in the same batch. Returns one list of replies for
-    /// each entry, with one reply for each command. It must not use clocks or randomness.
+    /// each entry, with one reply for each command, or with none from a witness. It must not use clocks or randomness.
     fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError>;
     /// Makes everything applied durable and returns the `raft_state` that is durable now.
     fn flush(&self) -> Result<Option<Bytes>, StateMachineError>;
     /// Writes a snapshot of the store into the new directory `directory`, and returns the snapshot's `raft_state`.
     fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError>;
+    /// Reads all files of a snapshot that this state machine has written, and fails if one is damaged. Blocks.
+    fn verify_checkpoint(&self, directory: &Path) -> Result<(), StateMachineError> {
+        let _ = directory;
+        Ok(())
+    }
     /// Durably replaces the store with the snapshot in `directory`. May move or delete that directory.
     fn install(&self, directory: &Path) -> Result<(), StateMachineError>;
     /// Called when this element leads in `term`. It has applied every entry of earlier terms, and no command of this
@@ -53,13 +58,8 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = state;
     }
     /// Whether this is a witness, which stores only `raft_state`. A witness is given no commands, and neither creates
-    /// nor installs snapshots.
+    /// nor installs snapshots. A state machine may become a witness during any call, but never ceases to be one.
     fn is_witness(&self) -> bool {
-        false
-    }
-    /// Whether the state machine has failed without harming the rest of the process. Only this group is then shut down,
-    /// by the code that started it.
-    fn is_abandoned(&self) -> bool {
         false
     }
     /// Whether followers may apply entries up to one heartbeat interval late. Code that reads from a follower must then

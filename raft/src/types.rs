@@ -22,6 +22,8 @@ pub(crate) const UP_TO_DATE_LAG_MAX: u64 = 64;
 
 /// How long a voter promises to keep its vote unchanged, in support of a read lease.
 pub(crate) const PROMISE_DURATION: Duration = Duration::from_millis(400);
+/// The same for a leader's short lease. It delays the election after a leader's death by up to this time.
+pub(crate) const SHORT_PROMISE: Duration = Duration::from_millis(100);
 
 /// One Raft group. `database` 0 is the management group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -6,6 +6,9 @@
 //!
 //! A witness receives only the log position of a snapshot, and never sends a snapshot. A member that needs entries that
 //! the witness has purged must wait for another leader. So purging on a witness can cost time, but not correctness.
+//!
+//! An element whose store is damaged acts as a witness until it is repaired (see `repair`). The other members are not
+//! told, and ask when it matters.
 
 use std::time::Duration;
 
@@ -16,9 +19,10 @@ use crate::codec;
 use crate::group::{Group, responded_recently};
 use crate::messages::{message_to, service};
 use crate::peers::Class;
+use crate::snapshot::{Request, Response};
 use crate::types::{ElementId, Types};
 
-/// The timeout for a member to report its durable index.
+/// The timeout for a member to respond to a query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Group {
@@ -46,6 +50,32 @@ impl Group {
                 .voter_ids()
                 .filter(is_other_replica)
                 .any(|voter| responded_recently(metrics, voter))
+    }
+
+    /// Asks a member whether it applies commands, which neither a witness nor a damaged element does. `None` if it does
+    /// not respond.
+    pub async fn query_has_store(&self, member: ElementId) -> Option<bool> {
+        let instance = *self.voters().instances.get(&member)?;
+        let message = message_to(self.id(), member, &codec::to_bytes(&Request::Ready));
+        let call = self.inner.host.peers().call(instance, Class::Consensus, service::SNAPSHOT, message);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok()?.ok()?;
+        Some(matches!(codec::from_bytes(&response, "snapshot answer").ok()?, Response::Ready))
+    }
+
+    /// Whether another voter has a store that this element's log can bring up to date. One that needs a snapshot could
+    /// not get it once this element's store is out of use.
+    pub async fn has_successor(&self) -> bool {
+        for (member, index) in self.query_durable_indexes().await {
+            if member != self.element()
+                && self.voters().iter().any(|(voter, _)| voter == member)
+                && index.is_some()
+                && index >= self.purged_index()
+                && self.query_has_store(member).await == Some(true)
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// The index of the last entry purged from this element's log.

@@ -140,13 +140,20 @@ impl Coordination {
     }
 
     async fn signal(&self, process_id: i32, signal: Signal, rights: &Rights) -> Result<bool, Error> {
-        self.database.require_feature("a signal to another session")?;
+        let covers_grid = self.database.databases().is_some()
+            && self.database.feature_level() >= quorate_levels::Feature::GridActivity.level();
+        if !covers_grid {
+            self.database.require_feature("a signal to another session")?;
+        }
         let signals_all = rights.inherited.contains(crate::catalog::predefined_roles::SIGNAL_BACKEND);
         let ordinary = rights.roles.all.iter().filter(|(_, role)| !role.superuser).map(|(name, _)| name);
         let ordinary = ordinary.filter(|name| signals_all || rights.inherited.contains(*name));
         let request =
             RegistryRequest::Signal(process_id, signal, (!rights.is_superuser).then(|| ordinary.cloned().collect()));
-        let mut responses = self.request_all(&request);
+        // This database comes first, because it need not wait for an instance that does not respond.
+        let elsewhere = futures::stream::once(self.request_in_grid(&request))
+            .flat_map(|all| futures::stream::iter(all.into_iter().flatten().map(|(.., response)| Some(response))));
+        let mut responses = self.request_all(&request).chain(elsewhere).boxed();
         let exists = loop {
             match responses.next().await {
                 None => break false,
@@ -158,7 +165,7 @@ impl Coordination {
             }
         };
         if !exists {
-            self.warn(format!("PID {process_id} is not a session of this database"));
+            self.warn(format!("PID {process_id} is not a session that can be reached"));
         }
         Ok(exists)
     }

@@ -6,6 +6,7 @@
 //! ddl           changes the catalog
 //! maintenance   builds, verifies and repairs indexes
 //! dml           changes rows, enforces constraints, fires triggers
+//! large_objects the functions on large objects, and their storage
 //! query         reads rows in batches, through a tree of operators
 //! context       the state of the session, the transaction and the statement
 //! spill         sorts and spools that overflow to disk
@@ -14,7 +15,7 @@
 //! The `mod` declarations below are grouped in layers, and a module uses only earlier groups. `tests/tests/tidy.rs`
 //! checks that. Lower layers call routines through one trait, [`context::RoutineRunner`].
 
-mod build_progress;
+pub(crate) mod build_progress;
 pub(crate) mod no_tables;
 mod profile;
 mod rows;
@@ -27,6 +28,7 @@ pub(crate) mod context;
 pub(crate) mod query;
 
 pub(crate) mod dml;
+pub(crate) mod large_objects;
 pub(crate) mod prepared;
 pub(crate) mod table_locks;
 

@@ -12,7 +12,7 @@
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
 pub use quorate_sql_catalog::{
-    catalog, collation, context, databases, session_registry, settings, statistics, storage, table_statistics,
+    audit, catalog, collation, context, databases, session_registry, settings, statistics, storage, table_statistics,
 };
 pub use quorate_sql_functions::{cast, functions};
 pub use quorate_sql_parse::parse;

@@ -34,6 +34,7 @@ pub(crate) use plugins::boolean_option;
 use quorate_platform::{Pause, RetryPolicy, retry_with_timer};
 pub use quorate_sql_catalog::replication::{ReplicationCall, SlotLoss, SlotStatus};
 pub(crate) use slots::{Holder, NewSlot};
+pub use slots::{slot_rows, valid_slot_names};
 pub use streaming::{Batch, Consumer, Streaming};
 
 use crate::cancel::Timer;

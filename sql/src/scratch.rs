@@ -18,9 +18,17 @@ use crate::error::{Error, SqlState};
 const LARGE_FILE_BYTES: u64 = 16 << 20;
 
 /// An instance's shared memory and temporary disk space. The default value has no disk: operators then keep their rows
-/// in memory, within the session's limit.
+/// in memory, within the session's limit. Each session has its own handle, which also counts that session's files.
 #[derive(Debug, Default)]
 pub struct Scratch {
+    shared: Arc<Shared>,
+    own_spilled: AtomicU64,
+    /// One more than `temp_file_limit` in bytes; 0 without a limit.
+    own_bound: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
     directory: Option<PathBuf>,
     free_memory: AtomicUsize,
     spilled: AtomicU64,
@@ -30,35 +38,63 @@ pub struct Scratch {
 impl Scratch {
     /// `directory` must exist. Hash tables may borrow `shared_memory` bytes in total beyond their work memory.
     pub fn new(directory: PathBuf, shared_memory: usize) -> Arc<Scratch> {
-        Arc::new(Scratch {
+        let shared = Shared {
             directory: Some(directory),
             free_memory: shared_memory.into(),
             spilled: 0.into(),
             spill_limit: u64::MAX.into(),
-        })
+        };
+        Arc::new(Scratch { shared: Arc::new(shared), ..Scratch::default() })
+    }
+
+    pub(crate) fn for_session(&self) -> Arc<Scratch> {
+        Arc::new(Scratch { shared: self.shared.clone(), ..Scratch::default() })
+    }
+
+    /// Limits the files of this handle from now on. A statement that writes beyond the limit fails with 53400.
+    pub(crate) fn limit_session(&self, bytes: Option<u64>) {
+        self.own_bound.store(bytes.map_or(0, |bytes| bytes + 1), Relaxed);
+    }
+
+    /// Adds `length` bytes to the session's files and to the instance's, of whose limit it may use a `share`th.
+    fn reserve(&self, length: u64, share: u64) -> Result<(), Error> {
+        let add = |spilled: &AtomicU64, limit: u64| {
+            spilled.fetch_update(Relaxed, Relaxed, |old| Some(old + length).filter(|new| *new <= limit)).is_ok()
+        };
+        let own_limit = self.own_bound.load(Relaxed).wrapping_sub(1);
+        if !add(&self.own_spilled, own_limit) {
+            let message = format!("temporary file size exceeds temp_file_limit ({}kB)", own_limit >> 10);
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
+                .with_hint("Select fewer rows or columns, or have a superuser raise temp_file_limit."));
+        }
+        if !add(&self.shared.spilled, self.shared.spill_limit.load(Relaxed) / share) {
+            self.own_spilled.fetch_sub(length, Relaxed);
+            return Err(out_of_disk());
+        }
+        Ok(())
     }
 
     /// The size of all temporary files.
     pub fn spilled(&self) -> u64 {
-        self.spilled.load(Relaxed)
+        self.shared.spilled.load(Relaxed)
     }
 
     /// Limits the total size of temporary files from now on. A statement that writes beyond the limit fails with 53100.
     pub fn limit_spill(&self, bytes: u64) {
-        self.spill_limit.store(bytes, Relaxed);
+        self.shared.spill_limit.store(bytes, Relaxed);
     }
 
     /// The unused part of the spill limit, which is a lower bound of the free disk space.
     pub(crate) fn free_disk(&self) -> u64 {
-        self.spill_limit.load(Relaxed).saturating_sub(self.spilled())
+        self.shared.spill_limit.load(Relaxed).saturating_sub(self.spilled())
     }
 
     pub(crate) fn has_disk(&self) -> bool {
-        self.directory.is_some()
+        self.shared.directory.is_some()
     }
 
     pub(crate) fn create_file(self: &Arc<Self>, purpose: SpillPurpose) -> Result<SpillFile, Error> {
-        let directory = self.directory.as_ref().ok_or_else(out_of_disk)?;
+        let directory = self.shared.directory.as_ref().ok_or_else(out_of_disk)?;
         let file = tempfile::tempfile_in(directory).map_err(failed("create"))?;
         Ok(SpillFile { scratch: self.clone(), file: Some(file), length: 0.into(), purpose })
     }
@@ -78,7 +114,8 @@ impl MemoryLoan {
     /// Raises the loan to `bytes`, and returns whether that much was free.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.bytes);
-        let is_free = self.scratch.free_memory.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_ok();
+        let is_free =
+            self.scratch.shared.free_memory.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_ok();
         self.bytes += if is_free { more } else { 0 };
         is_free
     }
@@ -86,7 +123,7 @@ impl MemoryLoan {
 
 impl Drop for MemoryLoan {
     fn drop(&mut self) {
-        self.scratch.free_memory.fetch_add(self.bytes, Relaxed);
+        self.scratch.shared.free_memory.fetch_add(self.bytes, Relaxed);
     }
 }
 
@@ -119,12 +156,11 @@ impl SpillFile {
         self.length.load(Relaxed)
     }
 
-    /// Writes at the end, and returns the offset. After an error (53100 or 58030), earlier bytes can still be read.
+    /// Writes at the end, and returns the offset. After an error (53100, 53400, 58030), earlier bytes stay readable.
     pub(crate) fn append(&self, bytes: &[u8]) -> Result<u64, Error> {
         let share = if self.purpose == SpillPurpose::BulkLoad { 2 } else { 1 };
-        let (length, limit) = (bytes.len() as u64, self.scratch.spill_limit.load(Relaxed) / share);
-        let reserve = |spilled: u64| Some(spilled + length).filter(|total| *total <= limit);
-        self.scratch.spilled.fetch_update(Relaxed, Relaxed, reserve).map_err(|_| out_of_disk())?;
+        let length = bytes.len() as u64;
+        self.scratch.reserve(length, share)?;
         let offset = self.length.fetch_add(length, Relaxed);
         self.file().write_all_at(bytes, offset).map_err(failed("write"))?;
         Charge::current().add_spilled(length);
@@ -145,7 +181,8 @@ impl Drop for SpillFile {
         } else {
             quorate_budget::run_blocking(|| drop(file));
         }
-        self.scratch.spilled.fetch_sub(self.length(), Relaxed);
+        self.scratch.shared.spilled.fetch_sub(self.length(), Relaxed);
+        self.scratch.own_spilled.fetch_sub(self.length(), Relaxed);
     }
 }
 

@@ -16,11 +16,13 @@
 
 mod activity;
 mod api;
+mod audit;
 mod cursors;
 mod databases;
 mod detach;
 mod epochs;
 mod explain;
+mod function_call;
 mod indexes;
 mod lifecycle;
 mod maintenance;
@@ -53,6 +55,7 @@ pub use crate::session_registry::Termination;
 pub use crate::value::Row;
 pub use activity::ActivityHandle;
 pub use api::{CopyFormat, Environment, TransactionStatus};
+pub use indexes::BuildWorker;
 pub use pipeline::PipelinedStatement;
 pub use placement::PlacementReviews;
 pub use prepared::Prepared;
@@ -71,6 +74,7 @@ use transaction::{Block, OpenTransaction};
 use crate::catalog::SearchPath;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
+use crate::exec::context::audit::AuditedStatement;
 use crate::exec::context::{Identity, SessionState};
 use crate::exec::routines::Interpreters;
 use crate::format::FormatSettings;
@@ -121,6 +125,10 @@ pub struct Session {
     pipelined: Option<Arc<[PipelinedStatement]>>,
     cache: Cache,
     notices: Vec<Notice>,
+    /// The running statement, if the audit log awaits its outcome.
+    audited: Option<Box<AuditedStatement>>,
+    /// See [`Session::log_statements_with`].
+    statement_log: Option<fn(&Session, &str)>,
 }
 
 impl Session {
@@ -138,7 +146,7 @@ impl Session {
         let identity = Arc::new(Identity::new(user, database_name, environment.process_id));
         let coordination =
             Coordination::new(database.clone(), environment.timer.clone(), environment.process_id, &identity.user);
-        let (scratch, work_memory) = (environment.scratch.clone(), environment.work_memory);
+        let (scratch, work_memory) = (environment.scratch.for_session(), environment.work_memory);
         Ok(Session {
             database,
             environment,
@@ -164,6 +172,8 @@ impl Session {
             pipelined: None,
             cache: Cache::default(),
             notices: Vec::new(),
+            audited: None,
+            statement_log: None,
         })
     }
 

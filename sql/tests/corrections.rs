@@ -73,7 +73,7 @@ impl Client {
 
     /// The number of entries of each index, all of which must match their tables.
     fn entries(&mut self) -> Vec<u64> {
-        let reports = block_on(self.session.verify_indexes()).unwrap();
+        let reports = block_on(self.session.verify_indexes(&drop)).unwrap();
         assert!(reports.iter().all(|report| report.missing + report.surplus == 0), "{reports:?}");
         reports.iter().map(|report| report.entries).collect()
     }

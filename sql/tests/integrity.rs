@@ -16,6 +16,7 @@ mod partitions;
 mod races;
 mod range_searches;
 mod repeated_work;
+mod replica_joins;
 mod reports;
 mod rows_read;
 mod shared_plans;

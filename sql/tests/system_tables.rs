@@ -89,6 +89,7 @@ fn session() -> Session {
         "create table other.part partition of parted for values in (1)",
         "create publication listed for table parent; create publication whole for tables in schema other",
         "insert into parent values (1, 'a'); insert into my_table (parent) values (1)",
+        "select lo_create(70000); comment on large object 70000 is 'm'",
         "analyze",
     ] {
         run(&mut session, statement);

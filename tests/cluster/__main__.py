@@ -47,6 +47,7 @@ def check_templates(folder: Path, *, update: bool) -> None:
         MANIFEST.write_text(manifest)
     expect(MANIFEST.read_text() == manifest, f"{MANIFEST} is what the chart generates; use --update")
     zoned = ["--set=zones={a,b,c},replicas=6,backup.location=s3://bucket/quorate", SECRET]
+    zoned.append("--set=backup.every=24h,backup.continuousHours=24,backup.keySecret=backup-key")
     (folder / "zoned.yaml").write_text(run(["helm", "template", "zoned", CHART, *zoned]))
     for file in (MANIFEST, folder / "zoned.yaml"):
         run(["kubectl", "apply", "--dry-run=server", "--warnings-as-errors", "-f", file])

@@ -36,12 +36,16 @@ class Pip:
 
     # The packages that have no wheel.
     from_source: tuple[str, ...] = ()
+    # Packages from conda-forge for the folder `runtime`, among them a newer Python than the machine's.
+    runtime: str | None = None
 
     def key(self, source: Path) -> str:
-        return f"{sys.version}\n{(source / 'requirements.txt').read_text()}"
+        return f"{self.runtime or sys.version}\n{(source / 'requirements.txt').read_text()}"
 
     def install(self, source: Path, target: Path) -> None:
-        run([sys.executable, "-m", "venv", target])
+        if self.runtime:
+            Conda(self.runtime).install(source, target / "runtime")
+        run([target / "runtime/bin/python" if self.runtime else sys.executable, "-m", "venv", target])
         pip = [str(target / "bin/python"), "-m", "pip", "--disable-pip-version-check"]
         formats = ["--only-binary=:all:", *(f"--no-binary={name}" for name in self.from_source)]
         run([*pip, "install", "--no-deps", *formats, "--requirement", source / "requirements.txt"])
@@ -50,7 +54,7 @@ class Pip:
 
 @dataclass(frozen=True)
 class Conda:
-    """A package from conda-forge, for a version that Debian lacks."""
+    """Packages from conda-forge, separated by spaces, for versions that Debian lacks."""
 
     package: str
 
@@ -64,7 +68,7 @@ class Conda:
         if target.exists():
             target.rmdir()
         channel = ["--override-channels", "--channel=conda-forge"]
-        run(["micromamba", "create", "--yes", "--prefix", target, *channel, self.package])
+        run(["micromamba", "create", "--yes", "--prefix", target, *channel, *self.package.split()])
 
 
 @dataclass(frozen=True)

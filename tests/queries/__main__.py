@@ -19,7 +19,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, default=2, metavar="N", help="each has its own data (default: 2)")
     parser.add_argument("--cases", type=int, default=150, metavar="N", help="statements for each seed (default: 150)")
     parser.add_argument("--case", type=int, metavar="N", help="print and run only this case of the first seed")
-    parser.add_argument("--memory", choices=MODES, help="only this work memory (default: both)")
+    parser.add_argument("--memory", choices=MODES, help="only this mode (default: all)")
     parser.add_argument("--shrink", type=int, default=10, metavar="N", help="failures to shrink (default: 10)")
     parser.add_argument("--timeout", type=float, default=20, metavar="SECONDS", help="for a statement (default: 20)")
     return parser.parse_args()

@@ -10,8 +10,10 @@ from .statements import Statement, generate
 from .tree import Part, render, shrink
 
 # The settings of each mode. With a tiny work memory, every operator spills after a few rows; no plan is reused there.
+# The tables are too small for joins to run at the replicas by themselves.
 MODES = {
     "normal": "SET quorate.work_memory = 0",
+    "replicas": "SET quorate.join_pushdown = always",
     "tiny": "SET quorate.work_memory = 1; SET plan_cache_mode = force_custom_plan; SET quorate.share_plans = off",
 }
 # Cases above these limits are skipped. The cost is PostgreSQL's estimate.

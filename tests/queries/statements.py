@@ -285,6 +285,8 @@ class _Generator(Expressions):
         tail: Part = ""
         if not query.closed and self.chance(limits):
             tail = optional(self._total_order(query), self._limit())
+        elif not query.closed and self.chance(0.15):
+            tail = optional(self._total_order(query))
         return sql(prefix, query.tree, tail), query.fields
 
     def _query(self, scope: Scope, kinds: Sequence[Kind] | None) -> Query:

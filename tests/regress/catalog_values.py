@@ -58,6 +58,7 @@ _NAMES = {
     "pg_default_acl": ("defaclobjtype", "defaclnamespace"),
     "pg_extension": ("extname",),
     "pg_language": ("lanname",),
+    "pg_largeobject_metadata": ("oid",),
     "pg_namespace": ("nspname",),
     "pg_opclass": ("opcname", "opcmethod"),
     "pg_operator": ("oprname", "oprleft", "oprright"),
@@ -133,6 +134,9 @@ class Resolver:
     def name(self, catalog: str, oid: str) -> str:
         if oid == "0":
             return oid
+        # Dependencies and comments give a large object the class of its pages.
+        if catalog == "pg_largeobject":
+            catalog = "pg_largeobject_metadata"
         row = self._rows.get(catalog, {}).get(oid)
         if row is None:
             return "?"

@@ -91,6 +91,16 @@ impl Admin {
         }
     }
 
+    /// Runs a shell script that calls `quorate-admin`, and checks that it succeeds.
+    pub async fn run_script(&self, script: &Path, variables: &[(&str, &str)]) {
+        let folder = self.program.parent().expect("the program is in a directory").display();
+        let mut command = tokio::process::Command::new("sh");
+        command.arg(script).stdin(Stdio::null()).kill_on_drop(true).envs(variables.iter().copied());
+        command.env("PATH", format!("{folder}:/usr/bin:/bin")).env("QUORATE_AT", &self.at);
+        let status = tokio::time::timeout(COMMAND_TIMEOUT, command.status()).await.expect("the script ends in time");
+        assert!(status.expect("the script can be run").success());
+    }
+
     /// Runs a command that does not end by itself until its output satisfies a condition, then ends it.
     ///
     /// # Panics

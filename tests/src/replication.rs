@@ -41,7 +41,7 @@ impl ReplicationClient {
         let mut values = Vec::new();
         while let Some(event) = self.event().await? {
             if let Event::Row(row) = event {
-                values.extend(row.into_iter().map(Option::unwrap_or_default));
+                values.extend(row.to_text().into_iter().map(Option::unwrap_or_default));
             }
         }
         Ok(values)

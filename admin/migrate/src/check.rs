@@ -323,8 +323,10 @@ pub(crate) async fn run(
         findings.refuse(format!("Rows of {}", table.name), reason, remedy);
     }
     if source.has_large_objects && !plan.skipped.iter().any(|label| label == LARGE_OBJECTS) {
-        let remedy =
-            format!("move them to bytea columns with lo_get; or leave them out with {}", skip_option(LARGE_OBJECTS));
+        let remedy = format!(
+            "leave them out with {}, and copy them afterwards with pg_dump --blobs --exclude-schema='*'",
+            skip_option(LARGE_OBJECTS)
+        );
         findings.refuse(LARGE_OBJECTS.to_owned(), "large objects are not copied".to_owned(), remedy);
     }
     findings.warnings.extend(slot_warning(&mut source.session).await?);

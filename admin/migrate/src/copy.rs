@@ -66,6 +66,14 @@ pub(crate) async fn read_and_check(
     Ok(Some(CheckedSource { source, plan, entries, warnings: findings.warnings.len() }))
 }
 
+/// The lease is off until it is set, because nothing depends on clocks by default.
+pub(crate) fn recommend_lease() {
+    print_line(
+        "For faster reads below SERIALIZABLE, set quorate.leader_lease = on with ALTER DATABASE. A leader that is cut \
+         off while its clock stops may then return stale rows; no update is lost.",
+    );
+}
+
 pub(crate) fn remind_of_warnings(count: usize) {
     if count > 0 {
         print_line(&format!("Read the {} above before you use the database.", pluralize(count as u64, "warning")));
@@ -83,6 +91,7 @@ pub(crate) async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -
     let (table_count, total) = fill(&load, source, staging).await?;
     let name = staging.target().database.clone();
     staging.publish(&name).await?;
+    recommend_lease();
     remind_of_warnings(warnings);
     print_line(&format!(
         "Database {name} is ready. Tables: {table_count}. Rows: {total}. All counts and checksums match."

@@ -119,10 +119,6 @@ pub(crate) fn parse(script: &str) -> Vec<Entry> {
         for piece in splitter.push(line) {
             match (piece, entries.last_mut()) {
                 (Piece::Statement(sql), _) if sql.starts_with("SET ") || sql.starts_with(SET_SEARCH_PATH) => {}
-                // The splitter ends a statement at each semicolon of a BEGIN ATOMIC body.
-                (Piece::Statement(sql), Some(entry)) if sql == "END;" => {
-                    entry.statements = vec![format!("{}\n{sql}", entry.statements.join("\n"))];
-                }
                 (Piece::Statement(sql), Some(entry)) => entry.statements.push(sql),
                 _ => {}
             }

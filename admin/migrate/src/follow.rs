@@ -228,6 +228,7 @@ async fn copy_at_slot(
     state.update(&mut target, baseline).await?;
     target.close().await;
     staging.publish(&staging.following_name()).await?;
+    copy::recommend_lease();
     copy::remind_of_warnings(warnings);
     print_line(&format!("The copy is complete. Tables: {table_count}. Rows: {rows}. All counts and checksums match."));
     Ok(())

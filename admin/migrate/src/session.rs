@@ -131,8 +131,8 @@ impl Session {
         let mut rows = Vec::new();
         while let Some(event) = self.next().await? {
             match event {
-                Event::Row(row) => rows.push(row.into_iter().map(Option::unwrap_or_default).collect()),
-                Event::CopyIn => {
+                Event::Row(row) => rows.push(row.to_text().into_iter().map(Option::unwrap_or_default).collect()),
+                Event::CopyIn { .. } => {
                     for piece in copy_data.unwrap_or_default().chunks(COPY_MESSAGE_BYTES) {
                         self.connection.copy_data(piece).await.map_err(|failure| self.lost(failure))?;
                     }

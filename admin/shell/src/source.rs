@@ -1,170 +1,155 @@
-//! Where the shell's lines come from: the terminal, a file, standard input, or a text.
+//! Reads scripts and COPY data from a file, a program or standard input.
+//!
+//! A byte order mark is dropped, and UTF-16 that has one becomes UTF-8. All other bytes are returned as they are.
 
-use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::io::{Error, ErrorKind, Result};
+use std::path::{Path, PathBuf};
 
-use rustyline::error::ReadlineError;
-use rustyline::{Cmd, DefaultEditor, KeyCode, KeyEvent, Modifiers};
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader};
+use bytes::{Buf as _, BytesMut};
+use encoding_rs::{Decoder, DecoderResult, Encoding};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-/// Entries kept in the history file.
-const HISTORY_ENTRIES: usize = 5000;
+const READ_BYTES: usize = 64 * 1024;
+const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xEF\xBB\xBF", b"\xFF\xFE", b"\xFE\xFF"];
 
-/// The result of reading a line.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Line {
-    /// A line with its line end (LF, CRLF or CR), which may be part of a string or of COPY data. The last line of a
-    /// file may have none.
-    Text(String),
-    /// Ctrl-C at the prompt: forget what was typed.
-    Interrupted,
-    /// Nothing more.
-    End,
+enum Decoding {
+    /// The first bytes have not been read.
+    Undecided,
+    Bytes,
+    Utf8,
+    Utf16(Decoder),
 }
 
-/// A source of lines.
-pub enum Source {
-    /// The terminal, with editing and history.
-    Terminal(Box<Terminal>),
-    /// Anything else.
-    Reader(Box<dyn AsyncBufRead + Send + Unpin>),
-}
-
-/// Line editor and history file.
-pub struct Terminal {
-    /// Lent to the blocking thread while it reads.
-    editor: Option<DefaultEditor>,
-    history: Option<PathBuf>,
-    /// Further lines of a text that was pasted as one.
-    pasted: VecDeque<String>,
-}
-
-/// Splits the editor's input into lines. A final line feed ends the last line and does not begin an empty one.
-fn split_pasted(text: &str) -> VecDeque<String> {
-    let text = text.strip_suffix('\n').filter(|text| !text.is_empty()).unwrap_or(text);
-    text.split('\n').map(|line| format!("{line}\n")).collect()
-}
-
-/// Reads up to and including the next LF, CRLF or CR; nothing at the end of the input.
-async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Vec<u8>> {
-    let mut line = Vec::new();
-    while !matches!(line.last(), Some(b'\n' | b'\r')) {
-        let buffer = reader.fill_buf().await?;
-        if buffer.is_empty() {
-            break;
-        }
-        let length = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(buffer.len(), |at| at + 1);
-        line.extend_from_slice(&buffer[..length]);
-        reader.consume(length);
-    }
-    if line.ends_with(b"\r") && reader.fill_buf().await?.starts_with(b"\n") {
-        line.push(b'\n');
-        reader.consume(1);
-    }
-    Ok(line)
+/// A stream of lines or bytes.
+pub struct Source {
+    reader: Box<dyn AsyncRead + Send + Unpin>,
+    decoding: Decoding,
+    buffer: BytesMut,
+    has_ended: bool,
+    pub(crate) path: Option<PathBuf>,
+    /// The number of the last line that was returned.
+    pub(crate) line_number: u64,
+    pub(crate) bytes_read: u64,
+    /// The size of a regular file.
+    pub(crate) size: Option<u64>,
 }
 
 impl Source {
-    /// The terminal; history in `~/.quorate_history`. An unreadable history is no history.
-    pub fn terminal() -> Result<Source, ReadlineError> {
-        let config = rustyline::Config::builder().max_history_size(HISTORY_ENTRIES)?.auto_add_history(false).build();
-        let mut editor = DefaultEditor::with_config(config)?;
-        // There is no completion, and tabs separate the columns of COPY.
-        editor.bind_sequence(KeyEvent(KeyCode::Tab, Modifiers::NONE), Cmd::Insert(1, "\t".to_owned()));
-        let history = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".quorate_history"));
-        if let Some(path) = &history {
-            // It does not exist the first time.
-            let _ = editor.load_history(path);
-        }
-        Ok(Source::Terminal(Box::new(Terminal { editor: Some(editor), history, pasted: VecDeque::new() })))
-    }
-
-    /// Standard input as a script.
-    pub fn stdin() -> Source {
-        Source::Reader(Box::new(BufReader::new(tokio::io::stdin())))
-    }
-
-    /// A file.
-    pub async fn file(path: &std::path::Path) -> std::io::Result<Source> {
-        Ok(Source::Reader(Box::new(BufReader::new(tokio::fs::File::open(path).await?))))
-    }
-
-    /// True for the terminal.
-    pub fn is_interactive(&self) -> bool {
-        matches!(self, Source::Terminal(_))
-    }
-
-    /// The next line. The prompt is shown by terminals only.
-    pub async fn next(&mut self, prompt: &str) -> std::io::Result<Line> {
-        match self {
-            Source::Reader(reader) => {
-                let bytes = read_line(reader).await?;
-                if bytes.is_empty() {
-                    return Ok(Line::End);
-                }
-                let text = String::from_utf8(bytes)
-                    .map_err(|_| std::io::Error::new(std::io::ErrorKind::InvalidData, "the input is not UTF-8"))?;
-                Ok(Line::Text(text))
-            }
-            Source::Terminal(terminal) => {
-                if let Some(line) = terminal.pasted.pop_front() {
-                    return Ok(Line::Text(line));
-                }
-                let mut editor = terminal.editor.take().expect("the editor comes back after each line");
-                let prompt = prompt.to_string();
-                let (editor, line) = tokio::task::spawn_blocking(move || {
-                    let line = editor.readline(prompt.as_str());
-                    (editor, line)
-                })
-                .await
-                .map_err(std::io::Error::other)?;
-                terminal.editor = Some(editor);
-                match line {
-                    Ok(text) => {
-                        terminal.pasted = split_pasted(&text);
-                        Ok(Line::Text(terminal.pasted.pop_front().unwrap_or_default()))
-                    }
-                    Err(ReadlineError::Interrupted) => Ok(Line::Interrupted),
-                    Err(ReadlineError::Eof) => Ok(Line::End),
-                    Err(ReadlineError::Io(error)) => Err(error),
-                    Err(error) => Err(std::io::Error::other(error)),
-                }
-            }
+    /// Any stream.
+    pub fn new(reader: impl AsyncRead + Send + Unpin + 'static) -> Source {
+        Source {
+            reader: Box::new(reader),
+            decoding: Decoding::Undecided,
+            buffer: BytesMut::new(),
+            has_ended: false,
+            path: None,
+            line_number: 0,
+            bytes_read: 0,
+            size: None,
         }
     }
 
-    /// Remembers a statement or command. Losing the history is not worth a message.
-    pub fn add_history(&mut self, entry: &str) {
-        if let Source::Terminal(terminal) = self
-            && let Terminal { editor: Some(editor), history, .. } = terminal.as_mut()
-            && let Ok(true) = editor.add_history_entry(entry)
-            && let Some(path) = history
+    pub(crate) async fn file(path: &Path) -> Result<Source> {
+        let file = tokio::fs::File::open(path).await?;
+        let metadata = file.metadata().await?;
+        if metadata.is_dir() {
+            return Err(ErrorKind::IsADirectory.into());
+        }
+        Ok(Source {
+            path: Some(path.to_owned()),
+            size: metadata.is_file().then_some(metadata.len()),
+            ..Source::new(file)
+        })
+    }
+
+    /// Whether a byte order mark has shown that the bytes returned are UTF-8.
+    pub(crate) fn is_unicode(&self) -> bool {
+        matches!(self.decoding, Decoding::Utf8 | Decoding::Utf16(_))
+    }
+
+    /// A line with its line end (LF, CRLF or CR), which may be part of a string or of COPY data. The last line may have
+    /// none.
+    pub(crate) async fn next_line(&mut self) -> Result<Option<BytesMut>> {
+        let mut searched = 0;
+        let length = loop {
+            let end = memchr::memchr2(b'\n', b'\r', &self.buffer[searched..]).map(|at| searched + at);
+            match end.map(|at| (at, &self.buffer[at..])) {
+                Some((at, [b'\r', b'\n', ..])) => break at + 2,
+                Some((at, [b'\n', ..] | [_, _, ..])) => break at + 1,
+                _ if self.has_ended => break self.buffer.len(),
+                _ => searched = end.unwrap_or(self.buffer.len()),
+            }
+            self.fill().await?;
+        };
+        self.line_number += u64::from(length > 0);
+        Ok((length > 0).then(|| self.buffer.split_to(length)))
+    }
+
+    /// The next bytes, however many are at hand.
+    pub(crate) async fn next_chunk(&mut self) -> Result<Option<BytesMut>> {
+        while self.buffer.is_empty() && !self.has_ended {
+            self.fill().await?;
+        }
+        Ok((!self.buffer.is_empty()).then(|| self.buffer.split()))
+    }
+
+    async fn fill(&mut self) -> Result<()> {
+        let mut input = BytesMut::with_capacity(READ_BYTES);
+        loop {
+            self.has_ended = self.reader.read_buf(&mut input).await? == 0;
+            let may_be_mark = || BYTE_ORDER_MARKS.iter().any(|mark| mark.starts_with(&input));
+            if self.has_ended || !matches!(self.decoding, Decoding::Undecided) || !may_be_mark() {
+                break;
+            }
+        }
+        self.bytes_read += input.len() as u64;
+        if matches!(self.decoding, Decoding::Undecided) {
+            let mark = Encoding::for_bom(&input);
+            input.advance(mark.map_or(0, |(_, length)| length));
+            self.decoding = match mark {
+                None => Decoding::Bytes,
+                Some((encoding, _)) if encoding == encoding_rs::UTF_8 => Decoding::Utf8,
+                Some((encoding, _)) => Decoding::Utf16(encoding.new_decoder_without_bom_handling()),
+            };
+        }
+        let Decoding::Utf16(decoder) = &mut self.decoding else {
+            self.buffer.unsplit(input);
+            return Ok(());
+        };
+        let capacity = decoder.max_utf8_buffer_length_without_replacement(input.len()).unwrap_or_default();
+        let mut text = String::with_capacity(capacity);
+        if decoder.decode_to_string_without_replacement(&input, &mut text, self.has_ended).0
+            != DecoderResult::InputEmpty
         {
-            let _ = editor.append_history(path.as_path());
+            let message = format!("the input is not valid {}. Save it as UTF-8", decoder.encoding().name());
+            return Err(Error::new(ErrorKind::InvalidData, message));
         }
+        self.buffer.extend_from_slice(text.as_bytes());
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use tokio::io::AsyncWriteExt as _;
 
-    #[test]
-    fn pasted_text_is_returned_line_by_line() {
-        let lines = |text| Vec::from(split_pasted(text));
-        assert_eq!(lines("1\tone\n2\ttwo\n\\.\n"), ["1\tone\n", "2\ttwo\n", "\\.\n"]);
-        assert_eq!(lines("1\tone\n\\."), ["1\tone\n", "\\.\n"]);
-        assert_eq!(lines(""), ["\n"]);
-    }
+    use super::*;
 
     #[tokio::test]
     async fn a_script_gives_its_lines_and_then_ends() {
-        let lines = ["one\r\n", "\n", "two\r", "\r", "\r\n", "three"];
-        for capacity in 1..8 {
-            let script = std::io::Cursor::new(lines.concat().into_bytes());
-            let mut source = Source::Reader(Box::new(BufReader::with_capacity(capacity, script)));
-            for expected in lines.map(|line| Line::Text(line.into())).into_iter().chain([Line::End]) {
-                assert_eq!(source.next("").await.expect("it reads"), expected, "buffer of {capacity} bytes");
+        let lines = ["one\r\n", "\n", "two 🦀\r", "\r", "\r\n", "three"];
+        let marked = format!("\u{feff}{}", lines.concat());
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for script in
+            [lines.concat().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), marked.clone().into_bytes()]
+        {
+            for capacity in 1..8 {
+                let ((mut writer, reader), script) = (tokio::io::duplex(capacity), script.clone());
+                tokio::spawn(async move { writer.write_all(&script).await });
+                let mut source = Source::new(reader);
+                for expected in lines.map(|line| Some(line.as_bytes())).into_iter().chain([None]) {
+                    assert_eq!(source.next_line().await.unwrap().as_deref(), expected, "reads of {capacity} bytes");
+                }
             }
         }
     }

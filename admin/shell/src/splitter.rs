@@ -1,8 +1,16 @@
-//! Splits input lines into backslash commands and statements. A statement ends at a semicolon outside strings, quoted
-//! names, comments and parentheses.
+//! Splits input lines into backslash commands and statements, and substitutes variables. A statement ends at a
+//! semicolon outside strings, quoted names, comments, parentheses and `BEGIN ATOMIC` bodies.
 //!
-//! As in psql, a backslash outside a string begins a command that takes the rest of the line, and an unfinished
-//! statement stays buffered. The splitter does not parse SQL; the server's parser reports any errors.
+//! As in psql, a backslash outside a string begins a command, and an unfinished statement stays buffered. Pieces are
+//! taken one at a time, since each may set a variable that the rest of its line uses. The splitter does not parse SQL;
+//! the server's parser reports any errors.
+
+use crate::arguments;
+use crate::lexer::{Kind, Lexer, Open, Token};
+use crate::variables::{Substitution, Variables};
+
+#[cfg(test)]
+mod tests;
 
 /// A complete item of input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,339 +21,235 @@ pub enum Piece {
     Command(String),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
-    Plain,
-    Quote { escapes: bool },
-    Identifier,
-    Dollar(String),
-    LineComment,
-    BlockComment(usize),
+/// How far a statement is known to define a routine, whose body may hold semicolons.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Routine {
+    #[default]
+    NoWord,
+    Create,
+    Other,
+    Header,
+    Begin,
+    /// `depth` counts the body and the open `CASE` expressions. After `.` or `AS`, a keyword is a name.
+    Body {
+        depth: usize,
+        expects_name: bool,
+    },
 }
 
-/// Collects lines.
-#[derive(Debug)]
-pub struct Splitter {
-    text: String,
-    state: State,
-    parentheses: usize,
-    /// The text holds something besides white space and comments.
-    begun: bool,
-    /// Where the newest constant ends in the text, and whether it has escapes.
-    constant: Option<(usize, bool)>,
-}
-
-impl Default for Splitter {
-    fn default() -> Splitter {
-        Splitter { text: String::new(), state: State::Plain, parentheses: 0, begun: false, constant: None }
+impl Routine {
+    fn after(self, token: Token<'_>) -> Routine {
+        match self {
+            Routine::NoWord if token.is("create") => Routine::Create,
+            Routine::Create if token.is_one_of("or replace") => Routine::Create,
+            Routine::Create if token.is_one_of("function procedure") => Routine::Header,
+            Routine::NoWord | Routine::Create | Routine::Other => Routine::Other,
+            Routine::Begin if token.is("atomic") => Routine::Body { depth: 1, expects_name: false },
+            Routine::Header | Routine::Begin if token.is("begin") => Routine::Begin,
+            Routine::Header | Routine::Begin => Routine::Header,
+            Routine::Body { depth: 1, expects_name: false } if token.is("end") => Routine::Other,
+            Routine::Body { depth, expects_name } => Routine::Body {
+                depth: if expects_name {
+                    depth
+                } else {
+                    depth + usize::from(token.is("case")) - usize::from(token.is("end"))
+                },
+                expects_name: token.is_one_of(". as"),
+            },
+        }
     }
 }
 
+/// The statement that has been begun.
+#[derive(Debug, Default)]
+pub(crate) struct Buffer {
+    text: String,
+    lexer: Lexer,
+    parentheses: usize,
+    routine: Routine,
+    /// The text holds something besides white space and comments.
+    has_begun: bool,
+}
+
+impl Buffer {
+    fn is_empty(&self) -> bool {
+        !self.has_begun && self.lexer.open().is_none()
+    }
+
+    fn append(&mut self, token: Token<'_>) {
+        self.text.push_str(token.text);
+        if token.is_blank() {
+            return;
+        }
+        self.has_begun = true;
+        match token.text {
+            "(" if token.kind == Kind::Symbol => self.parentheses += 1,
+            ")" if token.kind == Kind::Symbol => self.parentheses = self.parentheses.saturating_sub(1),
+            _ if self.parentheses == 0 => self.routine = self.routine.after(token),
+            _ => {}
+        }
+    }
+
+    fn may_end(&self) -> bool {
+        self.parentheses == 0 && !matches!(self.routine, Routine::Body { .. })
+    }
+}
+
+/// Collects lines.
+#[derive(Debug, Default)]
+pub struct Splitter {
+    buffer: Buffer,
+    /// The current line. Its first `scanned` bytes are no longer needed.
+    line: String,
+    scanned: usize,
+    /// The variables whose values are being scanned, each with the length of the line after its value. Such a variable
+    /// is not substituted again, which would never end.
+    expansions: Vec<(String, usize)>,
+}
+
 impl Splitter {
-    /// Adds one line and returns what it completed. A line without a line end counts as ending with a line feed.
+    /// Adds one line and returns all that it completed, without substituting variables.
     pub fn push(&mut self, line: &str) -> Vec<Piece> {
-        let (line, line_end) = match line.strip_suffix('\r') {
-            Some(line) => (line, '\r'),
-            None => (line.strip_suffix('\n').unwrap_or(line), '\n'),
-        };
-        let mut pieces = Vec::new();
-        let characters: Vec<char> = line.chars().collect();
-        let mut at = 0;
-        while at < characters.len() {
-            let c = characters[at];
-            let next = characters.get(at + 1).copied();
-            match &mut self.state {
-                State::Plain => match c {
-                    '\'' => {
-                        let escapes = match self.constant {
-                            Some((end, escapes)) if continues_literal(&self.text[end..]) => escapes,
-                            _ => matches!(last_word(&self.text), "e" | "E"),
-                        };
-                        self.state = State::Quote { escapes };
-                        self.begun = true;
-                    }
-                    '"' => {
-                        self.state = State::Identifier;
-                        self.begun = true;
-                    }
-                    '$' if last_word(&self.text).is_empty() => {
-                        self.begun = true;
-                        if let Some(tag) = dollar_tag(&characters[at..]) {
-                            self.text.push_str(&tag);
-                            at += tag.chars().count();
-                            self.state = State::Dollar(tag);
-                            continue;
-                        }
-                    }
-                    '-' if next == Some('-') => self.state = State::LineComment,
-                    '/' if next == Some('*') => {
-                        self.state = State::BlockComment(1);
-                        self.text.push_str("/*");
-                        at += 2;
-                        continue;
-                    }
-                    '(' => {
-                        self.parentheses += 1;
-                        self.begun = true;
-                    }
-                    ')' => {
-                        self.parentheses = self.parentheses.saturating_sub(1);
-                        self.begun = true;
-                    }
-                    ';' if self.parentheses == 0 => {
-                        self.text.push(';');
-                        at += 1;
-                        let text = std::mem::take(self).text;
-                        let text = text.trim();
-                        if text != ";" {
-                            pieces.push(Piece::Statement(text.to_string()));
-                        }
-                        continue;
-                    }
-                    '\\' => {
-                        let rest: String = characters[at + 1..].iter().collect();
-                        pieces.push(Piece::Command(rest.trim().to_string()));
-                        self.text.truncate(self.text.trim_end_matches(' ').len());
-                        // A line with nothing but a command is no line of the statement.
-                        if self.text.ends_with(line_end) {
-                            self.text.pop();
-                        }
-                        break;
-                    }
-                    c if !c.is_whitespace() => self.begun = true,
-                    _ => {}
-                },
-                State::Quote { escapes } => match c {
-                    '\\' if *escapes => {
-                        self.text.push(c);
-                        at += 1;
-                        if let Some(next) = next {
-                            self.text.push(next);
-                            at += 1;
-                        }
-                        continue;
-                    }
-                    '\'' if next == Some('\'') => {
-                        self.text.push_str("''");
-                        at += 2;
-                        continue;
-                    }
-                    '\'' => {
-                        self.constant = Some((self.text.len() + 1, *escapes));
-                        self.state = State::Plain;
-                    }
-                    _ => {}
-                },
-                State::Identifier if c == '"' => self.state = State::Plain,
-                State::Dollar(tag) if c == '$' && starts_with(&characters[at..], tag) => {
-                    self.text.push_str(tag);
-                    at += tag.chars().count();
-                    self.state = State::Plain;
-                    continue;
+        self.begin_line(line.to_owned());
+        std::iter::from_fn(|| self.next_piece(None)).collect()
+    }
+
+    /// Replaces the current line. A line without a line end counts as ending with a line feed.
+    pub(crate) fn begin_line(&mut self, line: String) {
+        (self.line, self.scanned) = (line, 0);
+        self.expansions.clear();
+        if !self.line.ends_with(['\n', '\r']) {
+            self.line.push('\n');
+        }
+    }
+
+    /// Skips the rest of the line.
+    pub(crate) fn end_line(&mut self) {
+        self.scanned = self.scanned.max(self.line.trim_end_matches(['\n', '\r']).len());
+    }
+
+    /// The next piece that ends in the current line.
+    pub(crate) fn next_piece(&mut self, variables: Option<&Variables>) -> Option<Piece> {
+        loop {
+            let rest = &self.line[self.scanned..];
+            let Some(token) = self.buffer.lexer.first_token(rest) else {
+                // Line feeds before the statement would only shift the lines that errors name.
+                if self.buffer.is_empty() {
+                    self.buffer.text.clear();
                 }
-                State::BlockComment(depth) => {
-                    let (closes, opens) = (c == '*' && next == Some('/'), c == '/' && next == Some('*'));
-                    if closes || opens {
-                        *depth = if opens { *depth + 1 } else { *depth - 1 };
-                        let over = *depth == 0;
-                        self.text.push(c);
-                        self.text.extend(next);
-                        at += 2;
-                        if over {
-                            self.state = State::Plain;
-                        }
-                        continue;
+                return None;
+            };
+            self.scanned += token.text.len();
+            match (token.kind, token.text) {
+                (Kind::Symbol, ";") if self.buffer.may_end() => {
+                    let buffer = std::mem::take(&mut self.buffer);
+                    if buffer.has_begun {
+                        return Some(Piece::Statement(format!("{};", buffer.text.trim_ascii_start())));
                     }
                 }
-                State::Identifier | State::Dollar(_) | State::LineComment => {}
+                // `\;` joins two statements in one query, and `\:` is a colon before the name of a variable.
+                (Kind::Symbol, "\\") if rest[1..].starts_with([';', ':']) => {
+                    self.buffer.append(Token { kind: Kind::Symbol, text: &rest[1..2] });
+                    if rest[1..].starts_with(';') && self.buffer.may_end() {
+                        self.buffer.routine = Routine::NoWord;
+                    }
+                    self.scanned += 1;
+                }
+                (Kind::Symbol, "\\") => return Some(self.take_command()),
+                (Kind::Symbol, ":") => self.substitute(variables),
+                _ => self.buffer.append(token),
             }
-            self.text.push(c);
-            at += 1;
         }
-        if self.state == State::LineComment {
-            self.state = State::Plain;
+    }
+
+    fn take_command(&mut self) -> Piece {
+        let rest = &self.line[self.scanned..];
+        let line = &rest[..rest.find(['\n', '\r']).unwrap_or(rest.len())];
+        let (command, after) = rest.split_at(arguments::command_length(line));
+        self.scanned += command.len();
+        if after.starts_with("\\\\") {
+            self.scanned += 2;
+        } else if after.trim_ascii().is_empty() && self.buffer.text.trim_end_matches(' ').ends_with(['\n', '\r']) {
+            // A line with nothing but a command is no line of the statement.
+            self.buffer.text.truncate(self.buffer.text.trim_end_matches(' ').len());
+            self.scanned = self.line.len();
         }
-        // Line feeds before the statement would only shift the lines that errors name.
-        if self.begun || self.state != State::Plain {
-            self.text.push(line_end);
-        } else {
-            self.text.clear();
+        Piece::Command(command.trim_ascii_end().to_owned())
+    }
+
+    /// Handles the text after a colon.
+    fn substitute(&mut self, variables: Option<&Variables>) {
+        let rest = &self.line[self.scanned..];
+        self.expansions.retain(|(_, after)| *after <= rest.len());
+        match variables.and_then(|variables| variables.substitute(rest)) {
+            Some((length, Substitution::Quoted(text))) => {
+                self.buffer.append(Token { kind: Kind::String, text: &text });
+                self.scanned += length;
+            }
+            Some((length, Substitution::Plain { name, value })) if self.expansions.iter().all(|it| it.0 != name) => {
+                self.expansions.push((name.to_owned(), rest.len() - length));
+                self.scanned += length;
+                self.unscan(value);
+            }
+            _ => self.buffer.append(Token { kind: Kind::Symbol, text: ":" }),
         }
-        pieces
+    }
+
+    /// Puts a text before the rest of the line. It overwrites scanned text, so that a long rest is not moved each time.
+    fn unscan(&mut self, text: &str) {
+        if self.scanned < text.len() {
+            self.line.insert_str(0, &" ".repeat(text.len()));
+            self.scanned += text.len();
+        }
+        let (end, start) = (self.scanned, self.scanned - text.len());
+        let boundary = (0..=start).rev().find(|at| self.line.is_char_boundary(*at)).unwrap_or(0);
+        self.line.replace_range(boundary..end, &(" ".repeat(start - boundary) + text));
+        self.scanned = start;
+    }
+
+    /// Replaces the waiting statement with a text, which is scanned before the rest of the line.
+    pub(crate) fn rescan(&mut self, text: &str) {
+        self.buffer = Buffer::default();
+        self.unscan(text);
+    }
+
+    /// Exchanges the waiting statement for another.
+    pub(crate) fn replace_buffer(&mut self, buffer: Buffer) -> Buffer {
+        std::mem::replace(&mut self.buffer, buffer)
     }
 
     /// The statement begun so far, if any, taken out as if a semicolon had come.
     pub fn finish(&mut self) -> Option<String> {
-        let taken = std::mem::take(self);
-        let text = taken.text.trim();
+        let taken = std::mem::take(&mut self.buffer);
         // An unterminated comment is sent to the server too, which reports it.
-        ((taken.begun || taken.state != State::Plain) && !text.is_empty()).then(|| text.to_string())
+        (!taken.is_empty()).then(|| taken.text.trim_ascii().to_owned())
     }
 
     /// The text waiting for its end.
     pub fn pending(&self) -> &str {
-        self.text.trim()
+        self.buffer.text.trim_ascii()
+    }
+
+    /// The lexer's state at the end of the waiting text.
+    pub(crate) fn lexer(&self) -> &Lexer {
+        &self.buffer.lexer
     }
 
     /// Nothing is waiting.
     pub fn is_empty(&self) -> bool {
-        !self.begun && self.state == State::Plain
+        self.buffer.is_empty()
     }
 
     /// The prompt's mark: `=` at the start of a statement, `-` in one, else what is open.
     pub fn prompt_char(&self) -> char {
-        match &self.state {
-            State::Quote { .. } => '\'',
-            State::Identifier => '"',
-            State::Dollar(_) => '$',
-            State::BlockComment(_) => '*',
-            State::Plain | State::LineComment if self.parentheses > 0 => '(',
-            State::Plain | State::LineComment if self.begun => '-',
-            State::Plain | State::LineComment => '=',
+        match self.buffer.lexer.open() {
+            Some(Open::String { .. }) => '\'',
+            Some(Open::QuotedName) => '"',
+            Some(Open::Dollar { .. }) => '$',
+            Some(Open::Comment { .. }) => '*',
+            None if self.buffer.parentheses > 0 => '(',
+            None if self.buffer.has_begun => '-',
+            None => '=',
         }
-    }
-}
-
-/// Whether a quote continues the previous string constant: the text `between` them has only blanks and line comments,
-/// and includes a line end.
-fn continues_literal(between: &str) -> bool {
-    let is_blank = |line: &str| {
-        let rest = line.trim_start_matches([' ', '\t', '\x0c']);
-        rest.is_empty() || rest.starts_with("--")
-    };
-    between.contains(['\n', '\r']) && between.split(['\n', '\r']).all(is_blank)
-}
-
-/// The letters and digits at the end of `text`, which are the prefix of a following quote or dollar sign.
-fn last_word(text: &str) -> &str {
-    let start = text
-        .char_indices()
-        .rev()
-        .take_while(|(_, c)| c.is_alphanumeric() || *c == '_' || *c == '$')
-        .last()
-        .map_or(text.len(), |(at, _)| at);
-    &text[start..]
-}
-
-fn dollar_tag(characters: &[char]) -> Option<String> {
-    let mut tag = String::from("$");
-    for (at, &c) in characters.iter().enumerate().skip(1) {
-        tag.push(c);
-        match c {
-            '$' => return Some(tag),
-            c if c.is_alphabetic() || c == '_' || (at > 1 && c.is_numeric()) => {}
-            _ => return None,
-        }
-    }
-    None
-}
-
-fn starts_with(characters: &[char], tag: &str) -> bool {
-    tag.chars().enumerate().all(|(at, c)| characters.get(at) == Some(&c))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn split(lines: &[&str]) -> (Vec<Piece>, Splitter) {
-        let mut splitter = Splitter::default();
-        let pieces = lines.iter().flat_map(|line| splitter.push(line)).collect();
-        (pieces, splitter)
-    }
-
-    fn statements(lines: &[&str]) -> Vec<String> {
-        let (pieces, splitter) = split(lines);
-        assert!(splitter.is_empty(), "left: {:?}", splitter.pending());
-        pieces
-            .into_iter()
-            .map(|piece| match piece {
-                Piece::Statement(text) => text,
-                Piece::Command(text) => format!("\\{text}"),
-            })
-            .collect()
-    }
-
-    #[test]
-    fn statements_end_at_semicolons() {
-        assert_eq!(statements(&["select 1; select", "2;;"]), ["select 1;", "select\n2;"]);
-    }
-
-    #[test]
-    fn semicolons_inside_quotes_comments_and_parentheses_end_nothing() {
-        for text in [
-            "select ';';",
-            "select 'it''s;';",
-            "select E'\\';';",
-            "select E'it''s \\';';",
-            "select \"a;b\";",
-            "select $$ ; $$;",
-            "select $x$ ; $$ ; $x$;",
-            "select 1 /* ; /* ; */ ; */;",
-            "select (1; 2);",
-            "select a$1, $1;",
-        ] {
-            assert_eq!(statements(&[text]), [text]);
-        }
-        assert_eq!(statements(&["select 1 -- ; no", ";"]), ["select 1 -- ; no\n;"]);
-        // Without E, a backslash is a character like others.
-        assert_eq!(statements(&["select '\\'; select 2;"]), ["select '\\';", "select 2;"]);
-    }
-
-    #[test]
-    fn string_literals_continue_on_the_next_line() {
-        for lines in [
-            &["SELECT E'a'", "'it\\'s; b';"][..],
-            &["SELECT E'a' -- it's", "", "  -- one", "\t'it\\'s \\n; b'", "'\\';';"][..],
-            &["SELECT 'a'", "'b\\' ';';"][..],
-        ] {
-            assert_eq!(statements(lines), [lines.join("\n")]);
-        }
-        // After anything else, a new constant without E begins, in which a backslash is an ordinary character.
-        for between in [" ", "\n/**/ ", ",\n", "\n|| "] {
-            let first = format!("SELECT E'a'{between}'\\';");
-            let text = format!("{first} SELECT 2;");
-            let lines: Vec<&str> = text.split('\n').collect();
-            assert_eq!(statements(&lines), [first.as_str(), "SELECT 2;"], "{text}");
-        }
-    }
-
-    #[test]
-    fn a_carriage_return_ends_a_line() {
-        let lines = ["-- note\r", "SELECT 'a\r", "b', E'c' -- ;\r", "'\\';';\r", "\\echo x\r", "SELECT 2;\r"];
-        assert_eq!(statements(&lines), ["SELECT 'a\rb', E'c' -- ;\r'\\';';", "\\echo x", "SELECT 2;"]);
-    }
-
-    #[test]
-    fn the_prompt_char_shows_the_open_construct() {
-        for (line, mark) in [
-            ("", '='),
-            ("-- nothing", '='),
-            ("select", '-'),
-            ("select '", '\''),
-            ("select \"", '"'),
-            ("select $a$", '$'),
-            ("select (", '('),
-            ("/* text", '*'),
-        ] {
-            assert_eq!(split(&[line]).1.prompt_char(), mark, "{line}");
-        }
-    }
-
-    #[test]
-    fn a_backslash_command_leaves_the_statement_waiting() {
-        let (pieces, mut splitter) = split(&["select 1", "\\timing on", "+ 1 \\g"]);
-        assert_eq!(pieces, [Piece::Command("timing on".into()), Piece::Command("g".into())]);
-        assert_eq!(splitter.finish().as_deref(), Some("select 1\n+ 1"));
-        assert!(splitter.is_empty());
-        assert_eq!(splitter.finish(), None);
-    }
-
-    #[test]
-    fn comments_alone_are_no_statement() {
-        let (pieces, mut splitter) = split(&["-- a", "/* b */", "", "  "]);
-        assert!(pieces.is_empty());
-        assert_eq!(splitter.finish(), None);
-        assert_eq!(split(&["/* a /* b */", "select 1;"]).1.finish().as_deref(), Some("/* a /* b */\nselect 1;"));
     }
 }

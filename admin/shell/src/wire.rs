@@ -12,9 +12,10 @@ use std::ffi::OsString;
 use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;
 use std::str::FromStr;
+use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::FutureExt;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{self, ChannelBinding};
@@ -27,10 +28,13 @@ use tokio::net::TcpStream;
 use tokio_postgres::config::Host;
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
-use crate::{libpq, printable};
+use crate::{encoding, libpq, printable};
 
 /// How long one server may take to accept a connection, unless the URL has `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The free space in the input buffer before each read.
+const READ_BYTES: usize = 64 * 1024;
 
 /// Why a connection cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -111,6 +115,11 @@ impl Target {
         self.password = Some(Password(password));
     }
 
+    /// Drops the URL's password, which was meant for another user or server.
+    pub(crate) fn forget_password(&mut self) {
+        self.password = Password::from_environment();
+    }
+
     /// The environment in which a libpq program makes the same connection to `server`. It includes the password.
     pub fn libpq_environment(&self, server: &Server) -> Vec<(&'static str, OsString)> {
         let mut variables = vec![
@@ -129,6 +138,12 @@ impl Target {
 
 #[derive(Clone)]
 struct Password(Vec<u8>);
+
+impl Password {
+    fn from_environment() -> Option<Password> {
+        Some(Password(std::env::var("PGPASSWORD").ok()?.into_bytes()))
+    }
+}
 
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -232,9 +247,8 @@ impl FromStr for Target {
                 || config.get_channel_binding() == tokio_postgres::config::ChannelBinding::Require,
             password: config
                 .get_password()
-                .map(Vec::from)
-                .or_else(|| Some(std::env::var("PGPASSWORD").ok()?.into_bytes()))
-                .map(Password),
+                .map(|password| Password(password.into()))
+                .or_else(Password::from_environment),
         })
     }
 }
@@ -274,6 +288,29 @@ pub struct Column {
 /// One row: the text of each value, `None` for NULL.
 pub type Row = Vec<Option<String>>;
 
+/// A row as the server has sent it.
+#[derive(Debug)]
+pub struct DataRow(DataRowBody);
+
+impl DataRow {
+    fn new(body: DataRowBody) -> std::io::Result<DataRow> {
+        body.ranges().count()?;
+        Ok(DataRow(body))
+    }
+
+    /// The bytes of each value, `None` for NULL.
+    pub fn values(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        let (buffer, mut ranges) = (self.0.buffer(), self.0.ranges());
+        // `new` has checked that no range fails.
+        std::iter::from_fn(move || Some(ranges.next().ok()??.map(|range| &buffer[range])))
+    }
+
+    /// The values as text.
+    pub fn to_text(&self) -> Row {
+        self.values().map(|value| Some(String::from_utf8_lossy(value?).into_owned())).collect()
+    }
+}
+
 /// An error or a notice.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
@@ -297,8 +334,10 @@ impl Report {
         if let Some(position) = self.field(b'P').and_then(|position| position.parse().ok()) {
             text.push_str(&render_position(statement, position));
         }
+        // The context would follow each message of a routine's RAISE NOTICE.
+        let is_error = matches!(self.field(b'S'), None | Some("ERROR" | "FATAL" | "PANIC"));
         for (letter, label) in [(b'D', "DETAIL"), (b'H', "HINT"), (b'W', "CONTEXT")] {
-            if let Some(value) = self.field(letter) {
+            if let Some(value) = self.field(letter).filter(|_| letter != b'W' || is_error) {
                 text.push_str(&format!("{label}:  {value}\n"));
             }
         }
@@ -363,7 +402,7 @@ pub enum Event {
     /// A result begins.
     Columns(Vec<Column>),
     /// One of its rows.
-    Row(Row),
+    Row(DataRow),
     /// A statement is done; its command tag.
     Complete(String),
     /// The query held no statement.
@@ -373,7 +412,10 @@ pub enum Event {
     /// A notice or warning.
     Notice(Report),
     /// The server waits for COPY data: [`Connection::copy_data`], then [`Connection::copy_end`].
-    CopyIn,
+    CopyIn {
+        /// The data is not made of lines.
+        is_binary: bool,
+    },
     /// COPY data follows.
     CopyOut,
     /// A piece of it.
@@ -576,25 +618,41 @@ impl Connection {
 
     /// Sends a query. [`Connection::next`] returns the responses.
     pub async fn query(&mut self, sql: &str) -> Result<(), Failure> {
-        if let Some(encoding) = self.parameters.get("client_encoding")
-            && !matches!(encoding.as_str(), "UTF8" | "SQL_ASCII")
-            && !sql.is_ascii()
-        {
-            return Err(Failure::Usage(format!(
-                "this statement is in UTF-8, but client_encoding is {encoding}. Set it to UTF8, or use psql"
-            )));
-        }
-        let mut message = BytesMut::new();
-        frontend::query(sql, &mut message)?;
+        let sql = encoding::encode(sql, self.client_encoding())?;
+        let length = i32::try_from(sql.len() + 5).ok().filter(|_| !sql.contains(&0));
+        let length =
+            length.ok_or_else(|| Failure::Usage("the statement has a NUL byte or exceeds 2 GiB".to_owned()))?;
+        // The library's function takes only UTF-8.
+        let mut message = BytesMut::with_capacity(sql.len() + 6);
+        message.put_u8(b'Q');
+        message.put_i32(length);
+        message.put_slice(&sql);
+        message.put_u8(0);
         self.send(&message).await
+    }
+
+    /// The encoding in which the server reads and writes text.
+    pub(crate) fn client_encoding(&self) -> &str {
+        self.parameters.get("client_encoding").map_or("UTF8", String::as_str)
     }
 
     /// The next response, or `None` when the query has finished and the session is ready. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Event>, Failure> {
         loop {
-            let event = match self.receive().await? {
+            match self.next_received()? {
+                Poll::Ready(event) => return Ok(event),
+                Poll::Pending => self.read().await?,
+            }
+        }
+    }
+
+    /// [`Connection::next`] if that needs no read. The loop over a large result calls it for each row.
+    pub(crate) fn next_received(&mut self) -> Result<Poll<Option<Event>>, Failure> {
+        loop {
+            let Some(message) = self.parse()? else { return Ok(Poll::Pending) };
+            let event = match message {
                 Message::RowDescription(body) => Event::Columns(columns(&body)?),
-                Message::DataRow(body) => Event::Row(row(&body)?),
+                Message::DataRow(body) => Event::Row(DataRow::new(body)?),
                 Message::CommandComplete(body) => Event::Complete(body.tag()?.to_string()),
                 Message::EmptyQueryResponse => Event::Empty,
                 Message::ErrorResponse(body) => {
@@ -609,7 +667,7 @@ impl Connection {
                     self.parameters.insert(status.name()?.to_string(), status.value()?.to_string());
                     continue;
                 }
-                Message::CopyInResponse(_) => Event::CopyIn,
+                Message::CopyInResponse(body) => Event::CopyIn { is_binary: body.format() != 0 },
                 Message::CopyOutResponse(_) => Event::CopyOut,
                 Message::CopyData(body) => Event::CopyData(body.into_bytes()),
                 Message::CopyDone => continue,
@@ -619,11 +677,11 @@ impl Connection {
                         b'E' => TransactionState::Failed,
                         _ => TransactionState::Idle,
                     };
-                    return Ok(None);
+                    return Ok(Poll::Ready(None));
                 }
                 _ => continue,
             };
-            return Ok(Some(event));
+            return Ok(Poll::Ready(Some(event)));
         }
     }
 
@@ -636,11 +694,23 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a piece of COPY data.
+    /// Sends a piece of COPY data. It receives meanwhile, as a server that cannot send its notices stops reading.
     pub async fn copy_data(&mut self, data: &[u8]) -> Result<(), Failure> {
         let mut message = BytesMut::with_capacity(data.len() + 5);
         frontend::CopyData::new(data)?.write(&mut message);
-        self.send(&message).await
+        let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
+        let mut sent = std::pin::pin!(async {
+            writer.write_all(&message).await?;
+            writer.flush().await
+        });
+        loop {
+            self.input.reserve(READ_BYTES);
+            tokio::select! {
+                biased;
+                sent = &mut sent => return Ok(sent?),
+                Ok(1..) = reader.read_buf(&mut self.input) => {}
+            }
+        }
     }
 
     /// Ends COPY data with CopyDone, or with CopyFail if there is a `failure`.
@@ -664,28 +734,32 @@ impl Connection {
     /// Reads one message. Safe to drop: what was read stays in the buffer.
     async fn receive(&mut self) -> Result<Message, Failure> {
         loop {
-            // The library lacks CopyBothResponse, which has the same body as CopyOutResponse.
-            if let Some(tag @ b'W') = self.input.first_mut() {
-                *tag = b'H';
+            match self.parse()? {
+                Some(message) => return Ok(message),
+                None => self.read().await?,
             }
-            if let Some(message) = Message::parse(&mut self.input)? {
-                return Ok(message);
-            }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(Failure::Lost("the server closed the connection".to_string()));
-            }
+        }
+    }
+
+    fn parse(&mut self) -> std::io::Result<Option<Message>> {
+        // The library lacks CopyBothResponse, which has the same body as CopyOutResponse.
+        if let Some(tag @ b'W') = self.input.first_mut() {
+            *tag = b'H';
+        }
+        Message::parse(&mut self.input)
+    }
+
+    async fn read(&mut self) -> Result<(), Failure> {
+        self.input.reserve(READ_BYTES);
+        match self.stream.read_buf(&mut self.input).await? {
+            0 => Err(Failure::Lost("the server closed the connection".to_string())),
+            _ => Ok(()),
         }
     }
 }
 
 fn columns(body: &RowDescriptionBody) -> std::io::Result<Vec<Column>> {
     body.fields().map(|field| Ok(Column { name: field.name().to_string(), type_oid: field.type_oid() })).collect()
-}
-
-fn row(body: &DataRowBody) -> std::io::Result<Row> {
-    body.ranges()
-        .map(|range| Ok(range.map(|range| String::from_utf8_lossy(&body.buffer()[range]).into_owned())))
-        .collect()
 }
 
 #[cfg(test)]

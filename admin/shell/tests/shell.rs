@@ -73,7 +73,7 @@ async fn shell(args: Args) -> (i32, String, String) {
 /// [`shell`] with something on its standard input.
 async fn shell_with(args: Args, input: &'static str) -> (i32, String, String) {
     let (results, messages) = (Sink::default(), Sink::default());
-    let input = Source::Reader(Box::new(input.as_bytes()));
+    let input = Source::new(input.as_bytes());
     let run = run_with(args, input, Box::new(results.clone()), Box::new(messages.clone()));
     let code = tokio::time::timeout(Duration::from_secs(30), run).await.expect("the shell ends");
     (code, results.text(), messages.text())
@@ -127,8 +127,8 @@ async fn a_script_stops_at_its_first_error_and_shows_the_position() {
 #[tokio::test]
 async fn scripts_carry_copy_data_and_commands() {
     let server = server().await;
-    let text = "\\restrict key\nCREATE TABLE t (id int PRIMARY KEY, v text);\nCOPY t FROM STDIN;\n1\tone\n2\t\\N\n\\.\n\\t on\n\\a\n\\pset null none\n\
-                SELECT v FROM t ORDER BY v \\g\n\\echo done\n";
+    let text = "\\restrict key\nCREATE TABLE t (id int PRIMARY KEY, v text);\nCOPY t FROM STDIN;\n1\tone\n2\t\\N\n\\.\n\
+                \\unrestrict key\n\\t on\n\\a\n\\pset null none\nSELECT v FROM t ORDER BY v \\g\n\\echo done\n";
     let (code, results, messages) = run_script(&server, text, false).await;
     assert_eq!((code, messages.as_str()), (EXIT_OK, ""));
     assert!(results.contains("COPY 2\n"), "{results}");
@@ -188,7 +188,7 @@ async fn results_that_cannot_be_written_end_the_run() {
         for command in ["COPY t TO STDOUT", "SELECT 1"] {
             let commands = [command, "DELETE FROM t"].map(str::to_string).to_vec();
             let (args, messages) = (Args { commands, ..args(&server) }, Sink::default());
-            let input = Source::Reader(Box::new(&b""[..]));
+            let input = Source::new(&b""[..]);
             assert_eq!(
                 run_with(args, input, Box::new(FailingWriter(kind)), Box::new(messages.clone())).await,
                 EXIT_FATAL
@@ -303,4 +303,160 @@ async fn a_connection_lost_between_statements_is_noticed_before_the_next_is_sent
     };
     let failure = tokio::time::timeout(Duration::from_secs(30), noticed).await.expect("noticed");
     assert!(matches!(&failure, Failure::Lost(text) if text.contains("administrator command")), "{failure:?}");
+}
+
+/// The rows of a query, unaligned.
+async fn rows(server: &Server, query: &str) -> String {
+    shell(Args { commands: vec![query.to_owned()], no_align: true, tuples_only: true, ..args(server) }).await.1
+}
+
+#[tokio::test]
+async fn files_with_a_byte_order_mark_are_read_and_others_are_refused_with_their_encoding() {
+    let server = server().await;
+    let text = "\u{feff}SELECT 'é' || 1;\r\n";
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (bytes, expected) in [
+        (text.as_bytes(), Ok("é1\n")),
+        (&utf16, Ok("é1\n")),
+        (&utf16[2..], Err("UTF-16")),
+        (&utf16[..utf16.len() - 1], Err("UTF-16LE")),
+        (b"SELECT '\xE9';", Err("not UTF-8")),
+    ] {
+        let file = script("");
+        std::fs::write(&file, bytes).expect("written");
+        let files = vec![file.path().to_path_buf()];
+        let (code, results, messages) = shell(Args { files, no_align: true, tuples_only: true, ..args(&server) }).await;
+        match expected {
+            Ok(rows) => assert_eq!((code, results.as_str()), (EXIT_OK, rows), "{messages}"),
+            Err(cause) => assert!(code == EXIT_FATAL && messages.contains(cause), "{messages}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_single_transaction_commits_all_or_nothing() {
+    let server = server().await;
+    rows(&server, "CREATE TABLE t (id int PRIMARY KEY)").await;
+    for (end, expected, count) in [
+        ("SELECT 1 / 0;", EXIT_SCRIPT, "0\n"),
+        ("\\set ON_ERROR_STOP off\nSELECT 1 / 0;", EXIT_SCRIPT, "0\n"),
+        ("\\i missing.sql", EXIT_SCRIPT, "0\n"),
+        ("\\set ON_ERROR_STOP off\n\\copy t from missing.csv", EXIT_SCRIPT, "0\n"),
+        ("\\connect demo", EXIT_SCRIPT, "0\n"),
+        ("\\if true", EXIT_SCRIPT, "0\n"),
+        ("", EXIT_OK, "2\n"),
+    ] {
+        let file = script(&format!("INSERT INTO t VALUES (2);\n{end}"));
+        let (commands, files) = (vec!["INSERT INTO t VALUES (1)".to_owned()], vec![file.path().to_path_buf()]);
+        assert_eq!(
+            shell(Args { commands, files, single_transaction: true, ..args(&server) }).await.0,
+            expected,
+            "{end}"
+        );
+        assert_eq!(rows(&server, "SELECT count(*) FROM t").await, count, "{end}");
+    }
+}
+
+#[tokio::test]
+async fn files_and_programs_lose_nothing_silently() {
+    let (server, folder) = (server().await, tempfile::tempdir().expect("a directory"));
+    let (kept, wide, spaced) = (folder.path().join("kept"), folder.path().join("wide"), folder.path().join("a b.sql"));
+    std::fs::write(&kept, "an older and longer result\n").expect("written");
+    std::fs::write(&wide, b"\xff\xfeG\0\xfc\0\n\0").expect("written");
+    std::fs::write(&spaced, "INSERT INTO t VALUES ('unfinished')\n\\q\nSELECT 1 / 0;").expect("written");
+    rows(&server, "CREATE TABLE t (v text)").await;
+    let (file, wide) = (kept.display(), wide.display());
+    for (text, expected) in [
+        (format!("SELECT 1 / 0 \\g {file}"), EXIT_SCRIPT),
+        (format!("\\o {file} too"), EXIT_SCRIPT),
+        ("\\copy (SELECT generate_series(1, 100000)) TO PROGRAM 'true'".to_owned(), EXIT_SCRIPT),
+        (format!("\\copy t FROM '{wide}' (ENCODING 'latin1')"), EXIT_SCRIPT),
+        (format!("\\COPY t FROM '{wide}' (ENCODING 'utf-8')"), EXIT_OK),
+        (format!("\\i {}", spaced.display()), EXIT_OK),
+    ] {
+        assert_eq!(run_script(&server, &text, false).await.0, expected, "{text}");
+    }
+    assert_eq!(rows(&server, "SELECT v FROM t ORDER BY v").await, "Gü\nunfinished\n");
+    assert_eq!(std::fs::read_to_string(&kept).expect("text"), "an older and longer result\n");
+    run_script(&server, &format!("SELECT 1 a, 2 a, 3 a_2 \\g (format=json) {file}"), false).await;
+    assert_eq!(std::fs::read_to_string(&kept).expect("text"), "{\"a\":1,\"a_3\":2,\"a_2\":3}\n");
+}
+
+#[tokio::test]
+async fn restricted_and_skipped_lines_run_no_program() {
+    let (server, folder) = (server().await, tempfile::tempdir().expect("a directory"));
+    let touch = format!("touch {}/ran", folder.path().display());
+    let text = format!(
+        "\\restrict key\n\\! {touch}\n\\unrestrict `{touch}`\n\\if `{touch}`\n\
+         SELECT 1 \\g | {touch}\n;\n\\unrestrict key\n\
+         \\if false\n\\echo `{touch}`\n\\if `{touch}`\n\\endif\n\
+         COPY t FROM STDIN;\n\\endif\n\\! {touch}\n\\.\n\\endif\n\
+         COPY missing FROM STDIN;\n\\! {touch}\n\\.\n\\echo done\n"
+    );
+    let (code, results, messages) = run_script(&server, &text, true).await;
+    assert!(code == EXIT_SCRIPT && results.ends_with("done\n"), "{results}{messages}");
+    assert_eq!(messages.matches("restricted").count(), 3, "{messages}");
+    assert!(messages.contains(":3: \\unrestrict: wrong key") && !folder.path().join("ran").exists(), "{messages}");
+}
+
+#[tokio::test]
+async fn a_failed_copy_stores_nothing_and_its_data_is_skipped() {
+    let server = server().await;
+    let data = "x\n".repeat(200_000);
+    let text = format!(
+        "CREATE TABLE t (v int);\nCOPY t FROM STDIN;\n{data}\\.\nCOPY t FROM STDIN \\g\n{data}\\.\n\
+         \\copy t from program 'echo 1; exit 7'\n\
+         \\copy t from missing.csv\n\\copy (SELECT 1) to /dev/full\nSELECT 41 + count(*) FROM t;\n"
+    );
+    let (code, results, messages) = run_script(&server, &text, true).await;
+    assert!(code == EXIT_SCRIPT && results.contains(" 41\n"), "{results}{messages}");
+    assert_eq!(messages.matches("ERROR").count(), 2, "{messages}");
+    for cause in ["exit status: 7", "missing.csv: No such file", "/dev/full: No space left"] {
+        assert!(messages.contains(cause), "{messages}");
+    }
+}
+
+#[tokio::test]
+async fn a_script_ends_when_it_cannot_change_its_connection() {
+    let server = server().await;
+    let (code, results, _) = run_script(&server, "\\c demo ann - none\n\\echo never\n", true).await;
+    assert_eq!((code, results.as_str()), (EXIT_SCRIPT, ""));
+}
+
+#[tokio::test]
+async fn json_lines_keep_the_types_of_values() {
+    let server = server().await;
+    let query =
+        "SELECT 1.50 AS n, 'NaN'::float8 AS f, true AS b, NULL AS \"a\"\"b\", E'x\\n\"' AS t, E'[1,\\n2]'::json AS j";
+    let commands = ["SET application_name = json", query].map(str::to_owned).to_vec();
+    let expected = r#"{"n":1.50,"f":"NaN","b":true,"a\"b":null,"t":"x\n\"","j":[1, 2]}"#;
+    assert_eq!(shell(Args { commands, json: true, ..args(&server) }).await.1, format!("{expected}\n"));
+}
+
+#[tokio::test]
+async fn large_results_stream_and_small_ones_wait_for_success() {
+    let server = server().await;
+    for format in ["csv", "json", "unaligned"] {
+        let with = |query: &str| Args {
+            commands: vec![query.to_owned()],
+            options: vec![format!("format={format}")],
+            ..args(&server)
+        };
+        // Only rows that are printed before the result has ended can precede its error. The server itself holds
+        // back 4 MiB.
+        let query = |rows| format!("SELECT repeat('x', 500), 1 / ({rows} - n) FROM generate_series(1, {rows}) n");
+        let (code, results, _) = shell(with(&query(20_000))).await;
+        assert!(code == EXIT_SCRIPT && results.lines().count() > 1000 && results.ends_with('\n'), "{format}");
+        assert_eq!(shell(with(&query(5))).await.1, "", "{format}");
+    }
+}
+
+#[tokio::test]
+async fn only_errors_show_their_context() {
+    let server = server().await;
+    let text = "DO $$ BEGIN RAISE NOTICE 'step'; RAISE 'stop'; END $$;\n";
+    let (_, _, messages) = run_script(&server, text, false).await;
+    let lines = Vec::from_iter(messages.lines());
+    assert!(lines[0].ends_with(":1: NOTICE:  step") && lines[1].ends_with(":1: ERROR:  stop"), "{messages}");
+    assert!(lines[2].starts_with("CONTEXT:"), "{messages}");
 }

@@ -64,6 +64,9 @@ pub struct RestoreArgs {
     /// Name of the new database. Default: the original name.
     #[arg(long = "as", value_name = "NAME")]
     pub new_name: Option<String>,
+    /// Restore only this table into the new database, as TABLE or SCHEMA.TABLE; may be repeated.
+    #[arg(long = "table", value_name = "NAME", requires = "new_name")]
+    pub tables: Vec<String>,
     /// Restore the backup of this epoch. Default: the latest backup.
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
@@ -105,6 +108,25 @@ pub struct DeleteArgs {
     pub dry_run: bool,
 }
 
+/// A period in seconds.
+fn period(text: &str) -> Result<u32, String> {
+    let (number, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()));
+    let units = [("s", 1), ("min", 60), ("h", 3600), ("d", 86_400)];
+    let seconds = units
+        .into_iter()
+        .find(|(name, _)| *name == unit)
+        .and_then(|(_, factor)| number.parse::<u32>().ok()?.checked_mul(factor));
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .ok_or_else(|| "give a number above 0 with s, min, h or d, such as 24h".to_owned())
+}
+
+/// A time of day in seconds.
+fn time_of_day(text: &str) -> Result<u32, String> {
+    let time = chrono::NaiveTime::parse_from_str(text, "%H:%M").map_err(|_| "give a time such as 02:30".to_owned())?;
+    Ok(chrono::Timelike::num_seconds_from_midnight(&time))
+}
+
 /// The options of `gridBackup`.
 #[derive(Debug, Args)]
 pub struct GridBackupArgs {
@@ -117,7 +139,13 @@ pub struct GridBackupArgs {
     /// Start a continuous backup of each database, including those that are created later.
     #[arg(long, group = "action")]
     pub continuous: bool,
-    /// End the continuous backups to the location, also for later databases. The stored backups are kept.
+    /// Schedule a full backup of every database once in each TIME, such as 24h or 30min. The first one begins now.
+    #[arg(long, value_name = "TIME", group = "action", value_parser = period)]
+    pub every: Option<u32>,
+    /// With --every: a time of day in UTC at which a backup begins. Default: 00:00.
+    #[arg(long, value_name = "HH:MM", requires = "every", value_parser = time_of_day)]
+    pub start: Option<u32>,
+    /// End the continuous and scheduled backups to the location, also for later databases. Stored backups are kept.
     #[arg(long, group = "action", conflicts_with_all = ["keep", "keep_hours", "with_passwords"])]
     pub cancel: bool,
     /// Instead of taking backups, read back the latest one of each database.
@@ -149,6 +177,9 @@ pub struct GridRestoreArgs {
     /// Leave out the backups of this database; may be repeated.
     #[arg(long, value_name = "NAME")]
     pub skip: Vec<String>,
+    /// Also resume the backup schedules of the lost grid. Leave it out if that grid still runs.
+    #[arg(long = "with-schedules", conflicts_with = "nowait")]
+    pub with_schedules: bool,
     /// Show what would be restored, and change nothing. Works in any grid.
     #[arg(long = "dry-run")]
     pub dry_run: bool,

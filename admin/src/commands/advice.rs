@@ -19,11 +19,11 @@ impl Session {
 
 fn screen(reply: &pb::DbAdviseReply) -> String {
     if reply.groups.is_empty() && reply.slots.is_none() {
-        return format!(
-            "No change is proposed for database {}\n  \
-             Advice needs feature level 4, several replica sets, and 100 transactions in the last hour\n",
-            reply.database
-        );
+        let why = match &*reply.obstacle {
+            "" => "Its tables are well placed, or it has had fewer than 100 transactions in the last hour",
+            obstacle => obstacle,
+        };
+        return format!("No change is proposed for database {}\n  {why}\n", reply.database);
     }
     let groups = (1..).zip(&reply.groups).map(|(ordinal, it)| group(ordinal, it));
     Vec::from_iter(groups.chain(reply.slots.iter().map(|it| slots(&reply.database, it)))).join("\n")

@@ -35,7 +35,7 @@ impl Session {
             warn_after_seconds: args.warn_after.map(|hours| u64::from(hours) * 3600),
             epoch: args.epoch,
             with_passwords: args.with_passwords,
-            whole_grid: false,
+            ..Default::default()
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
         let (kind, limit) = if request.action.is_empty() {
@@ -52,7 +52,7 @@ impl Session {
                 |job: &pb::BackupJob| if args.cancel { job.state == "cancelling" } else { is_in_progress(job) };
             reply = self.await_jobs(reply, is_awaited, &args.transfer).await?;
         }
-        self.print(&reply, || jobs(&reply, self.zone))?;
+        self.print(&reply, || jobs(&reply, self.zone) + &self.schedules(&reply))?;
         Ok(Exit::Done)
     }
 
@@ -67,6 +67,7 @@ impl Session {
             replica_sets: args.replica_sets,
             bandwidth: args.transfer.bandwidth,
             list: args.list,
+            tables: args.tables.clone(),
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_restore(request.clone()).await;
         let reply = self
@@ -82,7 +83,30 @@ impl Session {
             })?;
             return Ok(Exit::Done);
         }
+        match (&args.tables[..], &reply.tables[..]) {
+            ([], _) => {}
+            (_, []) => return Err(self.cancel_whole_restore(&reply).await),
+            (_, tables) => note(&printable::text(&format!("Restoring these tables: {}", tables.join(", ")))),
+        }
         self.wait_and_report_job(reply, &args.transfer).await
+    }
+
+    /// Cancels the restore of all tables with which an older release has answered `-table`. Returns the failure.
+    async fn cancel_whole_restore(&self, began: &pb::DbBackupReply) -> Failure {
+        let (text, database) = ("The active management instance is too old for -table", began.database.clone());
+        // That job belongs to another command.
+        if began.already {
+            return refused(text, "Upgrade the grid, or leave out -table".to_owned());
+        }
+        let hint =
+            format!("Unload and destroy the new database {database}. Then upgrade the grid, or leave out -table");
+        let request = pb::DbBackupRequest { database, action: "cancel".to_owned(), ..Default::default() };
+        let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+        let state = match self.grid.call(Kind::Change, super::REQUEST_TIMEOUT, send).await {
+            Ok(_) => "is cancelled",
+            Err(_) => "could not be cancelled",
+        };
+        refused(format!("{text}. It began to restore all tables, and that job {state}"), hint)
     }
 
     pub(super) async fn db_backup_delete(&self, args: &DeleteArgs) -> Result<Exit, Failure> {
@@ -130,8 +154,9 @@ impl Session {
         if transfer.nowait {
             return Ok((began, format!("The job continues in the background. Check its progress: {look}\n")));
         }
+        let tables = began.tables.clone();
         let ended = self.await_jobs(began, |job| job.run == run && is_in_progress(job), transfer).await?;
-        let ended = pb::DbBackupReply { run, already, notes, ..ended };
+        let ended = pb::DbBackupReply { run, already, notes, tables, ..ended };
         let Some(job) = ended.jobs.iter().find(|job| job.run == run) else {
             return Err(refused("The job was replaced by another one", format!("Check that job: {look}")));
         };
@@ -199,6 +224,9 @@ fn progress(job: &pb::BackupJob) -> String {
     if job.epoch != 0 {
         let all = job.rows.map(|rows| format!(" of {rows}")).unwrap_or_default();
         summary += &format!(", epoch {}: {}{all} rows, {}", job.epoch, job.rows_done, size(job.bytes_done));
+    }
+    if let Some(seconds) = job.seconds_left {
+        summary += &format!(", about {seconds} s left");
     }
     if job.bandwidth != 0 && is_in_progress(job) {
         summary += &format!(", {} MiB/s at most", job.bandwidth);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_proto::Refused;
 use quorate_proto::admin as pb;
 
-use super::{SCAN_TIMEOUT, Session, note, note_progress, show};
+use super::{Session, note, note_progress, show};
 use crate::cli::{ConfirmArgs, DistributeArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
@@ -94,7 +94,7 @@ impl Session {
             } else {
                 format!("Planned steps:\n  {}\n", reply.plan.join("\n  "))
             };
-            format!("{lost}{plan}Nothing was changed\n")
+            format!("{lost}{plan}{}Nothing was changed\n", lines(&reply.warnings))
         })?;
         Ok(Exit::Done)
     }
@@ -136,6 +136,10 @@ impl Session {
         cancels: bool,
     ) -> Result<Exit, Failure> {
         let name = printable::text(&began.database).into_owned();
+        if !self.json {
+            // The operator needs these before the wait, which continues even if the output is closed.
+            drop(show(&lines(&began.warnings)));
+        }
         if manner.nowait {
             let look = format!("Distribution started. Check its progress: quorate-admin dbDistribute {name} -list\n");
             self.print(&began, || lines(&began.messages) + if began.goal == 0 { "" } else { &look })?;
@@ -148,9 +152,10 @@ impl Session {
             drop(show(&lines(&began.messages)));
         }
         let (messages, plan, was_under_way) = (began.messages.clone(), began.plan.clone(), goal != 0);
+        let warnings = began.warnings.clone();
         let ended = self.await_goal(began, manner.wait.unwrap_or(0)).await?;
         let rolled_back = was_under_way && if ended.version == goal { ended.rolled_back } else { cancels || !is_final };
-        let ended = pb::DbDistributeReply { messages, plan, rolled_back, ..ended };
+        let ended = pb::DbDistributeReply { messages, plan, warnings, rolled_back, ..ended };
         let done = if is_final { String::new() } else { lines(&ended.messages) };
         self.print(&ended, || match (was_under_way || !ended.messages.is_empty(), rolled_back) {
             (false, _) => "No DbDistribute is currently in progress\n".to_owned(),
@@ -186,7 +191,7 @@ impl Session {
         let request = pb::DbOrphansRequest { database: database.to_owned(), delete };
         let send = async |mut client: pb::AdminClient<_>| client.db_orphans(request.clone()).await;
         // Safe to retry even when it deletes, because that is idempotent.
-        let reply = self.grid.call(Kind::ReadOnly, SCAN_TIMEOUT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, Duration::MAX, send).await?;
         let printed = self.print(&reply, || orphans(&reply));
         if delete || reply.foreign_keys.is_empty() {
             return printed.map(|()| Exit::Done);
@@ -301,8 +306,14 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
             loss.unbounded_sequences.join(", ")
         );
     }
+    if !loss.replication_slots.is_empty() {
+        screen += &format!(
+            "These replication slots will be lost, and their consumers must copy the tables again: {}\n",
+            loss.replication_slots.join(", ")
+        );
+    }
     if !loss.sequences_message.is_empty() {
-        screen += &format!("The sequences could not be checked: {}\n", loss.sequences_message);
+        screen += &format!("The sequences and replication slots could not be checked: {}\n", loss.sequences_message);
     }
     screen.extend(loss.backup.as_ref().map(|backup| super::backup::advice(backup, zone)));
     if !loss.silent.is_empty() {

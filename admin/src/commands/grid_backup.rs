@@ -21,6 +21,7 @@ impl Session {
         let actions = [
             (args.incremental, "incremental"),
             (args.continuous, "continuous"),
+            (args.every.is_some(), "schedule"),
             (args.verify, "verify"),
             (args.cancel, "cancel"),
         ];
@@ -32,10 +33,15 @@ impl Session {
             keep_seconds: args.keep_hours.map(|hours| u64::from(hours) * 3600),
             bandwidth: args.transfer.bandwidth,
             with_passwords: args.with_passwords,
+            every_seconds: args.every.unwrap_or(0),
+            offset_seconds: args.start.unwrap_or(0),
             ..Default::default()
         };
         if args.cancel {
             return self.cancel_grid_backup(&options, &args.transfer).await;
+        }
+        if args.every.is_some() {
+            return self.schedule_backups(&options, &args.transfer).await;
         }
         // This comes before the list of databases, so that none is created between the two unnoticed.
         let covers_later = args.continuous && self.cover_later_databases(&options, &args.transfer).await?;
@@ -73,6 +79,37 @@ impl Session {
             end.to_owned()
         })?;
         Ok(Exit::Done)
+    }
+
+    async fn schedule_backups(&self, options: &pb::DbBackupRequest, transfer: &Transfer) -> Result<Exit, Failure> {
+        let Some(reply) = self.request_for_grid(options, transfer).await? else {
+            let hint = "quorate-admin gridUpgrade -finalize".to_owned();
+            return Err(refused("A backup schedule needs feature level 5", hint));
+        };
+        if !options.with_passwords && options.key_file.is_none() {
+            note("These backups contain no passwords. To save them, use -keyFile or -withPasswords");
+        }
+        self.print(&reply, || self.schedules(&reply))?;
+        Ok(Exit::Done)
+    }
+
+    /// A line for each schedule.
+    pub(super) fn schedules(&self, reply: &pb::DbBackupReply) -> String {
+        let line = |schedule: &pb::BackupSchedule| {
+            let units = [(3600, "h"), (60, "min")];
+            let (size, unit) =
+                units.into_iter().find(|(size, _)| schedule.every_seconds.is_multiple_of(*size)).unwrap_or((1, "s"));
+            let kept = schedule.keep.map(|count| format!("the last {count}")).into_iter();
+            let kept = Vec::from_iter(kept.chain(schedule.keep_seconds.map(|seconds| format!("{} h", seconds / 3600))));
+            format!(
+                "Every database is backed up to {} every {} {unit}, keeping {}. The next period begins at {}\n",
+                printable::text(&schedule.location),
+                schedule.every_seconds / size,
+                if kept.is_empty() { "all".to_owned() } else { kept.join(" and ") },
+                self.zone.ctime(schedule.next_ms),
+            )
+        };
+        reply.schedules.iter().map(line).collect()
     }
 
     async fn existing_databases(&self) -> Result<Vec<pb::DatabaseStatus>, Failure> {
@@ -120,8 +157,8 @@ impl Session {
             self.await_jobs(jobs, |job| job.state == "cancelling", transfer).await?;
         }
         self.print(&reply, || match reply.already {
-            true => "No continuous backup to that location is running\n".to_owned(),
-            false => "The continuous backups to that location are cancelled\n".to_owned(),
+            true => "No continuous or scheduled backup to that location is running\n".to_owned(),
+            false => "The continuous and scheduled backups to that location are cancelled\n".to_owned(),
         })?;
         Ok(Exit::Done)
     }
@@ -134,10 +171,15 @@ impl Session {
             bandwidth: args.transfer.bandwidth,
             skip: args.skip.clone(),
             dry_run: args.dry_run,
+            with_schedules: false,
         };
         let send = async |mut client: pb::AdminClient<_>| client.grid_restore(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, request_timeout(&args.transfer), send).await?;
+        let mut reply = self.grid.call(Kind::Change, request_timeout(&args.transfer), send).await?;
         self.show_unless_json(&self.restore_plan(&reply));
+        let when = if args.with_schedules { "after the restore" } else { "only with -withSchedules" };
+        for schedule in &reply.schedules {
+            self.show_unless_json(&format!("Note: The schedule of a backup to {schedule} is resumed {when}\n"));
+        }
         let (mut failed, waits) = (Vec::new(), !args.dry_run && !args.transfer.nowait);
         for database in reply.databases.iter().filter(|_| waits) {
             unless_refused(&database.name, self.finish_restore(database, &args.transfer).await, &mut failed)?;
@@ -153,10 +195,23 @@ impl Session {
                 "Restore them from another location with dbRestore, or pass -skip NAME".to_owned(),
             ));
         }
+        // An earlier backup would record the databases as closed, and a repetition would then not open them.
+        if waits && args.with_schedules {
+            let request = pb::GridRestoreRequest { with_schedules: true, ..request.clone() };
+            let send = async |mut client: pb::AdminClient<_>| client.grid_restore(request.clone()).await;
+            let repeated = self.grid.call(Kind::Change, request_timeout(&args.transfer), send).await?;
+            reply.schedules_resumed = repeated.schedules_resumed;
+            if !reply.schedules_resumed {
+                note("The active management instance is too old for -withSchedules, and has resumed no schedule");
+            }
+        }
         let end = match (args.dry_run, waits) {
             (true, _) => "Nothing was changed\n",
             (false, false) => {
                 "The restores continue in the background. To open the databases, repeat the command without -nowait\n"
+            }
+            (false, true) if reply.schedules_resumed => {
+                "The grid is restored\nNext: start continuous backups again with quorate-admin gridBackup\n"
             }
             (false, true) => "The grid is restored\nNext: start backups again with quorate-admin gridBackup\n",
         };

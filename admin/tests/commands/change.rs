@@ -11,7 +11,11 @@ fn commands_are_refused_before_grid_create() {
     for line in ["dbStatus", "dbCreate database1", "dbLoad database1", "gridDisplay"] {
         let ended = grid.run(line);
         assert_eq!(ended.code, 1);
-        assert_eq!(ended.err, "Error 1: No grid exists yet\n  Create one: quorate-admin gridCreate NAME -k 3\n");
+        assert_eq!(
+            ended.err,
+            "Error 1: No grid exists yet\n  Instances with bootstrap_k form one as soon as all their management_peers \
+             run. Otherwise create one: quorate-admin gridCreate NAME -k 3\n"
+        );
     }
 }
 
@@ -170,7 +174,7 @@ fn wait_ends_at_its_timeout() {
     grid.group.lose(3);
     let ended = grid.run("dbOpen database1 -wait 1");
     assert_eq!(ended.code, 4, "{ended:?}");
-    assert!(ended.err.contains("\n  Next: start instance host3.instance1 (on host3: quorate start --config FILE)\n  The change continues in the background. "), "{ended:?}");
+    assert!(ended.err.contains("\n  Next: start instance host3.instance1 (on host3: its service or pod, or quorate start --config FILE)\n  The change continues in the background. "), "{ended:?}");
 }
 
 #[test]

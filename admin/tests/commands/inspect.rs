@@ -36,6 +36,28 @@ RS Index Elem Host  Instance  Hash             Message
 }
 
 #[test]
+fn a_long_verification_shows_its_progress_and_ends_with_its_client() {
+    let grid = Grid::open();
+    let _held = grid.group.hashing.blocking_lock();
+    let mut verifying = crate::support::start(&format!("--at {} dbVerify database1", grid.at));
+    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(verifying.stderr.take().expect("piped")));
+    let line = lines.nth(1).expect("two lines").expect("text");
+    assert!(line.starts_with("  replicas: 25 % compared, about ") && line.ends_with(" s left"), "{line}");
+
+    verifying.kill().expect("it is running");
+    verifying.wait().expect("it ends");
+    let ended = async {
+        let mut client = quorate_proto::admin::AdminClient::connect(format!("http://{}", grid.at)).await.expect("up");
+        let request = quorate_proto::admin::DbVerifyRequest { database: "database1".to_owned() };
+        while !client.db_verify_progress(request.clone()).await.expect("a reply").into_inner().phase.is_empty() {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    let limit = std::time::Duration::from_secs(60);
+    grid.runtime.block_on(async { tokio::time::timeout(limit, ended).await }).expect("the verification is cancelled");
+}
+
+#[test]
 fn an_index_that_contradicts_its_table_is_named() {
     let grid = Grid::open();
     let index =

@@ -17,7 +17,7 @@ use quorate_management::service::peer_poll::PeerPoll;
 use quorate_management::service::{
     AdminService, BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes,
 };
-use quorate_management::service::{LiveView, Unreachable};
+use quorate_management::service::{LiveView, ReportProgress, Unreachable};
 use quorate_proto::admin as pb;
 use quorate_proto::admin::AdminServer;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -41,6 +41,8 @@ pub struct Group {
     pub sessions: Mutex<u32>,
     /// Hash of every element that differs from the others of its set.
     pub hashes: Mutex<BTreeMap<u64, Result<String, String>>>,
+    /// A verification waits for this lock once it has hashed a quarter of the rows.
+    pub hashing: tokio::sync::Mutex<()>,
     pub indexes: Mutex<Vec<pb::IndexVerification>>,
     /// Statuses that the data instances report at the next read.
     pub script: Mutex<Vec<Status>>,
@@ -125,7 +127,7 @@ impl Port for Group {
         unreachable!("the service is not behind its guard here: {credential:?}");
     }
 
-    fn audit(&self, entry: &str) {
+    async fn audit(&self, entry: &str) {
         unreachable!("the service is not behind its guard here: {entry}");
     }
 
@@ -225,6 +227,9 @@ impl Port for Group {
     async fn query_instance(&self, instance: u32, request: InstanceRequest) -> Result<InstanceResponse, String> {
         match (instance, request) {
             (2, _) => Err("no answer within 2 s".to_owned()),
+            (_, InstanceRequest::SessionsOfRole { .. } | InstanceRequest::Registries { .. }) => {
+                Err("only sessions send this".to_owned())
+            }
             (1, InstanceRequest::Sessions { .. }) => {
                 let session = pb::Connection {
                     process_id: 16,
@@ -327,7 +332,14 @@ impl Port for Group {
         Ok(*lock(&self.sessions))
     }
 
-    async fn verify(&self, _model: &Model, database: &Database) -> Result<Vec<SetHashes>, PortError> {
+    async fn verify(
+        &self,
+        _model: &Model,
+        database: &Database,
+        report: ReportProgress<'_>,
+    ) -> Result<Vec<SetHashes>, PortError> {
+        report(0.25);
+        drop(self.hashing.lock().await);
         let changed = lock(&self.hashes);
         let sets = database.sets.iter().map(|set| SetHashes {
             set: set.id,
@@ -346,7 +358,11 @@ impl Port for Group {
         Ok(pb::DbAdviseReply::default())
     }
 
-    async fn verify_indexes(&self, _database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
+    async fn verify_indexes(
+        &self,
+        _database: &Database,
+        _: ReportProgress<'_>,
+    ) -> Result<Vec<pb::IndexVerification>, String> {
         Ok(lock(&self.indexes).clone())
     }
 }
@@ -456,6 +472,19 @@ impl BackupPort for Group {
     }
 
     async fn origin(&self, _: &BackupLocation, _: &str) -> Result<quorate_management::model::backup::Origin, String> {
+        Err(no_peers_error().to_string())
+    }
+
+    async fn full_backup_bytes(&self, _: &BackupLocation, _: &str) -> Result<u64, String> {
+        Err(no_peers_error().to_string())
+    }
+
+    async fn restored_tables(
+        &self,
+        _: &BackupLocation,
+        _: &str,
+        _: &[String],
+    ) -> Result<(Vec<String>, Vec<String>), String> {
         Err(no_peers_error().to_string())
     }
 

@@ -12,6 +12,7 @@ mod check;
 mod cloud;
 mod error;
 mod expiry;
+mod keys;
 mod listing;
 mod location;
 mod maintenance;
@@ -31,7 +32,7 @@ pub use error::Error;
 pub use expiry::{Losses, Retention};
 pub use manifest::{Epoch, Manifest, Name, Origin, Record};
 pub use repository::{Repository, uploaded_bytes};
-pub use restore::{Chain, Destination};
+pub use restore::{Chain, Destination, Loaders, Share};
 pub use take::{BackupWriter, Kind, Source, View};
 pub use upload::{Assignment, Replicas, UploadResult};
 

@@ -147,4 +147,10 @@ impl Manifest {
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.bytes).sum()
     }
+
+    /// The size of the full backup with which its chain begins.
+    #[must_use]
+    pub fn full_backup_bytes(&self) -> u64 {
+        if self.parent.is_none() { self.bytes() } else { self.full_bytes }
+    }
 }

@@ -17,11 +17,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::Error;
+use crate::keys::{self, Key};
 use crate::listing::ALL;
 use crate::location::Location;
 use crate::manifest::{Chunk, Manifest, Name, Record};
-use crate::seal::{self, Key};
+use crate::{Error, seal};
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const CHUNKS: &str = "chunks";
@@ -49,7 +49,8 @@ pub(crate) fn chunk_name(sequence: u64) -> String {
 pub struct Repository {
     pub(crate) location: Arc<Location>,
     database: Arc<str>,
-    key: Option<Arc<Key>>,
+    /// The current key, and then the old ones. Empty if the backups are not encrypted.
+    keys: Arc<[Key]>,
 }
 
 /// Runs CPU-bound or disk-bound work off the serving threads.
@@ -68,7 +69,7 @@ pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(read: 
 }
 
 impl Repository {
-    /// Opens the folder of `database` at `location`, with the key in `key_file`. Sends no request to a bucket.
+    /// Opens the folder of `database` at `location`, with the keys of `key_file`. Sends no request to a bucket.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a malformed location, [`Error::Configuration`] for unusable credentials or key files,
@@ -76,15 +77,29 @@ impl Repository {
     pub async fn open(location: &str, database: &str, key_file: Option<&str>) -> Result<Repository, Error> {
         let (location, database, key_file) = (location.to_owned(), database.into(), key_file.map(str::to_owned));
         run_blocking(move || {
-            let key = key_file.map(|path| Key::read(path.as_ref())).transpose()?;
-            Ok(Repository { location: Arc::new(Location::parse(&location)?), database, key: key.map(Arc::new) })
+            let keys = key_file.map(|path| keys::read(path.as_ref())).transpose()?.unwrap_or_default();
+            Ok(Repository { location: Arc::new(Location::parse(&location)?), database, keys: keys.into() })
         })
         .await
     }
 
+    /// Whether `key_file` and the files beside it hold other keys by now.
+    ///
+    /// # Errors
+    /// If one of them is unusable.
+    pub async fn have_keys_changed(&self, key_file: &str) -> Result<bool, Error> {
+        let key_file = key_file.to_owned();
+        Ok(run_blocking(move || keys::read(key_file.as_ref())).await? != *self.keys)
+    }
+
+    /// The same folder, in which objects with an old key are unreadable.
+    pub(crate) fn without_old_keys(&self) -> Repository {
+        Repository { keys: self.keys.iter().take(1).cloned().collect(), ..self.clone() }
+    }
+
     #[cfg(test)]
     pub(crate) fn in_bucket(store: Arc<dyn object_store::ObjectStore>) -> Repository {
-        Repository { location: Arc::new(Location::bucket(store)), database: "shop".into(), key: None }
+        Repository { location: Arc::new(Location::bucket(store)), database: "shop".into(), keys: Arc::default() }
     }
 
     /// The names of the folders at a location. Each may hold the backups of a database.
@@ -202,7 +217,7 @@ impl Repository {
     }
 
     pub(crate) fn has_key(&self) -> bool {
-        self.key.is_some()
+        !self.keys.is_empty()
     }
 
     /// Deletes the objects of a folder with these sequence numbers.
@@ -239,14 +254,14 @@ impl Repository {
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
         let object = with_retries(|| self.download(name)).await?;
-        let (name, key) = (name.to_owned(), self.key.clone());
-        run_blocking(move || seal::open(&name, &object, key.as_deref())).await
+        let (name, keys) = (name.to_owned(), self.keys.clone());
+        run_blocking(move || seal::open(&name, &object, &keys)).await
     }
 
     /// Writes an object, and returns its size.
     pub(crate) async fn put(&self, name: &str, content: Vec<u8>) -> Result<u64, Error> {
-        let (path, name, key) = (self.path(name), name.to_owned(), self.key.clone());
-        let object = run_blocking(move || seal::seal(&name, &content, key.as_deref())).await?;
+        let (path, name, keys) = (self.path(name), name.to_owned(), self.keys.clone());
+        let object = run_blocking(move || seal::seal(&name, &content, keys.first())).await?;
         let (bytes, location) = (object.len() as u64, self.location.clone());
         run_blocking(move || location.check()).await?;
         self.location.with_timeout(bytes, self.location.transfers().put(&path, object.into())).await??;

@@ -2,14 +2,20 @@
 //!
 //! Their records are numbered consecutively. A destination stores the position that it has reached, so a restore
 //! resumes where another has stopped.
+//!
+//! The keys of a full backup are distinct, so its records need no order. Several instances load a [`Share`] of them
+//! each, and the position then advances past all of these.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::manifest::{Chunk, Manifest, Name, Record};
+use crate::manifest::{Chunk, Epoch, Manifest, Name, Record};
 use crate::{Error, JobMonitor, Repository};
 
 /// Objects that are read at once.
@@ -18,6 +24,10 @@ const READS_MAX: usize = 16;
 const READ_BYTES_MAX: u64 = 4 << 20;
 /// Small chunks are combined into writes of this many bytes of keys and values.
 const WRITE_BYTES: usize = if cfg!(test) { 1 << 9 } else { 4 << 20 };
+/// A share ends with the chunk that brings it to this size, as [`read_bytes`] counts.
+const SHARE_BYTES: u64 = if cfg!(test) { 1 << 9 } else { 2 << 20 };
+/// The most chunks in a share. They are all decoded at once, and may have compressed very well.
+const SHARE_CHUNKS_MAX: usize = 8;
 
 /// An empty database that is being restored. A restore that another restore of the same backup has overtaken must
 /// change nothing.
@@ -34,8 +44,56 @@ pub trait Destination: Send + Sync {
     /// Writes numbered records in their order, and moves the position to `end`.
     async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error>;
 
+    /// Writes numbered records of the full backup that the position has not passed, and leaves the position.
+    async fn load(&self, records: Vec<(u64, Record)>) -> Result<(), Error>;
+
     /// Writes the catalog, which makes the rows visible as tables.
     async fn finish(&self, catalog: Vec<Record>) -> Result<(), Error>;
+}
+
+/// The instances that may load shares of a restore.
+#[async_trait]
+pub trait Loaders: Send + Sync {
+    /// The instances that are to load the next shares. With fewer than two, the restore loads everything itself.
+    fn instances(&self) -> Vec<u32>;
+
+    /// Has an instance [load](Share::load) a share. `false` if it fails or takes too long.
+    async fn load(&self, instance: u32, share: &Share) -> bool;
+}
+
+/// Consecutive chunks of a full backup. Their hashes prove that another instance reads the same objects.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Share {
+    /// The epoch of the restored backup.
+    pub epoch: Epoch,
+    /// The number of the first record.
+    first: u64,
+    chunks: Vec<Chunk>,
+    /// See [`Manifest::extents`].
+    extents: Vec<Range<Bytes>>,
+}
+
+impl Share {
+    /// Reads the chunks, and [loads](Destination::load) their records.
+    ///
+    /// # Errors
+    /// Any that names an object, and those of the destination.
+    pub async fn load(&self, repository: &Repository, destination: &dyn Destination) -> Result<(), Error> {
+        let reads = Vec::from_iter(self.chunks.iter().map(|chunk| repository.chunk(chunk)));
+        let chunks: Vec<Vec<Record>> = futures::stream::iter(reads).buffered(READS_MAX).try_collect().await?;
+        let records = (self.first..).zip(chunks.into_iter().flatten());
+        destination.load(records.filter(|(_, record)| is_within(&self.extents, record)).collect()).await
+    }
+}
+
+fn is_within(extents: &[Range<Bytes>], record: &Record) -> bool {
+    let extent = extents.get(extents.partition_point(|extent| extent.end <= record.key));
+    extent.is_some_and(|extent| extent.start <= record.key)
+}
+
+/// The size of a chunk for limits on memory. Short records compress very well.
+fn read_bytes(chunk: &Chunk) -> u64 {
+    chunk.bytes.max(chunk.records * 16)
 }
 
 /// A backup, and all the backups that it builds on.
@@ -90,38 +148,54 @@ impl Chain {
         self.manifests.first().map_or(0, Manifest::records)
     }
 
+    /// The catalog of the backup itself.
+    ///
+    /// # Errors
+    /// Any that names an object.
+    pub async fn catalog(&self) -> Result<Vec<Record>, Error> {
+        self.repository.chunk(&self.newest().catalog).await
+    }
+
+    /// Makes a restore leave out the records of the [extents](Manifest::extents) that `keeps` rejects.
+    pub fn retain_extents(&mut self, keeps: impl FnMut(&Range<Bytes>) -> bool) {
+        self.manifests.last_mut().expect("a chain has the backup that it is of").extents.retain(keeps);
+    }
+
     /// Reads every byte that a restore would, and keeps none.
     ///
     /// # Errors
     /// Any that names an object.
     pub async fn verify(&self, monitor: &dyn JobMonitor) -> Result<(), Error> {
-        self.restore(&NullDestination, monitor).await
+        self.restore(&NullDestination, None, monitor).await
     }
 
     /// Writes what the destination lacks.
     ///
     /// # Errors
     /// Any that names an object, and those of the destination. It may be called again then.
-    pub async fn restore(&self, destination: &dyn Destination, monitor: &dyn JobMonitor) -> Result<(), Error> {
+    pub async fn restore(
+        &self,
+        destination: &dyn Destination,
+        loaders: Option<&dyn Loaders>,
+        monitor: &dyn JobMonitor,
+    ) -> Result<(), Error> {
         let (newest, position) = (self.newest(), destination.position().await?);
-        let catalog = self.repository.chunk(&newest.catalog).await?;
+        let catalog = self.catalog().await?;
         destination.check_catalog(&catalog)?;
-        let mut chunks =
-            Vec::from_iter(self.manifests.iter().flat_map(|manifest| &manifest.chunks)).into_iter().peekable();
+        let mut chunks = VecDeque::from_iter(self.manifests.iter().flat_map(|manifest| &manifest.chunks));
         let mut number = 0;
-        while let Some(done) = chunks.next_if(|chunk| number + chunk.records <= position) {
+        while let Some(done) = chunks.pop_front_if(|chunk| number + chunk.records <= position) {
             number += done.records;
         }
         monitor.begin(&newest.epoch, number, Some(self.manifests.iter().map(Manifest::records).sum()));
-        let is_known = |record: &Record| {
-            let extent = newest.extents.get(newest.extents.partition_point(|extent| extent.end <= record.key));
-            extent.is_some_and(|extent| extent.start <= record.key)
-        };
+        if let Some(loaders) = loaders {
+            while self.load_shares((&mut chunks, &mut number), destination, loaders, monitor).await? {}
+        }
         let (mut reads, mut gathered, mut bytes) = (VecDeque::<(&Chunk, _)>::new(), Vec::new(), 0);
         loop {
             while reads.len() < READS_MAX
-                && reads.iter().map(|(chunk, _)| chunk.bytes.max(chunk.records * 16)).sum::<u64>() < READ_BYTES_MAX
-                && let Some(chunk) = chunks.next()
+                && reads.iter().map(|(chunk, _)| read_bytes(chunk)).sum::<u64>() < READ_BYTES_MAX
+                && let Some(chunk) = chunks.pop_front()
             {
                 let (repository, own) = (self.repository.clone(), chunk.clone());
                 reads.push_back((
@@ -132,15 +206,54 @@ impl Chain {
             let Some((chunk, read)) = reads.pop_front() else { break };
             let records = read.await??;
             bytes += records.iter().map(Record::size).sum::<usize>();
-            gathered.extend((number..).zip(records).filter(|(_, record)| is_known(record)));
+            gathered.extend((number..).zip(records).filter(|(_, record)| is_within(&newest.extents, record)));
             number += chunk.records;
-            if bytes >= WRITE_BYTES || (reads.is_empty() && chunks.peek().is_none()) {
+            if bytes >= WRITE_BYTES || (reads.is_empty() && chunks.is_empty()) {
                 destination.write(std::mem::take(&mut gathered), number).await?;
                 bytes = 0;
             }
             monitor.throttle(chunk.records, chunk.bytes).await;
         }
         destination.finish(catalog).await
+    }
+
+    /// Has each loader load one share of the `chunks` that are left, whose first record has `number`. Returns `false`
+    /// if there are too few chunks of the full backup or too few loaders.
+    async fn load_shares(
+        &self,
+        (chunks, number): (&mut VecDeque<&Chunk>, &mut u64),
+        destination: &dyn Destination,
+        loaders: &dyn Loaders,
+        monitor: &dyn JobMonitor,
+    ) -> Result<bool, Error> {
+        let Manifest { epoch, extents, .. } = self.newest();
+        let (mut left, mut end, mut shares) = (chunks.iter().copied(), *number, Vec::new());
+        let full_records = self.full_records();
+        for instance in loaders.instances() {
+            let mut share = Share { epoch: epoch.clone(), first: end, chunks: Vec::new(), extents: extents.clone() };
+            while end < full_records
+                && share.chunks.len() < SHARE_CHUNKS_MAX
+                && share.chunks.iter().map(read_bytes).sum::<u64>() < SHARE_BYTES
+                && let Some(chunk) = left.next()
+            {
+                end += chunk.records;
+                share.chunks.push(chunk.clone());
+            }
+            shares.extend((!share.chunks.is_empty()).then_some((instance, share)));
+        }
+        if shares.len() < 2 {
+            return Ok(false);
+        }
+        let loaded =
+            futures::future::join_all(shares.iter().map(|(instance, share)| loaders.load(*instance, share))).await;
+        for ((_, share), _) in shares.iter().zip(loaded).filter(|(_, is_loaded)| !is_loaded) {
+            share.load(&self.repository, destination).await?;
+        }
+        destination.write(Vec::new(), end).await?;
+        let bytes =
+            chunks.drain(..shares.iter().map(|(_, share)| share.chunks.len()).sum::<usize>()).map(|it| it.bytes).sum();
+        monitor.throttle(end - std::mem::replace(number, end), bytes).await;
+        Ok(true)
     }
 }
 
@@ -153,6 +266,10 @@ impl Destination for NullDestination {
     }
 
     async fn write(&self, _: Vec<(u64, Record)>, _: u64) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn load(&self, _: Vec<(u64, Record)>) -> Result<(), Error> {
         Ok(())
     }
 

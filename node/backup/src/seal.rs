@@ -11,7 +11,6 @@
 //! | 16 | XXH3 of all before |
 
 use std::io::Read as _;
-use std::path::Path;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -19,6 +18,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::Error;
+use crate::keys::Key;
 
 const MAGIC: &[u8] = b"QUORBACK";
 const VERSION: u8 = 1;
@@ -28,37 +28,12 @@ const CHECKSUM_BYTES: usize = 16;
 const LEVEL: i32 = 1;
 /// Far more than any content that is written.
 const CONTENT_MAX: u64 = 1 << 30;
-/// The allowed sizes of a key. It is not stretched, so it must be random: a pass phrase could be guessed.
-const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
-/// The encryption key of backups.
-pub(crate) struct Key(Vec<u8>);
-
-impl Key {
-    /// Reads a key file, ignoring surrounding white space.
-    pub(crate) fn read(path: &Path) -> Result<Key, Error> {
-        let invalid = |why: String| Error::Configuration(format!("the key file {} {why}", path.display()));
-        let mut bytes = Vec::new();
-        if !path.is_file() {
-            return Err(invalid("does not exist".to_owned()));
-        }
-        let read = std::fs::File::open(path).and_then(|file| file.take(1 << 16).read_to_end(&mut bytes));
-        read.map_err(|error| invalid(format!("cannot be read: {error}")))?;
-        if !KEY_BYTES.contains(&bytes.trim_ascii().len()) {
-            let (least, most) = KEY_BYTES.into_inner();
-            return Err(invalid(format!(
-                "must contain {least} to {most} random bytes; create one with: openssl rand -base64 32"
-            )));
-        }
-        Ok(Key(bytes.trim_ascii().to_vec()))
-    }
-
-    /// Every object has a key of its own, so that one nonce serves all.
-    fn of_object(&self, salt: &[u8]) -> (LessSafeKey, Nonce) {
-        let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
-        let key = secret.expand(&[MAGIC], &AES_256_GCM).expect("a key is shorter than what HKDF can give");
-        (LessSafeKey::new(key.into()), Nonce::assume_unique_for_key([0; 12]))
-    }
+/// Every object has a key of its own, so that one nonce serves all.
+fn key_of_object(key: &Key, salt: &[u8]) -> (LessSafeKey, Nonce) {
+    let secret = Salt::new(HKDF_SHA256, salt).extract(&key.0);
+    let key = secret.expand(&[MAGIC], &AES_256_GCM).expect("a key is shorter than what HKDF can give");
+    (LessSafeKey::new(key.into()), Nonce::assume_unique_for_key([0; 12]))
 }
 
 /// Encodes the object `name` with this content.
@@ -70,7 +45,7 @@ pub(crate) fn seal(name: &str, content: &[u8], key: Option<&Key>) -> Result<Vec<
         let mut salt = [0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).map_err(|_| failed("given a salt"))?;
         object.extend(salt);
-        let ((key, nonce), covered) = (key.of_object(&salt), Aad::from([&object, name.as_bytes()].concat()));
+        let ((key, nonce), covered) = (key_of_object(key, &salt), Aad::from([&object, name.as_bytes()].concat()));
         key.seal_in_place_append_tag(nonce, covered, &mut body).map_err(|_| failed("encrypted"))?;
     }
     object.reserve(body.len() + CHECKSUM_BYTES);
@@ -79,25 +54,29 @@ pub(crate) fn seal(name: &str, content: &[u8], key: Option<&Key>) -> Result<Vec<
     Ok(object)
 }
 
-/// The content of the object `name`.
-pub(crate) fn open(name: &str, object: &[u8], key: Option<&Key>) -> Result<Vec<u8>, Error> {
+/// The content of the object `name`, which is encrypted with one of `keys`, or plain if there are none.
+pub(crate) fn open(name: &str, object: &[u8], keys: &[Key]) -> Result<Vec<u8>, Error> {
     let damaged = || Error::Damaged(name.to_owned());
     let (sealed, checksum) = object.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(damaged)?;
     let rest = sealed.strip_prefix(MAGIC).filter(|_| xxh3_128(sealed).to_be_bytes() == *checksum);
     let unfit = |why| Err(Error::Key(name.to_owned(), why));
-    let mut decrypted;
-    let body = match (rest.ok_or_else(damaged)?, key) {
-        ([VERSION, 0, body @ ..], None) => body,
-        ([VERSION, 0, ..], Some(_)) => return unfit("is not encrypted: leave out -keyFile"),
-        ([VERSION, 1, ..], None) => return unfit("is encrypted: name its key with -keyFile"),
-        ([VERSION, 1, rest @ ..], Some(key)) => {
+    let decrypted;
+    let body = match (rest.ok_or_else(damaged)?, keys) {
+        ([VERSION, 0, body @ ..], []) => body,
+        ([VERSION, 0, ..], _) => return unfit("is not encrypted: leave out -keyFile"),
+        ([VERSION, 1, ..], []) => return unfit("is encrypted: name its key with -keyFile"),
+        ([VERSION, 1, rest @ ..], keys) => {
             let (salt, body) = rest.split_at_checked(SALT_BYTES).ok_or_else(damaged)?;
-            let (key, nonce) = key.of_object(salt);
-            let covered = Aad::from([&sealed[..sealed.len() - body.len()], name.as_bytes()].concat());
-            decrypted = body.to_vec();
-            match key.open_in_place(nonce, covered, &mut decrypted) {
-                Ok(body) => &*body,
-                Err(_) => return unfit("was encrypted with another key, or has been tampered with"),
+            let covered = [&sealed[..sealed.len() - body.len()], name.as_bytes()].concat();
+            decrypted = keys.iter().find_map(|key| {
+                let ((key, nonce), mut body) = (key_of_object(key, salt), body.to_vec());
+                let length = key.open_in_place(nonce, Aad::from(&covered), &mut body).ok()?.len();
+                body.truncate(length);
+                Some(body)
+            });
+            match &decrypted {
+                Some(body) => body.as_slice(),
+                None => return unfit("was encrypted with another key, or has been tampered with"),
             }
         }
         _ => return Err(Error::Newer(name.to_owned())),
@@ -116,11 +95,11 @@ mod tests {
 
     #[test]
     fn a_sealed_object_round_trips_and_any_change_is_detected() {
-        let (mut rng, key) = (rand::rngs::StdRng::seed_from_u64(21), Key(vec![7; 32]));
+        let (mut rng, key) = (rand::rngs::StdRng::seed_from_u64(21), [Key(vec![7; 32])]);
         for round in 0..200 {
-            let key = (round % 2 == 0).then_some(&key);
+            let key = &key[..round % 2];
             let content: Vec<u8> = (0..rng.random_range(0..300)).map(|_| rng.random_range(0..4)).collect();
-            let mut object = seal("a", &content, key).unwrap();
+            let mut object = seal("a", &content, key.first()).unwrap();
             assert_eq!(open("a", &object, key), Ok(content));
             let at = rng.random_range(0..object.len());
             assert_eq!(open("a", &object[..at], key), Err(Error::Damaged("a".into())));
@@ -131,14 +110,16 @@ mod tests {
 
     #[test]
     fn only_its_key_opens_an_object_and_only_under_its_name() {
-        let (key, other) = (Key(vec![7; 32]), Key(vec![8; 32]));
-        let object = seal("a", b"secret", Some(&key)).unwrap();
+        let keys = [Key(vec![8; 32]), Key(vec![7; 32])];
+        let (other, key) = keys.split_at(1);
+        let object = seal("a", b"secret", key.first()).unwrap();
         assert!(!object.windows(6).any(|bytes| bytes == b"secret"));
+        assert_eq!(open("a", &object, &keys).unwrap(), b"secret");
         let plain = seal("a", b"forged", None).unwrap();
-        for (name, object, key) in
-            [("a", &object, None), ("a", &object, Some(&other)), ("b", &object, Some(&key)), ("a", &plain, Some(&key))]
+        for (name, object, keys) in
+            [("a", &object, &[][..]), ("a", &object, other), ("b", &object, key), ("a", &plain, key)]
         {
-            assert!(matches!(open(name, object, key), Err(Error::Key(..))));
+            assert!(matches!(open(name, object, keys), Err(Error::Key(..))));
         }
     }
 }

@@ -190,10 +190,10 @@ impl<'a> BackupWriter<'a> {
         let name = self.repository.latest().await?;
         let sequence = name.map_or(1, |name| name.sequence + 1);
         let latest = match name {
-            Some(name) => match self.repository.manifest(name).await {
+            Some(name) => match self.repository.without_old_keys().manifest(name).await {
                 // A forgotten key must not cause the rows to be stored unencrypted.
                 Err(error @ Error::Key(..)) if !self.repository.has_key() => return Err(error),
-                // An unreadable backup, such as one with another key, is no base.
+                // An unreadable backup, such as one with an old key, is no base.
                 read => readable(read)?,
             },
             None => None,
@@ -223,7 +223,7 @@ impl<'a> BackupWriter<'a> {
 
     /// Finishes this run's unfinished backup if that is possible, and otherwise discards it.
     async fn resume_pending(&self, sequence: u64, has_base: bool) -> Result<Option<Manifest>, Error> {
-        let pending = match self.repository.read::<PendingBackup>(PENDING).await {
+        let pending = match self.repository.without_old_keys().read::<PendingBackup>(PENDING).await {
             Err(Error::Missing(_)) => return Ok(None),
             read => readable(read)?,
         };

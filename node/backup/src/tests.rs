@@ -169,9 +169,31 @@ impl Destination for Restored<'_> {
         Ok(())
     }
 
+    async fn load(&self, records: Vec<(u64, Record)>) -> Result<(), Error> {
+        self.0.may_fail()?;
+        let (rows, position, _) = &mut *self.1.lock();
+        let new = records.into_iter().filter(|(number, _)| number >= position);
+        rows.extend(new.filter_map(|(_, record)| Some((record.key, record.value?))));
+        Ok(())
+    }
+
     async fn finish(&self, catalog: Vec<Record>) -> Result<(), Error> {
         self.1.lock().2 = Some(catalog[0].key[0]);
         Ok(())
+    }
+}
+
+/// Up to three instances, whose responses are sometimes lost.
+struct FlakyLoaders<'a>(&'a Repository, &'a Restored<'a>);
+
+#[async_trait]
+impl Loaders for FlakyLoaders<'_> {
+    fn instances(&self) -> Vec<u32> {
+        Vec::from_iter((1..=3).filter(|_| self.1.0.chance(80)))
+    }
+
+    async fn load(&self, _: u32, share: &Share) -> bool {
+        share.load(self.0, self.1).await.is_ok() && self.1.0.chance(80)
     }
 }
 
@@ -235,7 +257,9 @@ async fn every_listed_backup_restores_to_its_epoch_despite_failures() {
         for name in names {
             let (chain, restored) =
                 (Chain::of(&repository, name).await.unwrap(), Restored(&database, Mutex::default()));
-            while let Err(error) = chain.restore(&restored, &NoopMonitor).await {
+            while let Err(error) =
+                chain.restore(&restored, Some(&FlakyLoaders(&repository, &restored)), &NoopMonitor).await
+            {
                 assert!(error.is_transient(), "{error}");
             }
             let ((rows, _, table), then) = (restored.1.into_inner(), &database.epochs.lock()[name.epoch as usize]);
@@ -246,22 +270,22 @@ async fn every_listed_backup_restores_to_its_epoch_despite_failures() {
     assert!(incremental > 30, "only {incremental} were incremental");
 }
 
-#[tokio::test]
-async fn an_interrupted_backup_resumes_at_its_epoch_and_a_finished_one_is_not_repeated() {
-    struct StoppingMonitor(AtomicU64, tokio::sync::Notify);
+struct StoppingMonitor(AtomicU64, tokio::sync::Notify);
 
-    #[async_trait]
-    impl JobMonitor for StoppingMonitor {
-        fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
+#[async_trait]
+impl JobMonitor for StoppingMonitor {
+    fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
 
-        async fn throttle(&self, rows: u64, _: u64) {
-            if self.0.fetch_add(rows, Ordering::Relaxed) > 100 {
-                self.1.notify_one();
-                std::future::pending::<()>().await;
-            }
+    async fn throttle(&self, rows: u64, _: u64) {
+        if self.0.fetch_add(rows, Ordering::Relaxed) > 100 {
+            self.1.notify_one();
+            std::future::pending::<()>().await;
         }
     }
+}
 
+#[tokio::test]
+async fn an_interrupted_backup_resumes_at_its_epoch_and_a_finished_one_is_not_repeated() {
     let ((_folder, repository), database) = (repository().await, Database::new(1, 0));
     database.write(2000);
     let (stops, request) = (StoppingMonitor(AtomicU64::new(0), tokio::sync::Notify::new()), (1, Kind::Full, None));
@@ -335,4 +359,49 @@ async fn the_key_stays_required_and_foreign_or_recent_backups_do_not_expire() {
     let forgotten =
         BackupWriter::new(&plain, &database, &NoopMonitor, (5, Kind::Incremental, None)).take().await.map(drop);
     assert!(matches!(forgotten, Err(Error::Key(..))), "{forgotten:?}");
+}
+
+/// Opens the folder with the first of these keys as the current one.
+async fn with_keys(folder: &TempDir, keys: &[u8]) -> Repository {
+    let files = tempfile::tempdir().unwrap();
+    for (name, key) in ["key", "key.old.9"].into_iter().zip(keys) {
+        std::fs::write(files.path().join(name), [*key; 32]).unwrap();
+    }
+    Repository::open(folder.path().to_str().unwrap(), "shop", files.path().join("key").to_str()).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_new_key_begins_a_chain_and_the_old_key_reads_and_expires_the_earlier_ones() {
+    let ((folder, _), database) = (repository().await, Database::new(5, 0));
+    let keep = Some(Retention { chains: 2, ..Retention::default() });
+    let next = async |keys, run, kind| {
+        database.write(50);
+        take(&with_keys(&folder, keys).await, &database, (run, kind, keep)).await.name()
+    };
+    let verify = async |keys, name| Chain::of(&with_keys(&folder, keys).await, name).await?.verify(&NoopMonitor).await;
+    let old = [next(&[1], 1, Kind::Incremental).await, next(&[1], 2, Kind::Incremental).await];
+    let new = [next(&[2, 1], 3, Kind::Incremental).await, next(&[2, 1], 4, Kind::Incremental).await];
+    assert_eq!([old, new].map(|chain| chain.map(|name| name.is_full)), [[true, false]; 2]);
+    assert_eq!([verify(&[2, 1], old[1]).await, verify(&[2], new[1]).await], [Ok(()), Ok(())]);
+    assert!(matches!(
+        [verify(&[2], old[1]).await, verify(&[1], new[1]).await],
+        [Err(Error::Key(..)), Err(Error::Key(..))]
+    ));
+    let last = next(&[2, 1], 5, Kind::Full).await;
+    assert_eq!(with_keys(&folder, &[2]).await.list().await.unwrap(), [new[0], new[1], last]);
+}
+
+#[tokio::test]
+async fn a_backup_that_began_with_an_old_key_is_not_resumed() {
+    let ((folder, _), database) = (repository().await, Database::new(6, 0));
+    database.write(2000);
+    let (stops, request) = (StoppingMonitor(AtomicU64::new(0), tokio::sync::Notify::new()), (1, Kind::Full, None));
+    let old = with_keys(&folder, &[1]).await;
+    let mut writer = BackupWriter::new(&old, &database, &stops, request);
+    tokio::select! {
+        _ = writer.take() => panic!("it was to be held"),
+        () = stops.1.notified() => {}
+    }
+    let name = take(&with_keys(&folder, &[2, 1]).await, &database, request).await.name();
+    assert_eq!(Chain::of(&with_keys(&folder, &[2]).await, name).await.unwrap().verify(&NoopMonitor).await, Ok(()));
 }

@@ -111,7 +111,8 @@ impl Assignment {
     /// # Errors
     /// [`Error::Missing`] or [`Error::Key`] if `repository` is not the writer's; those of the repository and the view.
     pub async fn execute(&self, repository: &Repository, view: &dyn View) -> Result<UploadResult, Error> {
-        repository.chunk(&self.probe).await?;
+        // An instance with another current key must not add chunks to the backup.
+        repository.without_old_keys().chunk(&self.probe).await?;
         let (mut cursor, mut uploads) = (Some(self.cursor.clone()), Vec::new());
         let until = Instant::now() + READ_TIME;
         for name in self.names.iter().cloned() {

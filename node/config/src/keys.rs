@@ -2,7 +2,7 @@
 
 use super::bootstrap::ISOLATION_LEVELS;
 use super::value::Value;
-use super::{ConsoleLogin, Draft, PeerTls, Role};
+use super::{ConsoleLogin, Draft, LogFormat, PeerTls, Role};
 
 /// One key, and the flag of the same name.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +46,20 @@ const SECTIONS: &[(&str, &str)] = &[
     ("read_lease", "Replication and transactions"),
     ("epoch_interval", "History, disk space and logging"),
     ("supervisor_listen", "Supervisor"),
+];
+
+/// The keys that a running instance reads again on SIGHUP.
+pub const RELOADABLE: &[&str] = &[
+    "login_rules",
+    "max_connections",
+    "superuser_connections",
+    "spill_limit",
+    "scrub_cpu_percent",
+    "slow_statement",
+    "log_format",
+    "log_level",
+    "audit_logins",
+    "audit_retention",
 ];
 
 /// All keys in order, each with the title of its section.
@@ -271,6 +285,16 @@ pub const KEYS: &[Key] = &[
         },
     },
     Key {
+        name: "login_rules",
+        flag: "login-rules",
+        value: "FILE",
+        default: None,
+        help: "File with rules for SQL logins, in the format of pg_hba.conf\n\
+               The first rule that matches a client's address, database and role selects its authentication. A\n\
+               client that matches none is refused. Default: every role may connect from any address.",
+        set: |draft, value| value.text().map(|path| draft.login_rules = Some(path.into())),
+    },
+    Key {
         name: "bootstrap_k",
         flag: "bootstrap-k",
         value: "N",
@@ -340,7 +364,8 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         help: "With an empty data directory, replace the instance of the same name\n\
                This is `quorate-admin instanceReplace -apply`, with the same checks, and the old directory can never\n\
-               be used again. Do not set it where a volume may be mounted late. Default: exit with an error.",
+               be used again. An instance with a damaged Raft log sets its files aside and does the same. Do not set\n\
+               it where a volume may be mounted late. Default: exit with an error.",
         set: |draft, value| value.boolean().map(|on| draft.rebuild_if_empty = on),
     },
     Key {
@@ -395,6 +420,15 @@ pub const KEYS: &[Key] = &[
         help: "Maximum number of concurrent sessions on this instance\n\
                From 1 to 10000. The effective limit is lower if the process cannot open enough files.",
         set: |draft, value| value.count(u32::MAX).map(|count| draft.max_connections = count as usize),
+    },
+    Key {
+        name: "superuser_connections",
+        flag: "superuser-connections",
+        value: "N",
+        default: Some("3"),
+        help: "Number of sessions beyond max_connections that only superusers may open\n\
+               From 0 to 20. They exist only in a secured grid.",
+        set: |draft, value| value.count(20).map(|count| draft.superuser_connections = count as usize),
     },
     Key {
         name: "read_lease",
@@ -540,6 +574,30 @@ pub const KEYS: &[Key] = &[
         set: |draft, value| value.bytes().map(|bytes| draft.history_size = bytes),
     },
     Key {
+        name: "scrub_interval",
+        flag: "scrub-interval",
+        value: "TIME",
+        default: Some("168h"),
+        help: "Time between two scrubs of an element\n\
+               A scrub reads all files and compares the copies, so that damage is repaired early. 0s turns scrubs off.",
+        set: |draft, value| value.time_or_zero().map(|time| draft.scrub_interval = time),
+    },
+    Key {
+        name: "scrub_cpu_percent",
+        flag: "scrub-cpu-percent",
+        value: "N",
+        default: Some("2"),
+        help: "Share of one core that all scrubs of the instance may use, from 1 to 100\n\
+               Raise it if scrubs take longer than scrub_interval.",
+        set: |draft, value| match value.count(100)? {
+            0 => Err("must not be zero; scrub_interval = \"0s\" turns scrubs off".to_owned()),
+            percent => {
+                draft.scrub_cpu_percent = percent;
+                Ok(())
+            }
+        },
+    },
+    Key {
         name: "disk_reserve",
         flag: "disk-reserve",
         value: "BYTES",
@@ -566,6 +624,55 @@ pub const KEYS: &[Key] = &[
         help: "Log statements that take at least this long; 0s turns it off\n\
                The log entry includes CPU time and spilled bytes, and omits the statement's constants.",
         set: |draft, value| value.time_or_zero().map(|time| draft.slow_statement = time),
+    },
+    Key {
+        name: "log_format",
+        flag: "log-format",
+        value: "FORMAT",
+        default: Some("text"),
+        help: "Format of the instance's log: text, or json for one object in each line",
+        set: |draft, value| {
+            draft.log_format = match value.text()?.as_str() {
+                "text" => LogFormat::Text,
+                "json" => LogFormat::Json,
+                other => return Err(format!("\"{other}\" is not one of text or json")),
+            };
+            Ok(())
+        },
+    },
+    Key {
+        name: "log_level",
+        flag: "log-level",
+        value: "LEVEL",
+        default: Some("info"),
+        help: "Least severe level in the instance's log: error, warn, info or debug\n\
+               The environment variable QUORATE_LOG overrides it.",
+        set: |draft, value| match value.text()? {
+            level if ["error", "warn", "info", "debug"].contains(&level.as_str()) => {
+                draft.log_level = level;
+                Ok(())
+            }
+            other => Err(format!("\"{other}\" is not one of error, warn, info or debug")),
+        },
+    },
+    Key {
+        name: "audit_logins",
+        flag: "audit-logins",
+        value: "BOOLEAN",
+        default: Some("true"),
+        help: "Record successful logins in the audit log\n\
+               Refused logins are always recorded.",
+        set: |draft, value| value.boolean().map(|on| draft.audit_logins = on),
+    },
+    Key {
+        name: "audit_retention",
+        flag: "audit-retention",
+        value: "BYTES",
+        default: Some("1GiB"),
+        help: "Disk space for the audit log, beyond which its oldest files are deleted\n\
+               At least 1MiB. The file audit.log is renamed at an eighth of this size. With 0, it is neither\n\
+               renamed nor deleted.",
+        set: |draft, value| value.bytes().map(|bytes| draft.audit_retention = bytes),
     },
     Key {
         name: "supervisor_listen",

@@ -20,7 +20,7 @@ mod supervision;
 mod value;
 
 pub use flags::ConfigArgs;
-pub use keys::{KEYS, Key, keys_by_section};
+pub use keys::{KEYS, Key, RELOADABLE, keys_by_section};
 pub use supervision::Supervision;
 pub use value::Address;
 
@@ -80,6 +80,16 @@ pub enum ConsoleLogin {
     Remote,
 }
 
+/// The format of the process's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Lines for people.
+    #[default]
+    Text,
+    /// One JSON object in each line.
+    Json,
+}
+
 /// The stages of enabling TLS between instances. Adjacent stages interoperate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerTls {
@@ -130,6 +140,8 @@ pub struct Config {
     pub without_passwords: bool,
     /// Which requests from this machine need a password for the console; `None` leaves it to the grid.
     pub console_login: Option<ConsoleLogin>,
+    /// The file with the rules for SQL logins.
+    pub login_rules: Option<PathBuf>,
     /// Where it serves health probes and Prometheus metrics.
     pub http_listen: Option<Address>,
     /// How the grid bootstraps itself.
@@ -149,6 +161,8 @@ pub struct Config {
     pub transaction_memory: u64,
     /// The maximum number of concurrent sessions.
     pub max_connections: usize,
+    /// The further sessions that only superusers may open.
+    pub superuser_connections: usize,
     /// Whether elements serve reads locally under a lease. This is faster, but depends on clock rates.
     pub read_lease: bool,
     /// Whether a local leader transfers leadership to an instance that sends nearly all its requests.
@@ -182,12 +196,24 @@ pub struct Config {
     pub history_retention: Duration,
     /// Bytes of older versions that each of them keeps for that.
     pub history_size: u64,
+    /// The time between two scrubs of an element. Zero turns them off.
+    pub scrub_interval: Duration,
+    /// The share of one core that scrubs may use.
+    pub scrub_cpu_percent: u32,
     /// The disk space that clients cannot use, in bytes. `None` derives it from the disk's size.
     pub disk_reserve: Option<u64>,
     /// Bytes that all queries together may put on disk.
     pub spill_limit: u64,
     /// The duration from which a statement is logged. Zero disables this.
     pub slow_statement: Duration,
+    /// The format of the log.
+    pub log_format: LogFormat,
+    /// The least severe level that is logged, such as `info`.
+    pub log_level: String,
+    /// Whether successful logins are recorded in the audit log.
+    pub audit_logins: bool,
+    /// The size of the audit log's files together, in bytes. Zero keeps everything.
+    pub audit_retention: u64,
     /// The settings for its supervisor.
     pub supervision: Supervision,
     /// The file and the flags that all this came from.
@@ -246,7 +272,15 @@ impl Config {
     /// # Errors
     /// When the file cannot be read or any key is wrong; all wrong keys are named.
     pub fn load(args: &ConfigArgs) -> Result<Self, ConfigError> {
-        Ok(Self { origin: args.clone(), ..Self::from_table(&Self::keys(args)?, args.config.as_deref())? })
+        Self::from_keys(&Self::keys(args)?, args)
+    }
+
+    /// The configuration that the result of [`Config::keys`] describes.
+    ///
+    /// # Errors
+    /// [`ConfigError::InvalidKeys`] with all wrong keys.
+    pub fn from_keys(keys: &toml::Table, args: &ConfigArgs) -> Result<Self, ConfigError> {
+        Ok(Self { origin: args.clone(), ..Self::from_table(keys, args.config.as_deref())? })
     }
 
     /// The file's current keys, overridden by the flags.
@@ -446,6 +480,11 @@ impl Config {
             },
         );
         rule("max_connections", (1..=10_000).contains(&self.max_connections), "must be from 1 to 10000".to_owned());
+        rule(
+            "audit_retention",
+            self.audit_retention == 0 || self.audit_retention >= 1 << 20,
+            "must be 0 or at least 1MiB".to_owned(),
+        );
         rule("data_space_group", self.data_space_group != Some(0), "groups are numbered from 1".to_owned());
         let ms = Duration::from_millis;
         rule("heartbeat", self.heartbeat >= ms(10), "must be at least 10ms".to_owned());
@@ -500,6 +539,7 @@ pub struct Draft {
     without_tls: bool,
     without_passwords: bool,
     console_login: Option<ConsoleLogin>,
+    login_rules: Option<PathBuf>,
     http_listen: Option<Address>,
     bootstrap: Bootstrap,
     rebuild_if_empty: bool,
@@ -509,6 +549,7 @@ pub struct Draft {
     memory_limit: Option<u64>,
     transaction_memory: u64,
     max_connections: usize,
+    superuser_connections: usize,
     read_lease: bool,
     leaders_follow_load: bool,
     replica_set_timeout: Duration,
@@ -524,9 +565,15 @@ pub struct Draft {
     epoch_interval: Duration,
     history_retention: Duration,
     history_size: u64,
+    scrub_interval: Duration,
+    scrub_cpu_percent: u32,
     disk_reserve: Option<u64>,
     spill_limit: u64,
     slow_statement: Duration,
+    log_format: LogFormat,
+    log_level: String,
+    audit_logins: bool,
+    audit_retention: u64,
     supervision: Supervision,
 }
 
@@ -577,6 +624,7 @@ impl Draft {
             without_tls: self.without_tls || self.insecure,
             without_passwords: self.without_passwords || self.insecure,
             console_login: self.console_login,
+            login_rules: self.login_rules,
             http_listen: self.http_listen,
             bootstrap: self.bootstrap,
             rebuild_if_empty: self.rebuild_if_empty,
@@ -586,6 +634,7 @@ impl Draft {
             memory_limit: self.memory_limit,
             transaction_memory: self.transaction_memory,
             max_connections: self.max_connections,
+            superuser_connections: self.superuser_connections,
             read_lease: self.read_lease,
             leaders_follow_load: self.leaders_follow_load,
             replica_set_timeout: self.replica_set_timeout,
@@ -601,9 +650,15 @@ impl Draft {
             epoch_interval: self.epoch_interval,
             history_retention: self.history_retention,
             history_size: self.history_size,
+            scrub_interval: self.scrub_interval,
+            scrub_cpu_percent: self.scrub_cpu_percent,
             disk_reserve: self.disk_reserve,
             spill_limit: self.spill_limit,
             slow_statement: self.slow_statement,
+            log_format: self.log_format,
+            log_level: self.log_level,
+            audit_logins: self.audit_logins,
+            audit_retention: self.audit_retention,
             supervision: self.supervision,
             origin: ConfigArgs::default(),
         }

@@ -71,6 +71,12 @@ fn every_key_can_be_given() {
         memory_limit = 268435456
         transaction_memory = '2MiB'
         max_connections = 7
+        superuser_connections = 2
+        login_rules = 'pg_hba.conf'
+        log_format = 'json'
+        log_level = 'warn'
+        audit_logins = false
+        audit_retention = '8MiB'
         read_lease = 'on'
         leaders_follow_load = 'off'
         replica_set_timeout = '2s'
@@ -95,6 +101,8 @@ fn every_key_can_be_given() {
         epoch_interval = '0s'
         history_retention = '24h'
         history_size = '8GiB'
+        scrub_interval = '24h'
+        scrub_cpu_percent = 10
         disk_reserve = '10GiB'
         spill_limit = '2GiB'
         slow_statement = '0s'

@@ -38,3 +38,4 @@ pub use store::disk::{Disk, SpaceLevel};
 pub use store::element::{Element, OpenError, TransactionSettings};
 pub use tasks::backup::{BackupSource, RestoreDestination};
 pub use tasks::statistics::totals as sampling_totals;
+pub use tasks::table_restore::TableSelection;

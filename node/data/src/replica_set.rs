@@ -7,6 +7,7 @@ mod followers;
 mod leadership;
 mod maintenance;
 mod membership;
+mod repair;
 pub(crate) mod router;
 mod run_to_completion;
 mod survivor_bootstrap;

@@ -4,6 +4,7 @@
 pub(crate) mod backup;
 mod change_feed;
 mod create_database;
+mod disk_quota;
 mod distribution;
 mod dropped_rows;
 mod indexes;
@@ -12,3 +13,4 @@ mod outdated_objects;
 mod placement_advisor;
 mod sequence_bounds;
 pub(crate) mod statistics;
+pub(crate) mod table_restore;

@@ -16,6 +16,7 @@ mod id_set;
 mod isolation;
 mod key_history;
 mod keys;
+mod load_slots;
 mod lock_log;
 mod lockers;
 mod marks;
@@ -40,8 +41,8 @@ use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
     Backfill, CatalogAccess, Durability, Extents, IfLocked, Placement, RangeRows, RangeScan, ReadCounters, ReadMode,
-    RowLocks, Scan, ScanCursor, ScanPage, StatementControl, StatementOptions, TableLocks, Transaction, WriteMark,
-    WriteMarks,
+    RowKind, RowLocks, Scan, ScanCursor, ScanPage, StatementControl, StatementOptions, TableLocks, Transaction,
+    WriteMark, WriteMarks,
 };
 use quorate_txn::coordinator::{self, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -88,6 +89,7 @@ pub struct SessionTransaction {
     read_mark: Option<WriteMark>,
     scans: scan::OpenScans,
     bulk_writes: BulkWrites,
+    load_slots: load_slots::LoadSlots,
     changes: ChangeLog,
     age: u64,
 }
@@ -140,6 +142,7 @@ impl SessionTransaction {
             read_from: None,
             found_down: None,
             wrote_to: Vec::new(),
+            load_slots: load_slots::LoadSlots::default(),
             has_outcome_record: false,
             global_snapshot_at: GlobalSnapshotAt::None,
             is_retry,
@@ -300,6 +303,10 @@ impl Transaction for SessionTransaction {
         self.scan_sequentially(&sets, scan, from).await
     }
 
+    fn can_join(&self, ranges: &[std::ops::Range<Bytes>]) -> bool {
+        self.can_join_at_replicas(ranges)
+    }
+
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         self.txn.read_as_of(self.read_mark.filter(|_| scan.client).map(|mark| mark.0));
         self.scan_many(scan).await
@@ -317,13 +324,17 @@ impl Transaction for SessionTransaction {
             self.relies_on_map().await?;
         }
         self.bulk_writes.note(&key);
+        let run = self.load_slots.note_write(&key, value.as_deref());
         if let Some(id) = storage_id(&key).filter(|_| value.is_none()) {
             self.locks.deleted_from.insert(id);
         }
         match placement {
             Placement::Duplicate => self.put_everywhere(key, value, insert).await,
             Placement::Slot(slot) => {
-                self.put_in_slot(slot, key, value, insert).await.map(|set| self.note_write_in(set))
+                let set = self.put_in_slot(slot, key, value, insert).await?;
+                self.note_write_in(set);
+                run.into_iter().for_each(|prefix| self.txn.note_run(set, prefix));
+                Ok(())
             }
             Placement::AllSlots => Err(Error::internal("a row is written to one slot or to every set")),
         }
@@ -333,8 +344,18 @@ impl Transaction for SessionTransaction {
         &mut self.changes
     }
 
-    fn new_row_id(&mut self) -> [u8; 16] {
-        self.row_id()
+    fn new_row_id(&mut self, kind: RowKind) -> [u8; 16] {
+        let mut id = self.row_id();
+        if kind == RowKind::HomeTable {
+            RowKind::take_slots_in_turn(&mut id);
+        }
+        if kind != RowKind::ChangeRecord
+            && let Some(slot) = self.load_slots.slot(&id, rand::random)
+            && !self.catalog_snapshot.map.closed.contains(&slot)
+        {
+            id[..2].copy_from_slice(&slot.to_be_bytes());
+        }
+        id
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
@@ -394,6 +415,8 @@ impl Transaction for SessionTransaction {
     }
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
+        // Other transactions wait for this one's locks and intents.
+        let priority = quorate_budget::NormalPriority::acquire().await;
         let is_refused = |durability| durability == Durability::ReadOnly && self.access == Access::Open;
         if self.has_written() && is_refused(self.database.durability.commit_durability()) {
             return Err(Durability::read_only_error("COMMIT"));
@@ -443,12 +466,15 @@ impl Transaction for SessionTransaction {
         }
         self.tables.release().await;
         self.bulk_writes.request_samples(&self.database.session_registry.table_statistics);
+        priority.release().await;
         Ok(())
     }
 
     async fn rollback(self: Box<Self>) {
+        let priority = quorate_budget::NormalPriority::acquire().await;
         self.txn.roll_back_and_wait().await;
         self.tables.release().await;
+        priority.release().await;
     }
 
     fn age(&self) -> u64 {

@@ -5,6 +5,7 @@
 
 pub mod backup;
 pub mod backup_identity;
+pub mod backup_schedule;
 pub(crate) mod database;
 pub mod declared_topology;
 pub mod descriptor;
@@ -13,6 +14,7 @@ pub mod distribution;
 pub mod durability;
 pub mod encoding;
 pub mod generation;
+pub mod grid_options;
 pub mod history;
 mod ids;
 mod instance;
@@ -28,7 +30,8 @@ pub mod roles;
 mod state;
 pub mod topology;
 
-pub use database::{Database, DistributionMap, Element, ReplicaSet};
+pub(crate) use database::reports_damage;
+pub use database::{DAMAGED, Database, DistributionMap, Element, PARTLY_UNREADABLE, ReplicaSet};
 pub use ids::{
     DatabaseNumber, ElementNumber, ID_BITS, INSTANCES_MAX, InstanceNumber, Millis, NAME_BYTES_MAX, SLOTS, SetId, id_of,
 };

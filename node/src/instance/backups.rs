@@ -12,10 +12,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use quorate_backup::{
-    BackupWriter, Chain, Epoch, Error, JobMonitor, Kind, Losses, Manifest, Name, Origin, Repository, Retention,
-    Source as _,
+    BackupWriter, Chain, Epoch, Error, JobMonitor, Kind, Loaders, Losses, Manifest, Name, Origin, Repository,
+    Retention, Source as _,
 };
-use quorate_data::{BackupSource, Database, RestoreDestination};
+use quorate_data::{BackupSource, Database, RestoreDestination, TableSelection};
 use quorate_levels::Feature;
 use quorate_management::commands::backup::Change;
 use quorate_management::model::backup::{BackupLocation, CompletedBackup, Job, JobKind, Progress, State};
@@ -28,7 +28,8 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::databases::DatabaseRegistry;
-use super::distributor::Throttle;
+use super::distributor::{Throttle, seconds_left};
+use super::downloads::LeaderLoads;
 use super::panics::{self, END_PROCESS};
 use super::uploads::LeaderUploads;
 use crate::management::group::{ManagementGroup, now_ms};
@@ -63,6 +64,8 @@ struct JobTask {
     origin: Origin,
     job: Job,
     progress: Mutex<Progress>,
+    /// When the attempt began or was resumed, and the rows done before that.
+    rate_start: Mutex<(Instant, u64)>,
     throttle: Mutex<Throttle>,
     failure: Mutex<Option<Failure>>,
 }
@@ -157,6 +160,7 @@ impl Backups {
                         origin: origin_of(&model, recorded),
                         job: job.clone(),
                         progress: Mutex::new(so_far.unwrap_or_default()),
+                        rate_start: Mutex::new((Instant::now(), 0)),
                         throttle: Mutex::default(),
                         failure: Mutex::default(),
                     });
@@ -252,8 +256,10 @@ impl JobTask {
         loop {
             self.throttle(0, 0).await;
             let why = match catch_panic(self.attempt()).await {
+                Ok(Some(completed)) => return Ok(completed),
+                Ok(None) => continue,
                 Err(error) if error.is_transient() => error.to_string(),
-                ended => return ended.map_err(|error| error.to_string()),
+                Err(error) => return Err(error.to_string()),
             };
             let rows = self.progress.lock().rows_done;
             self.note_failure(why.clone(), rows);
@@ -267,7 +273,26 @@ impl JobTask {
         }
     }
 
-    async fn attempt(&self) -> Result<CompletedBackup, Error> {
+    async fn restore(&self, chain: &mut Chain, repository: &Repository) -> Result<(), Error> {
+        let selection = match &self.job.request.tables[..] {
+            [] => None,
+            tables => Some(TableSelection::of(chain, tables).await?),
+        };
+        selection.iter().for_each(|selection| selection.limit(chain));
+        let is_throttled = || self.limits(&self.manager.last_known()).1 > 0;
+        let leaders =
+            LeaderLoads::new((&self.database, &self.name), (&self.job.request.location, repository), &is_throttled);
+        let is_shared = self.manager.last_known().level >= Feature::SharedBulkWork.level();
+        let loaders = is_shared.then_some(&leaders as &dyn Loaders);
+        chain.restore(&RestoreDestination::new(&self.database, chain), loaders, self).await?;
+        match selection {
+            Some(selection) => selection.drop_others(&self.database).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns `None` if a continuous backup must start over with other keys.
+    async fn attempt(&self) -> Result<Option<CompletedBackup>, Error> {
         quorate_txn::failpoint::hit("job.backup");
         let (request, source) = (&self.job.request, self.source());
         let repository = open(&request.location).await?;
@@ -276,12 +301,12 @@ impl JobTask {
             JobKind::Incremental => Kind::Incremental,
             JobKind::Continuous => Kind::Continuous,
             JobKind::Verify(backup) | JobKind::Restore(backup) => {
-                let chain = Chain::of(&repository, name_of(backup)?).await?;
+                let mut chain = Chain::of(&repository, name_of(backup)?).await?;
                 match request.kind {
                     JobKind::Verify(_) => chain.verify(self).await?,
-                    _ => chain.restore(&RestoreDestination::new(&self.database, &chain), self).await?,
+                    _ => self.restore(&mut chain, &repository).await?,
                 }
-                return Ok(self.completed_backup(chain.newest()));
+                return Ok(Some(self.completed_backup(chain.newest())));
             }
         };
         let keep = (request.keep.is_some() || request.keep_seconds.is_some()).then(|| Retention {
@@ -300,16 +325,19 @@ impl JobTask {
             writer = writer.with_replicas(&leaders);
         }
         let (mut reported, mut described): (Option<Instant>, _) = (None, None);
+        let mut key_failure = None;
         loop {
             let (began, began_ms) = (Instant::now(), now_ms());
             let mut good = self.completed_backup(writer.take().await?);
             self.save_description(&repository, &mut described).await?;
             if kind != Kind::Continuous {
-                return Ok(good);
+                return Ok(Some(good));
             }
-            match writer.maintenance_error() {
+            let maintenance_failure =
+                writer.maintenance_error().map(|error| format!("could not check or delete old backups: {error}"));
+            match key_failure.take().or(maintenance_failure) {
                 // Uploading more rows must not clear this failure.
-                Some(error) => self.note_failure(format!("could not check or delete old backups: {error}"), u64::MAX),
+                Some(why) => self.note_failure(why, u64::MAX),
                 None => *self.failure.lock() = None,
             }
             {
@@ -325,6 +353,15 @@ impl JobTask {
             }
             tokio::time::sleep_until(began + SHIP_EVERY).await;
             self.throttle(0, 0).await;
+            let Some(key_file) = &request.location.key_file else { continue };
+            match repository.have_keys_changed(key_file).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    tracing::info!(database = self.name, key_file, "the backup continues with changed keys");
+                    return Ok(None);
+                }
+                Err(error) => key_failure = Some(format!("the backup still uses the earlier key: {error}")),
+            }
         }
     }
 
@@ -375,6 +412,7 @@ impl JobMonitor for JobTask {
     fn begin(&self, epoch: &Epoch, done: u64, rows: Option<u64>) {
         let progress = &mut *self.progress.lock();
         (progress.epoch, progress.rows_done, progress.rows) = (epoch.number, done, rows);
+        *self.rate_start.lock() = (Instant::now(), done);
     }
 
     fn has_readers(&self) -> bool {
@@ -406,6 +444,9 @@ impl JobMonitor for JobTask {
             let progress = &mut *self.progress.lock();
             (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
             progress.waiting.clear();
+            let ((since, before), done) = (*self.rate_start.lock(), progress.rows_done);
+            let remaining = progress.rows.map(|all| all.saturating_sub(done));
+            progress.seconds_left = remaining.and_then(|rows| seconds_left(since, done.saturating_sub(before), rows));
             self.failure.lock().take_if(|failure| progress.rows_done > failure.rows);
         }
         let (_, bandwidth) = self.limits(&self.manager.last_known());
@@ -415,6 +456,7 @@ impl JobMonitor for JobTask {
         }
         while self.limits(&self.manager.last_known()).0 {
             tokio::time::sleep(POLL_INTERVAL).await;
+            *self.rate_start.lock() = (Instant::now(), self.progress.lock().rows_done);
         }
     }
 }

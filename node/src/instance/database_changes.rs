@@ -16,7 +16,7 @@ use quorate_management::service::messages::{self as questions, InstanceRequest};
 use quorate_management::{InstanceNumber, Refused};
 use quorate_sql::databases::{DatabaseInfo, Locale};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
+use quorate_sql::storage::databases::{DatabaseChange, DatabaseResponse, DatabaseSessions, Databases, NewDatabase};
 use quorate_sql::storage::{self, Database};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -164,13 +164,19 @@ impl DatabaseChanges {
         None
     }
 
-    async fn sessions_at(&self, instance: InstanceNumber, name: &str) -> Option<Vec<(i32, String)>> {
+    /// The sessions that `request` lists at another instance, or that are `chosen` at this one.
+    async fn sessions_at(
+        &self,
+        instance: InstanceNumber,
+        request: &InstanceRequest,
+        chosen: impl Fn(&quorate_gateway::ConnectionInfo) -> bool,
+    ) -> Option<Vec<(i32, String)>> {
         if instance == self.changes.peers.identity().instance {
-            let local = self.registry.upgrade()?.connections(name);
+            let local = self.registry.upgrade()?.connections_where(chosen);
             return Some(local.into_iter().map(|session| (session.process_id, session.user)).collect());
         }
-        let request = InstanceRequest::Sessions { database: name.to_owned() };
-        let response = timeout(RESPONSE_TIMEOUT, instance_query::query(&self.changes.peers, instance, &request)).await;
+        let query = instance_query::query_with_relay(&self.changes.peers, instance, request);
+        let response = timeout(RESPONSE_TIMEOUT, query).await;
         let Ok(Ok(questions::InstanceResponse::Sessions(remote))) = response else { return None };
         Some(remote.into_iter().map(|session| (session.process_id, session.user)).collect())
     }
@@ -197,7 +203,9 @@ impl Databases for DatabaseChanges {
 
     async fn sessions(&self, name: &str) -> DatabaseSessions {
         let instances = self.running_instances();
-        let responses = join_all(instances.keys().map(|instance| self.sessions_at(*instance, name))).await;
+        let request = InstanceRequest::Sessions { database: name.to_owned() };
+        let ask = |instance| self.sessions_at(instance, &request, |session| session.database == name);
+        let responses = join_all(instances.keys().copied().map(ask)).await;
         let mut found = DatabaseSessions::default();
         for (instance, response) in instances.into_values().zip(responses) {
             match response {
@@ -206,6 +214,29 @@ impl Databases for DatabaseChanges {
             }
         }
         found
+    }
+
+    async fn sessions_of_role(&self, role: &str) -> Vec<i32> {
+        let request = InstanceRequest::SessionsOfRole { role: role.to_owned() };
+        let ask = |instance| self.sessions_at(instance, &request, |session| session.user == role);
+        let responses = join_all(self.running_instances().into_keys().map(ask)).await;
+        responses.into_iter().flatten().flatten().map(|(process_id, _)| process_id).collect()
+    }
+
+    async fn request_all_registries(&self, request: &[u8]) -> Vec<Option<Vec<DatabaseResponse>>> {
+        let (peers, query) = (&self.changes.peers, &InstanceRequest::Registries { request: request.to_vec() });
+        let ask = |instance| async move {
+            if instance == peers.identity().instance {
+                return Some(self.registry.upgrade()?.request_registries(request).await);
+            }
+            match timeout(2 * RESPONSE_TIMEOUT, instance_query::query_with_relay(peers, instance, query)).await {
+                Ok(Ok(questions::InstanceResponse::Registries(responses))) => Some(responses),
+                _ => None,
+            }
+        };
+        let model = self.desired_state();
+        let all = model.iter().flat_map(|desired_state| &desired_state.instances).map(|instance| instance.number);
+        join_all(all.collect::<Vec<_>>().into_iter().map(ask)).await
     }
 
     async fn create(&self, new: NewDatabase, by: &str, interrupt: BoxFuture<'_, Error>) -> Result<(), Error> {

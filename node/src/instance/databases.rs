@@ -18,6 +18,7 @@ use quorate_management::service::SlotReport;
 use quorate_management::{DatabaseNumber, DisconnectMode};
 use quorate_platform::{OnPanic, TaskStatus, Tasks};
 use quorate_raft::peers::{Identity, Peers, Service};
+use quorate_sql::audit::AuditLog;
 use quorate_sql::databases::{DatabaseInfo, Locale};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
@@ -48,6 +49,8 @@ pub struct Dependencies {
 pub struct DatabaseRegistry {
     state: RwLock<State>,
     gateway: OnceLock<Weak<Gateway>>,
+    /// The built-in databases in use. Each session has its own.
+    builtins: Mutex<Vec<(u32, String, Weak<BuiltinDatabase>)>>,
     /// The latest disconnect request of each database and, once it is complete, the number of sessions that it ended.
     disconnects: Arc<Mutex<BTreeMap<DatabaseNumber, Disconnect>>>,
 }
@@ -95,10 +98,12 @@ impl DatabaseRegistry {
         self.state.write().dependencies = Some(dependencies);
     }
 
-    /// Sets the gateway whose sessions use the databases, and their scratch space. Called once.
-    pub fn serve(&self, gateway: &Arc<Gateway>, scratch: Arc<quorate_sql::scratch::Scratch>) {
-        let first =
-            self.gateway.set(Arc::downgrade(gateway)).is_ok() && self.state.read().shared.scratch.set(scratch).is_ok();
+    /// Sets the gateway whose sessions use the databases, their scratch space and the audit log. Called once.
+    pub fn serve(&self, gateway: &Arc<Gateway>, scratch: Arc<quorate_sql::scratch::Scratch>, audit: Arc<dyn AuditLog>) {
+        let shared = &self.state.read().shared;
+        let first = self.gateway.set(Arc::downgrade(gateway)).is_ok()
+            && shared.scratch.set(scratch).is_ok()
+            && shared.audit.set(audit).is_ok();
         assert!(first, "databases are served by one gateway");
     }
 
@@ -178,8 +183,30 @@ impl DatabaseRegistry {
 
     /// The sessions of a database.
     pub fn connections(&self, database: &str) -> Vec<ConnectionInfo> {
+        self.connections_where(|connection| connection.database == database)
+    }
+
+    /// The sessions that are `chosen`, in any database.
+    pub fn connections_where(&self, chosen: impl Fn(&ConnectionInfo) -> bool) -> Vec<ConnectionInfo> {
         let all = self.gateway().map(|gateway| gateway.connections()).unwrap_or_default();
-        all.into_iter().filter(|connection| connection.database == database).collect()
+        all.into_iter().filter(chosen).collect()
+    }
+
+    /// Passes a request that does not wait to the session registries of all databases.
+    pub async fn request_registries(&self, request: &[u8]) -> Vec<storage::databases::DatabaseResponse> {
+        let mut all: Vec<(u32, String, Arc<dyn storage::Database>)> = Vec::new();
+        for (name, entry) in &self.state.read().by_name {
+            all.push((entry.number, name.clone(), entry.database.clone()));
+        }
+        for (oid, name, database) in &*self.builtins.lock() {
+            all.extend(database.upgrade().map(|database| (*oid, name.clone(), database as Arc<dyn storage::Database>)));
+        }
+        let mut responses = Vec::new();
+        for (oid, name, database) in all {
+            let response = database.gateways().session_registry().handle_request(request).await;
+            responses.extend(response.map(|response| (oid, name, response.into())));
+        }
+        responses
     }
 
     /// A session's current or last statement, without its constants.
@@ -222,7 +249,7 @@ impl DatabaseRegistry {
                 // These sessions were trusted without a password. One that escapes this can run no statement.
                 self.gateway().iter().for_each(|gateway| gateway.end_all());
             }
-            state.shared.roles.take(&model.roles);
+            state.shared.roles.take(&model.roles, model.options.enforces_settings);
         }
         // The name may belong to another database by now.
         let stays =
@@ -242,6 +269,7 @@ impl DatabaseRegistry {
         for directory in &desired_state.databases {
             let router = state.router(directory.number);
             router.set_directory(directory);
+            router.set_instance_names(&desired_state.instances);
             router.set_departed(desired_state.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
             if let Some(entry) = state.by_name.get_mut(&directory.name).filter(|entry| entry.number == directory.number)
             {
@@ -457,6 +485,10 @@ impl Databases for DatabaseRegistry {
             .with_hint("Connect to another instance. quorate-admin dbStatus shows which instances are down."))
     }
 
+    fn is_led_elsewhere(&self, database: &str) -> bool {
+        self.state.read().by_name.get(database).is_some_and(|entry| entry.open && entry.database.is_led_elsewhere())
+    }
+
     fn gateway_number(&self) -> u32 {
         self.state.read().dependencies.as_ref().map_or(0, |dependencies| dependencies.gateway.instance())
     }
@@ -465,8 +497,12 @@ impl Databases for DatabaseRegistry {
         let state = self.state.read();
         state.admit()?;
         let listed = state.listed.iter().find(|info| info.name == name);
-        if listed.is_some_and(|info| info.is_builtin) {
-            return Ok(Arc::new(BuiltinDatabase::new(state.shared.clone(), state.level.subscribe())));
+        if let Some(info) = listed.filter(|info| info.is_builtin) {
+            let database = Arc::new(BuiltinDatabase::new(state.shared.clone(), state.level.subscribe()));
+            let mut builtins = self.builtins.lock();
+            builtins.retain(|(.., database)| database.strong_count() > 0);
+            builtins.push((info.oid, info.name.clone(), Arc::downgrade(&database)));
+            return Ok(database);
         }
         let Some(entry) = listed.and_then(|_| state.by_name.get(name)) else {
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))

@@ -26,18 +26,21 @@ use quorate_supervisor::presence;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::audit::{self, AuditFile};
+
 /// The number of starts whose random numbers are kept. No peer takes an older start for the newest.
 const STARTS_KEPT: usize = 1000;
 
 /// A file that always exists in the directory of RocksDB, which stores the log.
 const LOG_CURRENT: &str = "CURRENT";
 
-/// The audit log.
-const AUDIT: &str = "audit.log";
-
 /// The entries that a running instance may create again after its directory was removed.
 const RECREATED: [&str; 7] =
     ["elements", "management", "scratch", "orders", "orders.new", "failovers", "failovers.new"];
+
+/// The folder with the files of a replaced instance, and its name until they have all been moved there.
+pub(super) const SET_ASIDE: &str = "damaged";
+const BEING_SET_ASIDE: &str = "damaged.new";
 
 /// The remedy for a directory that has lost its log or its identity.
 const LOST_FILES_HINT: &str = "If the files were moved or their disk is not mounted, put them back. If they are lost, replace \
@@ -164,6 +167,7 @@ pub struct DataDirectory {
     is_registered: AtomicBool,
     /// The identity file as this process last wrote it. Locked while the file is changed.
     written: Mutex<Option<Vec<u8>>>,
+    audit: AuditFile,
     _lock: File,
 }
 
@@ -179,11 +183,18 @@ impl DataDirectory {
         for entry in entries {
             let name = entry.map_err(file_context("read the data directory", path))?.file_name();
             // A log without an identity is a damaged data directory, which `open` reports.
-            if name == "identity" || name == "log" && exists(&path.join("log").join(LOG_CURRENT))? {
+            if name == "identity"
+                || name == BEING_SET_ASIDE
+                || name == "log" && exists(&path.join("log").join(LOG_CURRENT))?
+            {
                 return Ok(());
             }
             // These remain after an interrupted start, or exist in an empty file system.
-            if !["LOCK", "identity.new", AUDIT, "lost+found"].iter().chain(&presence::FILES).any(|own| name == *own) {
+            if !["LOCK", "identity.new", audit::FILE, "lost+found", SET_ASIDE]
+                .iter()
+                .chain(&presence::FILES)
+                .any(|own| name == *own)
+            {
                 others.push(name);
             }
         }
@@ -233,8 +244,12 @@ impl DataDirectory {
             is_new: false,
             is_registered: AtomicBool::new(false),
             written: Mutex::default(),
+            audit: AuditFile::new(path),
             _lock: lock,
         };
+        if exists(&path.join(BEING_SET_ASIDE))? {
+            directory.set_aside()?;
+        }
         let mut identity = directory.read_identity().inspect_err(|_| {
             if !had_lock {
                 drop(std::fs::remove_file(&lock_path));
@@ -248,6 +263,26 @@ impl DataDirectory {
         }
         identity.log_lengths.retain(|start, _| identity.starts.contains_key(start));
         Ok((directory, identity))
+    }
+
+    /// Moves the instance's files into a folder, so that the next start finds the directory empty. That start completes
+    /// an interrupted move.
+    pub(super) fn set_aside(&self) -> anyhow::Result<()> {
+        let (folder, aside) = (self.path.join(BEING_SET_ASIDE), self.path.join(SET_ASIDE));
+        let sync = || File::open(&self.path).and_then(|it| it.sync_all()).map_err(file_context("sync", &self.path));
+        std::fs::create_dir_all(&folder).map_err(file_context("make", &folder))?;
+        sync()?;
+        for name in ["identity", "log"].into_iter().chain(RECREATED) {
+            let path = self.path.join(name);
+            if exists(&path)? {
+                std::fs::rename(&path, folder.join(name)).map_err(file_context("move", &path))?;
+            }
+        }
+        // The files of an earlier replacement, if any.
+        drop(std::fs::remove_dir_all(&aside));
+        sync()?;
+        std::fs::rename(&folder, &aside).map_err(file_context("move", &folder))?;
+        sync()
     }
 
     /// Keeps the directory from being removed. A grid may have registered the instance under this identity, and would
@@ -266,7 +301,7 @@ impl DataDirectory {
         *self.written.lock() = None;
         // Each may be missing. The lock is held until nothing else is left.
         drop(std::fs::remove_dir_all(self.path.join("scratch")));
-        for file in presence::FILES.into_iter().chain([AUDIT, "identity.new", "identity", "LOCK"]) {
+        for file in presence::FILES.into_iter().chain([audit::FILE, "identity.new", "identity", "LOCK"]) {
             drop(std::fs::remove_file(self.path.join(file)));
         }
         self.created.remove();
@@ -391,14 +426,9 @@ impl DataDirectory {
         self.path.join("scratch").join("queries")
     }
 
-    /// Appends a line to the audit log. The file is opened each time, so that it can be rotated.
-    pub fn audit(&self, entry: &str) -> anyhow::Result<()> {
-        let path = self.path.join(AUDIT);
-        let append = || {
-            let mut file = File::options().create(true).append(true).open(&path)?;
-            std::io::Write::write_all(&mut file, format!("{entry}\n").as_bytes())
-        };
-        append().map_err(file_context("write", &path))
+    /// The audit log.
+    pub fn audit(&self) -> &AuditFile {
+        &self.audit
     }
 
     /// The file with the leader changes that this instance has seen.

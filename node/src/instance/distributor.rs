@@ -79,6 +79,11 @@ impl Throttle {
     }
 }
 
+/// The time for the `remaining` rows, at the rate of the rows that were `done` since an instant.
+pub(super) fn seconds_left(since: Instant, done: u64, remaining: u64) -> Option<u64> {
+    (done > 0).then(|| (since.elapsed().as_secs_f64() * remaining as f64 / done as f64).ceil() as u64)
+}
+
 impl Distributor {
     /// The progress of a database's goal, if this instance works on it.
     pub(crate) fn progress(&self, database: &model::Database) -> Option<Progress> {
@@ -284,9 +289,7 @@ impl MoveObserver for GoalTask {
                 (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
                 // Rows may have been inserted since they were counted.
                 progress.rows = progress.rows.max(progress.rows_done);
-                let left = since.elapsed().as_secs_f64() * (progress.rows - progress.rows_done) as f64
-                    / progress.rows_done as f64;
-                progress.seconds_left = left.is_finite().then_some(left.ceil() as u64);
+                progress.seconds_left = seconds_left(*since, progress.rows_done, progress.rows - progress.rows_done);
             }
             throttle.charge(bytes, bandwidth)
         };

@@ -45,6 +45,11 @@ impl Stop {
         Ok(())
     }
 
+    /// False if the supervisor stops the instance because it has failed.
+    pub(super) fn is_planned(&self) -> bool {
+        self.by.get().is_some() || self.supervised.get().is_some_and(|data| presence::is_stop_planned(data))
+    }
+
     fn record(&self) {
         if let Some((data, by)) = self.supervised.get().zip(self.by.get())
             && let Err(error) = presence::record_stop(data, by)

@@ -53,6 +53,17 @@ pub(crate) async fn query(
     serde_json::from_slice(&bytes).map_err(|error| format!("decode the answer: {error}"))
 }
 
+/// Like [`query`], but goes through a third instance if the link to `instance` is down.
+pub(crate) async fn query_with_relay(
+    peers: &Peers,
+    instance: InstanceNumber,
+    request: &InstanceRequest,
+) -> Result<InstanceResponse, String> {
+    let message = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+    let bytes = peers.call_with_relay(instance, SERVICE, Bytes::from(message)).await.map_err(|e| e.to_string())?;
+    serde_json::from_slice(&bytes).map_err(|error| format!("decode the answer: {error}"))
+}
+
 /// Handles a query about this instance.
 pub(crate) async fn handle(
     running: &Services,
@@ -76,6 +87,13 @@ pub(crate) async fn handle(
                 pb::Connection { statement, ..session(info, incarnation) }
             };
             InstanceResponse::Sessions(databases.connections(database).iter().map(describe).collect())
+        }
+        InstanceRequest::SessionsOfRole { role } => {
+            let own = databases.connections_where(|info| info.user == *role);
+            InstanceResponse::Sessions(own.iter().map(|info| session(info, databases.incarnation())).collect())
+        }
+        InstanceRequest::Registries { request } => {
+            InstanceResponse::Registries(databases.request_registries(request).await)
         }
         InstanceRequest::Failovers => InstanceResponse::Failovers(running.failovers.all(&running.raft)),
         InstanceRequest::Configuration => {

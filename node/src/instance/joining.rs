@@ -98,7 +98,7 @@ impl Instance {
     }
 
     /// The `management_peers`, and then the managers of the bootstrap mark that are still in the configured grid.
-    async fn contacts(&self, port: &OperatorPort) -> Vec<String> {
+    pub(super) async fn contacts(&self, port: &OperatorPort) -> Vec<String> {
         let mut contacts = Vec::from_iter(self.config.management_peers.iter().map(ToString::to_string));
         let former = port.bootstrap_service.mark().managers().into_iter().filter(|address| !contacts.contains(address));
         let asked = former.map(|address| async move {
@@ -162,7 +162,7 @@ impl Instance {
 }
 
 /// Runs `instanceReplace NAME -apply` through the instance at an address.
-async fn replace(port: &OperatorPort, address: &str, name: &str) -> anyhow::Result<()> {
+pub(super) async fn replace(port: &OperatorPort, address: &str, name: &str) -> anyhow::Result<()> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?.timeout(REPLACE_TIMEOUT);
     let channel = tokio::time::timeout(REPLACE_TIMEOUT, port.connect(endpoint, address)).await?;
     let mut client = AdminClient::new(channel.with_context(|| format!("connect to {address}"))?);

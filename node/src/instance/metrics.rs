@@ -4,10 +4,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_data::SpaceLevel;
+use quorate_data::{ElementPaths as _, SpaceLevel};
 use quorate_files::bytes_of;
 use quorate_gateway::Gateway;
 use quorate_gateway::metrics::BOUNDS;
+use quorate_management::model::{DAMAGED, PARTLY_UNREADABLE};
 use quorate_management::planning::desired_state::{DesiredState, Goal};
 use quorate_management::service::{LiveView, SlotReport, status};
 use quorate_management::{Instance, Status, Target};
@@ -131,10 +132,10 @@ impl Monitor {
             .iter()
             .filter(|desired| matches!(desired.goal, Goal::Open | Goal::Loaded))
             .find_map(|desired| {
-                let status =
-                    reports.iter().find(|report| report.element == desired.element).map(|report| report.status);
+                let report = reports.iter().find(|report| report.element == desired.element);
                 let group = running.elements.serving(desired.database, desired.set).and_then(|element| element.group());
-                let why = match status {
+                let why = match report.map(|report| report.status) {
+                    _ if report.is_some_and(|report| report.message.starts_with(DAMAGED)) => "damaged",
                     Some(Status::Loaded | Status::Opened)
                         if group.as_ref().is_none_or(|group| group.has_recent_contact()) =>
                     {
@@ -163,10 +164,7 @@ impl Monitor {
         if let Some(running) = running {
             let groups = running.raft.groups().into_iter().map(|group| group.id());
             let mut elements = groups.filter_map(|id| running.elements.serving(id.database, id.set));
-            // The key is after all rows, so the cost does not depend on them.
-            fault = fault.or_else(|| {
-                elements.find_map(|element| Some(element.replica().first_key(&[0xff; 4]).err()?.to_string()))
-            });
+            fault = fault.or_else(|| elements.find_map(|element| Some(element.probe().err()?.to_string())));
         }
         ProbeResponse { pid: std::process::id(), state, reason, fault }
     }
@@ -196,6 +194,10 @@ impl Monitor {
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);
         text.gauge(metrics::OPEN_FILES, std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count));
         text.gauge(metrics::LOG_SIZE, Some(bytes_of(&self.directory.log())));
+        let log_damage = quorate_raft::log::recorded_damage(&self.directory.log());
+        text.gauge(metrics::LOG_DAMAGED, Some(u8::from(log_damage.is_some())));
+        let scrub_interval = Some(self.config.scrub_interval).filter(|interval| !interval.is_zero());
+        text.gauge(metrics::SCRUB_INTERVAL, scrub_interval.map(|interval| interval.as_secs_f64()));
         text.gauge(metrics::DISK_AVAILABLE, self.directory.disk_space());
         let ends = self.credentials.as_ref().map(|credentials| credentials.expires_at());
         text.gauge(metrics::CERTIFICATE_EXPIRY, ends);
@@ -234,6 +236,7 @@ impl Monitor {
     fn write_grid(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         let disk = running.elements.disk();
+        text.counter(metrics::REPAIRS, running.elements.repairs());
         text.counter(metrics::FAILOVERS, running.failovers.unplanned());
         let is_current = running.management.active().is_some();
         let flags = [
@@ -334,10 +337,20 @@ impl Monitor {
                 all.push((labels, details));
             }
         }
+        let loaded = all.iter().filter(|(_, details)| !details.role.is_empty());
+        let age =
+            |details: &ElementDetails| Some(super::scrub::age(&self.directory.element(details.number))?.as_secs());
+        text.family(
+            metrics::ELEMENT_SCRUB_AGE,
+            loaded.filter_map(|(labels, details)| Some((labels.clone(), age(details)?))),
+        );
         let mut each = |metric, value: fn(&ElementDetails) -> u64| {
             text.family(metric, all.iter().map(|(labels, details)| (labels.clone(), value(details))));
         };
         each(metrics::ELEMENT_LEADER, |details| (details.role == "leader").into());
+        each(metrics::ELEMENT_DAMAGED, |details| {
+            [DAMAGED, PARTLY_UNREADABLE].iter().any(|it| details.message.starts_with(it)).into()
+        });
         each(metrics::ELEMENT_TERM, |details| details.term);
         each(metrics::ELEMENT_APPLIED_INDEX, |details| details.applied);
         each(metrics::ELEMENT_PREPARED, |details| details.prepared.into());

@@ -4,15 +4,18 @@
 //! create the grid. Once it belongs to one, it starts the shared log and peer connections, its member of the management
 //! group, its elements and the management agent, in this order. It stops them in the reverse order.
 
+pub mod audit;
 pub(crate) mod authentication;
 mod backups;
 mod bootstrap;
 mod console;
 mod creations;
+mod damaged_log;
 mod database_changes;
 pub mod databases;
 pub mod directory;
 mod distributor;
+mod downloads;
 mod drain;
 mod failovers;
 mod file_limits;
@@ -26,8 +29,12 @@ mod metrics;
 mod old_copy;
 mod panics;
 mod port;
+mod rebuilds;
+mod reload;
 mod roles;
 mod runtimes;
+mod schedules;
+mod scrub;
 mod services;
 mod spill;
 mod uploads;
@@ -35,12 +42,14 @@ mod verify;
 mod watchdog;
 
 pub(crate) use bootstrap::read_verifier;
+pub use damaged_log::Restart;
 pub use drain::Stop;
+pub use reload::{ConfigureLog, Reloads, load_login_rules};
 pub use watchdog::SERVING_THREADS;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -59,7 +68,7 @@ use quorate_tls::{Credentials, Kind};
 use quorate_txn::clock::{Clock, SystemTimeSource};
 use quorate_txn::failpoint;
 use quorate_txn::protocol::GatewayId;
-use quorate_txn::store::StoreMemory;
+use quorate_txn::store::{Pace, StoreMemory};
 use tokio::sync::{oneshot, watch};
 
 use crate::config::{Config, PeerTls};
@@ -84,10 +93,16 @@ const OPERATOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs an instance until `stop`. The future is boxed, so that the calling crate need not compile it again.
 pub fn run(config: Config, stop: Stop) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(run_instance(config, stop))
+    Box::pin(run_instance(config, stop, None))
 }
 
-async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
+/// Like [`run`], and reloads the configuration on request.
+pub fn run_reloadable(config: Config, stop: Stop, reloads: Reloads) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(run_instance(config, stop, Some(reloads)))
+}
+
+async fn run_instance(config: Config, stop: Stop, reloads: Option<Reloads>) -> anyhow::Result<()> {
+    let login_rules = load_login_rules(&config)?;
     // The directory is written to last, so that a failed start leaves nothing behind.
     DataDirectory::check(&config.data)?;
     let credentials = config.certificates.as_deref().map(Credentials::open).transpose().context("certificates")?;
@@ -98,6 +113,8 @@ async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
         );
     }
     let listeners = Listeners {
+        login_rules,
+        reloads,
         sql: bind(&config.sql_listen.to_string(), "sql_listen")?,
         peer: bind(&config.peer_listen.to_string(), "peer_listen")?,
         http: config.http_listen.as_ref().map(|address| bind(&address.to_string(), "http_listen")).transpose()?,
@@ -105,10 +122,17 @@ async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
     let (directory, identity) = DataDirectory::open(&config.data)?;
     let directory = Arc::new(directory);
     let result = run_in(directory.clone(), identity, config, listeners, credentials, stop).await;
+    if result.as_ref().is_err_and(|error| error.downcast_ref() == Some(&Restart::Empty)) {
+        directory.set_aside()?;
+    }
     result.inspect_err(|_| directory.remove_if_new())
 }
 
+/// The sources of requests, which are opened before the data directory.
 struct Listeners {
+    /// The rules for clients of `sql`.
+    login_rules: Option<quorate_gateway::LoginRules>,
+    reloads: Option<Reloads>,
     sql: Listener,
     peer: Listener,
     http: Option<Listener>,
@@ -132,9 +156,6 @@ async fn run_in(
         stop.register_with_supervisor(config.data.clone())?;
     }
     let file_limits = FileLimits::acquire();
-    if let Some(error) = file_limits.too_many_sessions(config.max_connections) {
-        tracing::warn!("{error}");
-    }
     let runtimes = Runtimes::start()?;
     let memory = MemoryLimit::of(&config);
     tracing::info!("{memory}");
@@ -142,6 +163,7 @@ async fn run_in(
     let instance = Instance {
         spec: instance_spec::spec(&config, &identity),
         disk: Arc::new(Disk::new(config.data.clone(), config.disk_reserve, config.spill_limit)),
+        scrub_pace: Pace::new(config.scrub_cpu_percent),
         config,
         credentials,
         directory,
@@ -185,6 +207,7 @@ struct Instance {
     credentials: Option<Arc<Credentials>>,
     directory: Arc<DataDirectory>,
     disk: Arc<Disk>,
+    scrub_pace: Pace,
     file_limits: FileLimits,
     memory: MemoryLimit,
     consensus: tokio::runtime::Handle,
@@ -226,11 +249,12 @@ impl Instance {
             running: self.running.subscribe(),
             member: identity.grid.is_some(),
         });
-        let gateway_config = quorate_gateway::Config {
-            max_connections: self.config.max_connections.min(self.file_limits.sessions),
-            connections_bound: self.file_limits.describe_limit(self.config.max_connections),
+        let audit = self.directory.audit();
+        audit.set_retention(self.config.audit_retention);
+        self.tasks.spawn("audit_log", EndTask, audit.clone().run());
+        let fixed = quorate_gateway::Config {
+            audit: Some(Arc::new(audit.clone())),
             opening_connections_max: self.file_limits.pending_connections,
-            slow_statement: Some(self.config.slow_statement).filter(|time| !time.is_zero()).unwrap_or(Duration::MAX),
             background: Some(self.background.clone()),
             credentials: self.credentials.clone(),
             without_tls: self.config.without_tls,
@@ -240,8 +264,23 @@ impl Instance {
         };
         let scratch = spill::open(self.directory.spill(), self.memory.queries(), &self.disk)?;
         spill::keep_updating(&self.tasks, self.disk.clone(), scratch.clone());
+        let gateway_config =
+            reload::gateway_config(fixed.clone(), &self.config, listeners.login_rules, self.file_limits);
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), scratch.clone()));
-        self.databases.serve(&gateway, scratch.clone());
+        if let Some(reloads) = listeners.reloads {
+            let (origin, file_limits) = (self.config.origin.clone(), self.file_limits);
+            let reloader = reload::Reloader {
+                origin,
+                gateway: gateway.clone(),
+                fixed,
+                file_limits,
+                audit: audit.clone(),
+                disk: self.disk.clone(),
+                scrub_pace: self.scrub_pace.clone(),
+            };
+            self.tasks.spawn("reload", EndTask, reloader.run(reloads));
+        }
+        self.databases.serve(&gateway, scratch.clone(), Arc::new(audit.clone()));
         self.tasks.spawn_graceful(
             "sql_listener",
             EndTask,
@@ -290,14 +329,30 @@ impl Instance {
         if let Some(bootstrap) = bootstrap {
             self.tasks.spawn("bootstrap", EndTask, bootstrap.run(port.clone()));
         }
+        schedules::start(&self.management_tasks, port.clone());
+        rebuilds::start(&self.management_tasks, port.clone());
         let entered = self.start_when_member(&mut identity, port, on_bootstrap).await;
+        let restarts = Arc::new(AtomicBool::new(false));
         if let Ok(Some(running)) = &entered {
+            let Config { scrub_interval, rebuild_if_empty, .. } = self.config;
+            scrub::start(&self.tasks, running.clone(), self.databases.clone(), self.directory.clone(), scrub_interval);
+            damaged_log::Watcher::start(
+                &self.tasks,
+                running.clone(),
+                self.directory.clone(),
+                rebuild_if_empty,
+                restarts.clone(),
+            );
             let drained = async {
                 self.stop.drained.cancelled().await;
+                if self.stop.is_planned() {
+                    rebuilds::announce_stop(running).await;
+                }
                 drain::drain(running, &gateway, self.config.drain_timeout).await;
             };
             self.stop.now.run_until_cancelled(drained).await;
         }
+        let is_interrupted = self.stop.now.is_cancelled();
         tracing::info!("stopping");
         systemd::notify("STOPPING=1");
         // A refused start takes the same steps, because its listeners are open too.
@@ -315,8 +370,12 @@ impl Instance {
             abandoned.abort();
         }
         self.tasks.wait().await;
+        quorate_budget::run_blocking(|| audit.flush());
         tracing::info!("stopped");
-        entered.map(drop)
+        entered?;
+        // An operator's stop overrides the restart. The next start asks for the replacement too.
+        let restarts = restarts.load(Ordering::Relaxed) && !is_interrupted && !self.stop.is_planned();
+        if restarts { Err(Restart::ToBeReplaced.into()) } else { Ok(()) }
     }
 
     /// Waits until the instance belongs to a grid, and starts its services. `None` if it is stopped first.
@@ -343,7 +402,11 @@ impl Instance {
                 membership
             }
         };
-        self.start(membership, identity, &port.bootstrap_service).await.map(Some)
+        self.request_replacement(&port, Some(damaged_log::PATIENCE)).await?;
+        match self.start(membership, identity, &port.bootstrap_service).await {
+            Ok(running) => Ok(Some(running)),
+            Err(error) => Err(self.after_failed_start(error, &port).await),
+        }
     }
 
     /// Starts the services of a grid member.
@@ -496,6 +559,7 @@ impl Instance {
         let dependencies = membership::Dependencies {
             membership: membership.clone(),
             directory: self.directory.clone(),
+            disk_reserve: self.config.disk_reserve,
             raft: raft.clone(),
             consensus: self.consensus.clone(),
             desired_state: desired_state.clone(),
@@ -536,7 +600,8 @@ impl Instance {
             clock: clock.clone(),
             memory: StoreMemory::new(self.memory.block_cache(), self.memory.write_buffers())
                 .with_open_files(self.file_limits.store)
-                .with_compaction_space(compaction_reserve),
+                .with_compaction_space(compaction_reserve)
+                .with_scrub_pace(self.scrub_pace.clone()),
             transaction_settings: TransactionSettings {
                 deadlock_timeout: self.config.deadlock_timeout,
                 in_doubt: self.config.in_doubt_patience,
@@ -581,6 +646,9 @@ impl Instance {
             runtime: runtime.clone(),
         };
         self.peers.register(instance_query::SERVICE, Arc::new(receiver));
+        let (databases, repository) = (self.databases.downgrade(), Arc::default());
+        let downloads = downloads::Receiver { databases, runtime: runtime.clone(), repository };
+        self.peers.register(downloads::SERVICE, Arc::new(downloads));
         let uploads =
             uploads::Receiver { databases: self.databases.downgrade(), runtime, repositories: Arc::default() };
         self.peers.register(uploads::SERVICE, Arc::new(uploads));

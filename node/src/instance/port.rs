@@ -13,11 +13,14 @@ use quorate_management::model::{Database, SetId};
 use quorate_management::service::LiveView;
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
 use quorate_management::service::peer_poll::PeerPoll;
-use quorate_management::service::{BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes};
+use quorate_management::service::{
+    BackupPort, BackupRun, Depth, LossScope, Port, PortError, ReportProgress, SetContents, SetHashes,
+};
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_platform::Socket;
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
+use quorate_sql::audit::AuditLog as _;
 use quorate_sql::exec::{IndexReport, OrphanReport};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
@@ -279,17 +282,26 @@ impl Port for OperatorPort {
         }
     }
 
-    async fn verify(&self, model: &Model, database: &Database) -> Result<Vec<SetHashes>, PortError> {
+    async fn verify(
+        &self,
+        model: &Model,
+        database: &Database,
+        report: ReportProgress<'_>,
+    ) -> Result<Vec<SetHashes>, PortError> {
         let running = self.running().ok_or(PortError::Refused(Refused::NoGrid))?;
         let handle = self.databases.find(&database.name);
         let handle =
             handle.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
-        Ok(verify::verify(&running, handle.router(), model, database).await)
+        Ok(verify::verify(&running, handle.router(), model, database, report).await)
     }
 
-    async fn verify_indexes(&self, database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
+    async fn verify_indexes(
+        &self,
+        database: &Database,
+        report: ReportProgress<'_>,
+    ) -> Result<Vec<pb::IndexVerification>, String> {
         let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        let reports = handle.verify_indexes().await.map_err(|error| error.message.clone())?;
+        let reports = handle.verify_indexes(report).await.map_err(|error| error.message.clone())?;
         let describe = |IndexReport { table, index, entries, missing, surplus }| pb::IndexVerification {
             table,
             index,
@@ -353,11 +365,9 @@ impl Port for OperatorPort {
             .is_none_or(|model| model.accepts_credential(credential))
     }
 
-    fn audit(&self, entry: &str) {
-        // A full disk must not lock out the operator who would repair it.
-        if let Err(error) = quorate_budget::run_blocking(|| self.directory.audit(entry)) {
-            tracing::warn!(error = format!("{error:#}"), entry, "the audit log cannot be written");
-        }
+    async fn audit(&self, entry: &str) {
+        self.directory.audit().push(entry);
+        self.directory.audit().sync().await;
     }
 }
 
@@ -404,6 +414,25 @@ impl BackupPort for OperatorPort {
         let quorate_backup::Manifest { origin, epoch, .. } = with_repository(manifest).await?;
         let replica_sets = u32::try_from(epoch.sets.len()).unwrap_or(u32::MAX);
         Ok(backup::Origin { lineage: origin.lineage, locale: backups::locale_of(&origin)?, replica_sets })
+    }
+
+    async fn full_backup_bytes(&self, place: &BackupLocation, backup: &str) -> Result<u64, String> {
+        let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
+        Ok(with_repository(manifest).await?.full_backup_bytes())
+    }
+
+    async fn restored_tables(
+        &self,
+        place: &BackupLocation,
+        backup: &str,
+        names: &[String],
+    ) -> Result<(Vec<String>, Vec<String>), String> {
+        let selected = async {
+            let chain = quorate_backup::Chain::of(&backups::open(place).await?, backups::name_of(backup)?).await?;
+            let selection = quorate_data::TableSelection::of(&chain, names).await?;
+            Ok((selection.names(), selection.partial_names()))
+        };
+        with_repository(selected).await
     }
 
     async fn description(&self, place: &BackupLocation) -> Result<Option<GridDescriptor>, String> {

@@ -2,7 +2,7 @@
 //! every gateway when the statement returns.
 //!
 //! An instance that does not respond in time is skipped, and gets the change with its next desired state. Changes of
-//! databases (`database_changes`) use the same service.
+//! databases (`database_changes`) and the announcement of a drain (`rebuilds`) use the same service.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use quorate_data::RoleCache;
-use quorate_management::commands::databases;
 use quorate_management::commands::roles::{AccessError, Change};
+use quorate_management::commands::{databases, topology};
 use quorate_management::service::{ACTIVE_TIMEOUT, PortError};
 use quorate_management::{Command, InstanceNumber, Refused, Reply};
 use quorate_raft::FIRST_FREE_SERVICE;
@@ -44,6 +44,8 @@ pub(super) enum Request {
     /// The response is sent once the desired state with this sequence number is in effect. From feature level 3 on.
     #[serde(rename = "HearOrders")]
     AwaitDesiredState(u64),
+    /// This start of an instance is about to drain. From feature level 5 on.
+    Stopping { instance: InstanceNumber, incarnation: u64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -126,6 +128,9 @@ impl SessionChanges {
         let command = match request {
             Request::ChangeRoles(change) => Command::Roles { change, at_ms: now_ms() },
             Request::ChangeDatabase(change) => Command::Databases { change, at_ms: now_ms() },
+            Request::Stopping { instance, incarnation } => {
+                Command::Topology { change: topology::Change::Stopping { instance, incarnation }, at_ms: now_ms() }
+            }
             Request::AwaitDesiredState(sequence) => {
                 let Some(mut desired_state) =
                     self.management.upgrade().map(|management| management.watch_desired_state())

@@ -1,7 +1,8 @@
 //! `dbVerify`: appends a mark to each replica set's log, at which every replica hashes its rows, and collects the
-//! hashes for comparison.
+//! hashes for comparison. A scrub does the same at a limited pace.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,11 +10,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
 use quorate_data::{Elements, Router};
 use quorate_management::model::{Database, ReplicaSet};
-use quorate_management::service::SetHashes;
+use quorate_management::service::{ReportProgress, SetHashes};
 use quorate_management::{ElementNumber, InstanceNumber, Model};
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{CallError, Class, Identity, Service};
 use quorate_txn::clock::Timestamp;
+use quorate_txn::element::SCRUB_NONCE_BITS;
+use quorate_txn::failpoint;
 use quorate_txn::protocol::{Failure, Operation, Refusal, Reply, Request, Sender, SetId};
 use quorate_txn::traits::{CallError as SetError, SetRouter as _};
 use serde::de::DeserializeOwned;
@@ -27,6 +30,18 @@ pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 3;
 /// A last byte with which a request asks for the number of keys hashed so far.
 const ASKS_PROGRESS: u8 = 1;
 
+/// A last byte with which a scrub tells an element that a majority of the copies has another hash.
+const OUTVOTED: u8 = 2;
+
+/// A last byte with which a request asks for the fraction of the rows hashed so far.
+const ASKS_FRACTION: u8 = 3;
+
+/// A last byte with which a verification that has ended tells an element to stop hashing.
+const CANCELS: u8 = 4;
+
+/// How often a verification asks the elements how far they are.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How long one element may take to apply up to the mark, and then to hash its next key.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,6 +50,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A scrub takes hours, so it polls rarely.
+const SCRUB_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The log index of the mark, and the hash.
 type ElementHash = (u64, String);
@@ -57,37 +75,131 @@ fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
         return Err("the message is truncated".to_owned());
     }
     let (database, set, nonce) = (message.get_u32(), message.get_u32(), message.get_u64());
+    if let Some(damage) = elements.damage(database, set) {
+        return Err(damage);
+    }
     let element = elements.serving(database, set).ok_or_else(|| "the element is not loaded".to_owned())?;
+    // Its snapshot may include the mark, and then it would never compute the hash.
+    if element.group().is_some_and(|group| !group.is_voter()) {
+        return Err("the element is still joining its replica set".to_owned());
+    }
     let response = if message[..] == [ASKS_PROGRESS] {
         serde_json::to_vec(&element.replica().checkpoint_progress(nonce))
+    } else if message[..] == [ASKS_FRACTION] {
+        serde_json::to_vec(&element.replica().checkpoint_fraction(nonce))
+    } else if message[..] == [CANCELS] {
+        element.replica().cancel_checkpoint_hash(nonce);
+        serde_json::to_vec(&())
+    } else if message[..] == [OUTVOTED] {
+        // A store that has replaced the hashed one does not know the mark.
+        if let Some(rows) = element.replica().checkpoint_rows_hash(nonce) {
+            let cause = format!("its rows at log position {} differ from those of the other copies", rows.index);
+            quorate_budget::run_blocking(|| element.mark_damaged(&cause));
+        }
+        serde_json::to_vec(&())
     } else {
         let rows = element.replica().checkpoint_rows_hash(nonce);
-        serde_json::to_vec(&rows.map(|rows| (rows.index, format!("{:016x}", rows.hash))))
+        let reported = |hash: u64| if failpoint::should_fail("element.hash") { !hash } else { hash };
+        serde_json::to_vec(&rows.map(|rows| (rows.index, format!("{:016x}", reported(rows.hash)))))
     };
     response.map(Bytes::from).map_err(|error| error.to_string())
 }
 
+/// The hashes that the copies of a database are computing for one verification.
+struct Hashing {
+    running: Arc<Services>,
+    database: u32,
+    /// The instance, set and nonce of each hash.
+    jobs: Vec<(InstanceNumber, SetId, u64)>,
+}
+
+impl Hashing {
+    /// Reports the progress of the slowest copy that tells it.
+    async fn report_forever(&self, report: ReportProgress<'_>) -> Infallible {
+        loop {
+            tokio::time::sleep(REPORT_INTERVAL).await;
+            let fractions = self.jobs.iter().map(|&(instance, set, nonce)| {
+                let asked =
+                    ask::<f64>(&self.running, instance, request(self.database, set, nonce, Some(ASKS_FRACTION)));
+                tokio::time::timeout(REPORT_INTERVAL, asked)
+            });
+            join_all(fractions).await.into_iter().flatten().flatten().reduce(f64::min).into_iter().for_each(report);
+        }
+    }
+}
+
+/// Stops the jobs of a verification that was cancelled, since each would read its whole store for nothing.
+impl Drop for Hashing {
+    fn drop(&mut self) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        for (instance, set, nonce) in self.jobs.drain(..) {
+            let (running, message) = (self.running.clone(), request(self.database, set, nonce, Some(CANCELS)));
+            runtime.spawn(async move {
+                drop(tokio::time::timeout(MARK_TIMEOUT, ask::<()>(&running, instance, message)).await);
+            });
+        }
+    }
+}
+
 pub(crate) async fn verify(
-    running: &Services,
+    running: &Arc<Services>,
     router: &Arc<Router>,
     model: &Model,
     database: &Database,
+    report: ReportProgress<'_>,
 ) -> Vec<SetHashes> {
-    join_all(database.sets.iter().map(|set| verify_set(running, router, model, database.number, set))).await
+    let marks = join_all(database.sets.iter().map(|set| async move { (set, mark(router, set.id, 0).await) })).await;
+    let mut hashing = Hashing { running: running.clone(), database: database.number, jobs: Vec::new() };
+    for (set, nonce) in marks.iter().filter_map(|(set, nonce)| Some((set, *nonce.as_ref().ok()?))) {
+        let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
+        hashing.jobs.extend(instances.map(|instance| (instance, set.id, nonce)));
+    }
+    let collected = join_all(marks.into_iter().map(|(set, nonce)| async move {
+        match nonce {
+            Ok(nonce) => collect_hashes(running, model, database.number, set, nonce).await,
+            Err(message) => SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message },
+        }
+    }));
+    let hashes = tokio::select! {
+        biased;
+        hashes = collected => hashes,
+        never = hashing.report_forever(report) => match never {},
+    };
+    hashing.jobs.clear();
+    hashes
 }
 
-async fn verify_set(
+/// Compares the running copies of a set at the pace of scrubs, and has those repaired that differ from a majority.
+pub(super) async fn scrub_set(
     running: &Services,
     router: &Arc<Router>,
     model: &Model,
     database: u32,
     set: &ReplicaSet,
-) -> SetHashes {
-    let failed = |message: String| SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message };
-    let nonce = match mark(router, set.id).await {
-        Ok(nonce) => nonce,
-        Err(message) => return failed(message),
+) -> Result<(), String> {
+    let nonce = mark(router, set.id, SCRUB_NONCE_BITS).await?;
+    let SetHashes { index, hashes, .. } = collect_hashes(running, model, database, set, nonce).await;
+    let Some(outvoted) = outvoted(&hashes) else {
+        let database = &model.databases[&database].name;
+        tracing::error!(database, set = set.id, index, ?hashes, "the copies differ, and no majority of them agrees");
+        return Err("the copies differ".to_owned());
     };
+    for element in outvoted {
+        let message = request(database, set.id, nonce, Some(OUTVOTED));
+        ask::<()>(running, model.elements[&element].instance, message).await?;
+    }
+    Ok(())
+}
+
+/// The copies whose hash differs from that of a majority of all copies. `None` if hashes differ without a majority.
+fn outvoted(hashes: &BTreeMap<ElementNumber, Result<String, String>>) -> Option<Vec<ElementNumber>> {
+    let known = || hashes.iter().filter_map(|(element, hash)| Some((*element, hash.as_ref().ok()?)));
+    let differing = |hash| Vec::from_iter(known().filter(|(_, other)| *other != hash).map(|(element, _)| element));
+    let fewest = known().map(|(_, hash)| differing(hash)).min_by_key(Vec::len).unwrap_or_default();
+    (fewest.is_empty() || (known().count() - fewest.len()) * 2 > hashes.len()).then_some(fewest)
+}
+
+async fn collect_hashes(running: &Services, model: &Model, database: u32, set: &ReplicaSet, nonce: u64) -> SetHashes {
     let asked = model.copies(set).map(|element| async move {
         let instance = element.instance;
         let host = &model.instances[&instance];
@@ -112,12 +224,12 @@ async fn verify_set(
     SetHashes { set: set.id, index, hashes: hashes.collect(), message: String::new() }
 }
 
-/// Appends a mark to a set's log, retrying through an election, and returns its nonce.
-async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
+/// Appends a mark to a set's log, retrying through an election, and returns its nonce, which has `bits` set.
+async fn mark(router: &Arc<Router>, set: SetId, bits: u64) -> Result<u64, String> {
     let until = Instant::now() + MARK_TIMEOUT;
     loop {
         // Each attempt has a new nonce, because the previous one may be in the log too.
-        let nonce = rand::random::<u64>();
+        let nonce = rand::random::<u64>() | bits;
         let operation = Operation::Checkpoint { nonce };
         let request = Request::new(Sender::Set(set), Timestamp::ZERO, operation);
         let failure = match router.call(set, request).await.map(|response| response.result) {
@@ -135,7 +247,11 @@ async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
 }
 
 /// Polls for an element's hash for as long as the count of keys that it has read keeps growing.
-async fn await_hash<H, K>(hash: impl Fn() -> H, keys_read: impl Fn() -> K) -> Result<ElementHash, String>
+async fn await_hash<H, K>(
+    hash: impl Fn() -> H,
+    keys_read: impl Fn() -> K,
+    interval: Duration,
+) -> Result<ElementHash, String>
 where
     H: Future<Output = Result<Option<ElementHash>, String>>,
     K: Future<Output = Result<u64, String>>,
@@ -155,7 +271,7 @@ where
         if advanced_at.elapsed() >= STALL_TIMEOUT {
             return Err(format!("no hash, and no progress for {} s", STALL_TIMEOUT.as_secs()));
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -166,14 +282,19 @@ async fn request_hash(
     set: SetId,
     nonce: u64,
 ) -> Result<ElementHash, String> {
+    let poll = |last_byte| request(database, set, nonce, last_byte);
+    let interval = if nonce & SCRUB_NONCE_BITS == SCRUB_NONCE_BITS { SCRUB_POLL_INTERVAL } else { RETRY_INTERVAL };
+    await_hash(|| ask(running, instance, poll(None)), || ask(running, instance, poll(Some(ASKS_PROGRESS))), interval)
+        .await
+}
+
+fn request(database: u32, set: SetId, nonce: u64, last_byte: Option<u8>) -> Bytes {
     let mut message = BytesMut::with_capacity(17);
     message.put_u32(database);
     message.put_u32(set);
     message.put_u64(nonce);
-    let of_hash = message.clone().freeze();
-    message.put_u8(ASKS_PROGRESS);
-    let of_progress = message.freeze();
-    await_hash(|| ask(running, instance, of_hash.clone()), || ask(running, instance, of_progress.clone())).await
+    message.extend(last_byte);
+    message.freeze()
 }
 
 async fn ask<T: DeserializeOwned>(running: &Services, instance: InstanceNumber, message: Bytes) -> Result<T, String> {
@@ -201,7 +322,18 @@ mod tests {
         let began = Instant::now();
         let keys = || began.elapsed().as_secs().min(stalls_after);
         let hash = || ready(Ok((keys() >= 1000).then(|| (7, "hash".to_owned()))));
-        (await_hash(hash, || ready(Ok(keys()))).await, began.elapsed().as_secs())
+        (await_hash(hash, || ready(Ok(keys())), RETRY_INTERVAL).await, began.elapsed().as_secs())
+    }
+
+    #[test]
+    fn only_a_majority_of_all_copies_outvotes_a_copy() {
+        let of = |hashes: &str| {
+            let hash = |letter: char| if letter == '-' { Err("down".to_owned()) } else { Ok(letter.to_string()) };
+            outvoted(&(1..).zip(hashes.chars().map(hash)).collect())
+        };
+        assert_eq!(["aaa", "a--", "---", "aa"].map(of), [(); 4].map(|()| Some(Vec::new())));
+        assert_eq!(["aba", "baaca"].map(of), [Some(vec![2]), Some(vec![1, 4])]);
+        assert_eq!(["ab", "ab-", "abc", "aab--"].map(of), [None, None, None, None]);
     }
 
     #[tokio::test(start_paused = true)]

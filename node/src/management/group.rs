@@ -497,7 +497,8 @@ mod tests {
         let peers = Peers::new(Identity { grid: uuid, instance: 1, incarnation: 1 });
         let log = LogStore::open(&folder.path().join("log"), LogOptions::default()).expect("a log");
         let host = RaftHost::new(log, peers.clone(), &RaftTimeouts::default()).expect("a host");
-        let machine = Arc::new(ManagementMachine::open(&directory.management()).expect("a machine"));
+        let machine =
+            Arc::new(ManagementMachine::open(&directory.management(), directory.audit().clone()).expect("a machine"));
         let options = GroupOptions {
             id: GroupId::MANAGEMENT,
             element: 1,

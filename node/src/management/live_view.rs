@@ -103,10 +103,8 @@ pub fn live_view(
             .filter(|received| received.at.elapsed() < REPORT_TIMEOUT)
             .flat_map(|received| received.report.slots.clone())
             .collect(),
-        behind_witness: received
-            .values()
-            .filter(|received| received.at.elapsed() < REPORT_TIMEOUT)
-            .flat_map(|received| received.report.behind_witness.clone())
+        behind_logs: recent()
+            .flat_map(|(instance, received)| received.report.behind_witness.iter().map(move |copy| (*copy, *instance)))
             .collect(),
         hanging_disks: recent()
             .filter(|(_, received)| received.report.disk_hangs)

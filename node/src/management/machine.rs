@@ -12,8 +12,11 @@ use quorate_files::remedy;
 use quorate_files::replace_file;
 use quorate_management::{Command, Model, Refused, Reply};
 use quorate_raft::{CommittedEntry, StateMachine, StateMachineError};
+use quorate_sql::audit::{AuditEntry, AuditEvent};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+use crate::instance::audit::AuditFile;
 
 const FILE: &str = "state";
 
@@ -31,6 +34,8 @@ pub struct ManagementMachine {
     writing: Mutex<bool>,
     state: Mutex<State>,
     model: watch::Sender<Arc<Model>>,
+    /// The audit log, which gets each event before the file does. A replay after a crash may repeat an entry.
+    audit: AuditFile,
 }
 
 struct State {
@@ -40,11 +45,19 @@ struct State {
 
 impl ManagementMachine {
     /// Reads the state in `directory`, which is created if it is missing.
-    pub fn open(directory: &Path) -> Result<Self, StateMachineError> {
+    pub fn open(directory: &Path, audit: AuditFile) -> Result<Self, StateMachineError> {
         std::fs::create_dir_all(directory).map_err(|e| failed(directory, &e))?;
         let state = read(directory)?;
         let model = watch::channel(Arc::new(state.model.clone())).0;
-        Ok(Self { directory: directory.to_owned(), writing: Mutex::new(true), state: Mutex::new(state), model })
+        Ok(Self { directory: directory.to_owned(), writing: Mutex::new(true), state: Mutex::new(state), model, audit })
+    }
+
+    /// Records the events of the changes after sequence `before`.
+    fn audit_events(&self, model: &Model, before: u64) {
+        for event in model.events.range(model.events.partition_point(|event| event.sequence <= before)..) {
+            let entry = AuditEntry { event: AuditEvent::Grid, detail: Some(&event.text), ..AuditEntry::default() };
+            self.audit.record_at(event.at_ms, &entry);
+        }
     }
 
     /// No flush writes anything once this returns, not even one that started earlier.
@@ -114,6 +127,7 @@ impl StateMachine for ManagementMachine {
         }
         state.raft_state = Some(raft_state);
         if state.model.sequence != before {
+            self.audit_events(&state.model, before);
             self.model.send_replace(Arc::new(state.model.clone()));
         }
         Ok(replies)
@@ -126,6 +140,7 @@ impl StateMachine for ManagementMachine {
             (state.raft_state.clone(), state.stored())
         };
         if *writing && raft_state.is_some() {
+            self.audit.flush();
             write(&self.directory, &stored)?;
         }
         Ok(raft_state)
@@ -144,7 +159,8 @@ impl StateMachine for ManagementMachine {
     fn install(&self, directory: &Path) -> Result<(), StateMachineError> {
         let _writing = self.writing.lock();
         let mut state = self.state.lock();
-        *state = read(directory)?;
+        let before = std::mem::replace(&mut *state, read(directory)?).model.sequence;
+        self.audit_events(&state.model, before);
         write(&self.directory, &state.stored())?;
         self.model.send_replace(Arc::new(state.model.clone()));
         Ok(())

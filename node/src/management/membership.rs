@@ -32,6 +32,8 @@ pub struct Dependencies {
     pub membership: GridMembership,
     /// The directory that holds the member's state.
     pub directory: Arc<DataDirectory>,
+    /// The configured `disk_reserve` of that directory.
+    pub disk_reserve: Option<u64>,
     /// The host of the Raft groups.
     pub raft: RaftHost,
     /// The runtime on which Raft groups are started.
@@ -166,7 +168,7 @@ impl ManagementMembership {
             return Ok(());
         };
         let Dependencies { membership, directory, raft, consensus, desired_state, .. } = &self.dependencies;
-        let machine = Arc::new(ManagementMachine::open(&directory.management())?);
+        let machine = Arc::new(ManagementMachine::open(&directory.management(), directory.audit().clone())?);
         let options =
             GroupOptions { id: group_of(generation), element, scratch: directory.scratch(0), machine: machine.clone() };
         let host = raft.clone();

@@ -105,6 +105,7 @@ impl ManagementMembership {
             position,
             is_manager,
             disk_space: self.dependencies.directory.disk_space(),
+            disk_reserve: self.dependencies.disk_reserve,
             stopping: self.dependencies.raft.is_draining(),
             reports_to: *self.reports_to.lock(),
             member,

@@ -157,6 +157,7 @@ impl SupervisedInstance {
             }
         }
         let asked = now_ms();
+        self.plan_stop();
         self.stop_process(false).await;
         let data = &self.config.data;
         if let Ok((_, Some(Stopped { by, at_ms }))) = presence::of(data)
@@ -328,6 +329,15 @@ impl SupervisedInstance {
         Ok(())
     }
 
+    /// Lets the instance tell management that its coming stop is no failure, so that its elements wait for it.
+    fn plan_stop(&self) {
+        if let Some(process) = self.running.as_ref().and_then(|running| running.process.as_ref())
+            && let Err(error) = block_in_place(|| presence::plan_stop(&self.config.data, process))
+        {
+            tracing::warn!(instance = self.config.instance, %error, "its stop may be taken for a failure");
+        }
+    }
+
     /// Drains and stops the process without recording a deliberate stop, and kills it after a timeout. Returns its id.
     async fn stop_process(&mut self, at_once: bool) -> Option<u32> {
         let (running, rules) = (self.running.as_mut()?, &self.config.supervision);
@@ -381,6 +391,9 @@ impl SupervisedInstance {
         let mut ended = None;
         if let Some(at_once) = ends_at_once.filter(|_| self.running.is_some()) {
             self.publish_status(State::Running(Phase::Stopping), "on request".to_owned());
+            if !at_once {
+                self.plan_stop();
+            }
             ended =
                 Some(self.stop_process(at_once).await.context("its process has not ended, although it was killed")?);
         }

@@ -1,7 +1,8 @@
-//! The protocol between an instance and its supervisor: the probe response, and two files in the data directory.
+//! The protocol between an instance and its supervisor: the probe response, and three files in the data directory.
 //!
 //! `process` identifies the process that holds the directory, so that a supervisor can adopt it. `stopped` exists from
-//! a deliberate stop until the next start; a crash leaves none. An unsupervised instance writes neither.
+//! a deliberate stop until the next start; a crash leaves none. An unsupervised instance writes neither. The supervisor
+//! writes `planned` before it stops an instance that has not failed.
 
 use std::path::Path;
 
@@ -12,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 const PROCESS: &str = "process";
 const STOPPED: &str = "stopped";
+const PLANNED: &str = "planned";
 /// All files that this module may leave in a data directory.
-pub const FILES: [&str; 4] = [PROCESS, "process.new", STOPPED, "stopped.new"];
+pub const FILES: [&str; 6] = [PROCESS, "process.new", STOPPED, "stopped.new", PLANNED, "planned.new"];
 
 /// The lifecycle phase that an instance reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,6 +142,18 @@ pub fn announce(data: &Path) -> anyhow::Result<()> {
 /// Records a deliberate stop.
 pub fn record_stop(data: &Path, by: &str) -> anyhow::Result<()> {
     write(&data.join(STOPPED), &Stopped { by: by.to_owned(), at_ms: now_ms() })
+}
+
+/// Records that the supervisor is about to stop `process` although it has not failed.
+pub(crate) fn plan_stop(data: &Path, process: &Process) -> anyhow::Result<()> {
+    write(&data.join(PLANNED), process)
+}
+
+/// Whether the supervisor has planned the stop of this process. A failing disk may hold no record, so it is the planned
+/// stops that are recorded.
+pub fn is_stop_planned(data: &Path) -> bool {
+    let planned = read::<Process>(&data.join(PLANNED)).ok().flatten();
+    planned.is_some() && planned == Process::find(std::process::id()).ok().flatten()
 }
 
 /// Clears the record of a deliberate stop.

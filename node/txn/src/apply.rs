@@ -4,7 +4,7 @@
 //! in one batch, which includes the new log position. If a command must read earlier changes from the store, the batch
 //! is written early, with the position of the last complete command.
 //!
-//! Any error is a [`FatalError`]: the replica can no longer be trusted, and its process must end.
+//! Any error is a [`FatalError`]: the replica can no longer be trusted, and must not apply or serve anything.
 
 mod epoch_rollback;
 mod ingest;
@@ -43,7 +43,7 @@ pub struct AppliedEntry {
     pub commands: Vec<Bytes>,
 }
 
-/// This replica can no longer be trusted: its process must end.
+/// This replica can no longer be trusted.
 #[derive(Debug, thiserror::Error)]
 pub enum FatalError {
     /// The store failed.

@@ -32,8 +32,8 @@ pub const CRASH_POINTS: &[&str] = &[
 /// Jobs of the active manager that panic in every attempt: `NAME=panic`.
 pub const JOB_POINTS: &[&str] = &["job.backup", "job.distribution"];
 
-/// Steps of an element that fail once: `NAME=fail`.
-pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy"];
+/// Steps of an element that fail once: `NAME=fail`. With `element.hash`, it reports a wrong hash of its rows.
+pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy", "element.hash"];
 
 /// Points that pause (`NAME=hold`). `element.close` pauses the closing of an element until its desired state changes.
 /// `instance.serving` pauses all serving of sessions and transactions. `distribution.reached` pauses a distribution

@@ -31,9 +31,9 @@ pub use locks::{
     NewestRow, RequiredLocks, WaitEdge, WaitPolicy,
 };
 pub use predicate_read::{PredicateRead, ValidatePredicate};
-pub use reads::{RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult};
+pub use reads::{JoinRead, RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult};
 pub use request::{
-    COMMIT_BYTES_MAX, FILE_BYTES_MAX, FILE_BYTES_MIN, FILE_WRITES_MAX, GatewayStatus, Operation, Request,
+    COMMIT_BYTES_MAX, FILE_BYTES_MAX, FILE_BYTES_MIN, FILE_WRITES_MAX, GatewayStatus, LeaderCheck, Operation, Request,
     STAGED_BATCH_BYTES_MAX, Sender, SenderVote, WRITE_BYTES_MAX,
 };
 pub use response::{Failure, Outcome, Refusal, Reply, Response, TxnStatus};

@@ -3,6 +3,7 @@
 //! The node implements these traits with Raft and its network, and the simulation with fakes.
 
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -38,6 +39,12 @@ pub trait ReplicaLog: Send + Sync {
 
     /// Whether a lease shows that this element leads in `term` now (rule 27, local snapshots and read leases).
     fn leads_by_lease(&self, term: Term) -> bool {
+        let _ = term;
+        false
+    }
+
+    /// The same for the short lease, which only reads below SERIALIZABLE may rely on.
+    fn leads_by_short_lease(&self, term: Term) -> bool {
         let _ = term;
         false
     }
@@ -231,6 +238,12 @@ pub trait PushdownRunner {
     /// The row's encoded error. The output then covers only the earlier rows.
     fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes>;
 
+    /// [`Self::push_row`] for a plan that looks up other rows. After a failed lookup, the page is discarded.
+    fn push_driving_row(&mut self, key: &[u8], value: &[u8], joined: &mut dyn JoinedRows) -> Result<bool, Bytes> {
+        let _ = joined;
+        self.push_row(key, value)
+    }
+
     /// Whether the row may affect the output. Does not process the row.
     fn matches(&mut self, value: &[u8]) -> bool {
         let _ = value;
@@ -242,6 +255,13 @@ pub trait PushdownRunner {
     /// # Errors
     /// The encoded error of the plan.
     fn finish(self: Box<Self>) -> Result<Bytes, Bytes>;
+}
+
+/// The rows in the [joined ranges](crate::protocol::JoinRead::joined) of a page, at the page's snapshot.
+pub trait JoinedRows {
+    /// Visits the rows of the range with this number whose keys begin with `prefix`, in key order, until `visit`
+    /// breaks. Returns `false` if they could not be read.
+    fn look_up(&mut self, range: usize, prefix: &[u8], visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) -> bool;
 }
 
 /// An engine that rejects every pushdown plan.

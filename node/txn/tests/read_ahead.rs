@@ -107,7 +107,7 @@ struct Scan {
 }
 
 fn request(set: SetId, page: u8) -> SetReads {
-    let pushdown = Some(ScanPushdown { plan: Bytes::from("plan"), rows_max: 9, bytes_max: 9 });
+    let pushdown = Some(ScanPushdown { plan: Bytes::from("plan"), rows_max: 9, bytes_max: 9, joined: None });
     let (start, end) = (key(page), key(PAGES));
     let range = ScanRange { start, end, reverse: false, rows_max: 1, bytes_max: 1, pushdown, predicate: None };
     SetReads { set, keys: Vec::new(), ranges: vec![range] }

@@ -54,8 +54,17 @@ envFrom: []
 backup:
   # A bucket that the pods can reach, such as s3://bucket/quorate. Empty for no backups.
   location: ""
-  schedule: "0 2 * * *"
+  # The grid takes a full backup once in this period, such as 24h, aligned to start in UTC. Needs feature level 5.
+  every: ""
+  start: "02:00"
+  # When a CronJob verifies the latest backups. Without every, it takes them first. Default: daily at 02:00, or
+  # at 14:00 with every, because a backup that ends during a verification deletes no old ones.
+  schedule: ""
   keep: 7
+  # Also back up continuously, so that a restore can reach any time in this many hours. 0 for no continuous backup.
+  continuousHours: 0
+  # A secret whose entry key encrypts the backups, which then contain the passwords of roles.
+  keySecret: ""
 
 # Adds the alert rules and a PodMonitor. Needs the Prometheus operator.
 monitoring: false

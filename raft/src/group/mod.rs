@@ -91,11 +91,16 @@ pub(crate) struct Inner {
     pub(crate) witnesses: Mutex<Vec<ElementId>>,
     pub(crate) incoming_snapshots: IncomingSnapshots,
     pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
+    /// The directory for the checkpoints of outgoing snapshots.
+    pub(crate) outgoing_directory: PathBuf,
+    /// The member that last received a copy for its repair, and when. Locked while a copy is sent.
+    pub(crate) last_repair: tokio::sync::Mutex<Option<(ElementId, tokio::time::Instant)>>,
     pub(crate) failover_tracker: Arc<FailoverTracker>,
     pub(crate) acknowledged: LastAcknowledgement,
     pub(crate) quiescence: Arc<Quiescence>,
     /// `None` unless read leases are enabled on this instance.
     pub(crate) leases: Option<Arc<Leases>>,
+    pub(crate) short_leases: ShortLeases,
     pub(crate) commit_requests: Arc<CommitUpdateRequests>,
     pub(crate) durable: DurableState,
     /// Held during a flush and purge, so that only one runs at a time.
@@ -125,6 +130,44 @@ pub(crate) struct Lease {
     /// The leader's last log index at the grant. Later entries are committed only once this element has them.
     pub(crate) grant_index: u64,
     pub(crate) requested_at: tokio::time::Instant,
+}
+
+/// A leader's state for its short lease.
+#[derive(Default)]
+pub(crate) struct ShortLeases {
+    pub(crate) held: Mutex<Option<ShortLease>>,
+    pub(crate) renewal_requested: Notify,
+    requests: Mutex<ShortLeaseRequests>,
+}
+
+#[derive(Default)]
+struct ShortLeaseRequests {
+    last: Option<tokio::time::Instant>,
+    paused_until: Option<tokio::time::Instant>,
+}
+
+pub(crate) struct ShortLease {
+    pub(crate) term: u64,
+    pub(crate) voters: Arc<Voters>,
+    /// By the monotonic clock and by the wall clock.
+    pub(crate) requested_at: (tokio::time::Instant, std::time::SystemTime),
+}
+
+impl ShortLeases {
+    /// Records a request at `now`, unless requests are paused.
+    pub(crate) fn may_request(&self, now: tokio::time::Instant) -> bool {
+        let requests = &mut *self.requests.lock();
+        let is_allowed = requests.paused_until < Some(now);
+        requests.last = requests.last.max(is_allowed.then_some(now));
+        is_allowed
+    }
+
+    /// Pauses requests, and returns the time of the last one.
+    pub(crate) fn pause_until(&self, until: tokio::time::Instant) -> Option<tokio::time::Instant> {
+        let requests = &mut *self.requests.lock();
+        requests.paused_until = Some(until);
+        requests.last
+    }
 }
 
 pub(crate) struct FirstLeaderContact {
@@ -338,10 +381,7 @@ impl Group {
             machine::flush(flushing.as_ref())
         });
         // A store that cannot flush must not keep acknowledging writes.
-        let state = match state.await? {
-            Err(error) if !machine.is_abandoned() => crate::fatal(&format!("flush {id}: {error}")),
-            state => state?,
-        };
+        let state = state.await?.unwrap_or_else(|error| crate::fatal(&format!("flush {id}: {error}")));
         let Some(last) = state.0.as_ref().map(|id| id.index) else { return Ok(()) };
         *durable.lock() = Some(state);
         let replicated = raft.metrics().borrow_watched().replication.clone().unwrap_or_default();

@@ -71,7 +71,7 @@ impl Group {
             return Ok(());
         }
         self.check_transfer_target(to, check).await?;
-        if self.await_lease_expiry().await {
+        if tokio::join!(self.await_lease_expiry(), self.await_short_lease_expiry()) != (false, false) {
             self.check_transfer_target(to, check).await?;
         }
         if !is_approved.await {
@@ -104,8 +104,16 @@ impl Group {
             return refuse("it does not answer");
         }
         let refuse_as = |kind, why| refuse(why).map_err(|error| std::io::Error::new(kind, error));
-        if let Some(instance) = instance.filter(|_| !self.is_witness() && check == ReadinessCheck::Needed) {
-            match query_readiness(self.inner.host.peers(), instance).await {
+        let readiness = async {
+            let instance = instance.filter(|_| !self.is_witness() && check == ReadinessCheck::Needed)?;
+            Some(query_readiness(self.inner.host.peers(), instance).await)
+        };
+        let (readiness, has_store) = tokio::join!(readiness, self.query_has_store(to));
+        if has_store == Some(false) && !self.is_known_witness(to) {
+            return refuse("its store is damaged");
+        }
+        if let Some(readiness) = readiness {
+            match readiness {
                 Some(Readiness::Draining) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
                 Some(Readiness::Unhealthy) if self.inner.host.is_healthy() => {
                     return refuse_as(

@@ -127,6 +127,10 @@ impl GroupState {
         let Some(flushed) = tail.flushed.filter(|flushed| *flushed >= tail.first) else { return };
         for index in [tail.first, flushed] {
             let stored = store.read(id, index, index + 1, 0);
+            // A damaged file is no broken invariant.
+            if stored.is_err() && store.is_damaged() {
+                return;
+            }
             let Ok([stored]) = stored.as_deref() else { panic!("{id}: entry {index} is not on disk: {stored:?}") };
             let cached = tail.entries.iter().find(|(entry, _)| entry.log_id.index == index);
             assert!(cached.is_none_or(|(entry, _)| entry == stored), "{id}: entry {index} differs from its cache");
@@ -134,7 +138,7 @@ impl GroupState {
     }
 
     pub(super) fn new(
-        vote: Option<EncodedVote>,
+        promised_vote: Option<(EncodedVote, Instant)>,
         purged: Option<RaftLogId>,
         last: Option<RaftLogId>,
         committed: Option<RaftLogId>,
@@ -152,7 +156,8 @@ impl GroupState {
             committed,
             bytes_since_commit_saved: 0,
         };
-        Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued: vote, promised_until: None }) }
+        let (issued, promised_until) = promised_vote.unzip();
+        Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued, promised_until }) }
     }
 }
 

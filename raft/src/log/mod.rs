@@ -15,6 +15,7 @@
 //! the process through [`crate::fatal()`], because a replica that cannot trust its log must not continue. The process
 //! also aborts if the log's files are removed (see `files`).
 
+mod damage;
 mod files;
 mod group;
 mod lease_marker;
@@ -26,5 +27,6 @@ mod torn_write;
 mod unsynced;
 mod writer;
 
+pub use damage::recorded_damage;
 pub use group::GroupLog;
 pub use store::{LogOptions, LogStore};

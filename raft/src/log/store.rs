@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +28,7 @@ use rocksdb::{
 
 use super::group::{GroupLog, GroupState};
 use super::writer::{Operation, Priority, Writer};
-use super::{files, lease_marker, torn_write, unsynced};
+use super::{damage, files, lease_marker, torn_write, unsynced};
 use crate::codec::{self, EncodedLogId, EncodedVote};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
@@ -43,6 +44,14 @@ const KIND_COMMITTED: u8 = 5;
 
 /// The limit on open files. Old entries are read only for lagging members.
 const OPEN_FILES: i32 = 128;
+
+const CACHE_BYTES: usize = 8 << 20;
+
+/// Makes LZ4 look for few matches. Most bytes of a busy log are sorted files, which are compressed already, and entries
+/// are purged soon.
+const LZ4_ACCELERATION: i32 = 24;
+/// RocksDB's default, which LZ4 ignores.
+const DEFAULT_WINDOW_BITS: i32 = -14;
 
 /// Flushes and compactions start writeback after this many bytes, so that a commit never waits behind a whole file.
 const WRITEBACK_BYTES: u64 = 1 << 20;
@@ -97,6 +106,7 @@ impl Default for LogOptions {
 /// The log of all groups of one instance.
 pub struct LogStore {
     db: Arc<DB>,
+    cache: Mutex<Cache>,
     pub(super) writer: Writer,
     pub(super) options: LogOptions,
     path: PathBuf,
@@ -104,6 +114,8 @@ pub struct LogStore {
     /// The relaxed groups. `relax` holds this lock for the whole of a change.
     relaxed: Mutex<BTreeSet<GroupId>>,
     pub(super) appended_bytes: AtomicU64,
+    /// When the log was locked, by which time the previous process had stopped making promises.
+    opened_at: tokio::time::Instant,
 }
 
 impl LogStore {
@@ -118,6 +130,7 @@ impl LogStore {
         db_options.set_max_total_wal_size(4 * options.write_buffer as u64);
         db_options.set_level_zero_file_num_compaction_trigger(10);
         db_options.set_compression_type(DBCompressionType::Lz4);
+        db_options.set_compression_options(DEFAULT_WINDOW_BITS, -LZ4_ACCELERATION, 0, 0);
         db_options.set_max_background_jobs(2);
         db_options.set_disable_auto_compactions(quorate_platform::is_simulated());
         db_options.set_bytes_per_sync(WRITEBACK_BYTES);
@@ -133,12 +146,16 @@ impl LogStore {
         // `find_torn_write` below validates the end of the log. WAL files must therefore not be recycled, because the
         // end of a recycled file looks like corruption.
         db_options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        let mut table = BlockBasedOptions::default();
-        table.set_block_cache(&Cache::new_lru_cache(8 << 20));
+        let (mut table, cache) = (BlockBasedOptions::default(), Cache::new_lru_cache(CACHE_BYTES));
+        table.set_block_cache(&cache);
         table.set_cache_index_and_filter_blocks(true);
         db_options.set_block_based_table_factory(&table);
         let unsynced_groups = unsynced::groups_with_lost_writes(path, options.boot.as_deref())?;
-        let mut torn = torn_write::find_torn_write(path, !unsynced_groups.is_empty())?;
+        let mut torn = torn_write::find_torn_write(path, !unsynced_groups.is_empty()).inspect_err(|error| {
+            if error.kind() == io::ErrorKind::InvalidData {
+                damage::record(path, error);
+            }
+        })?;
         // After a reboot with relaxed groups, cut off the torn write before opening, because RocksDB would skip the
         // gap. That is safe without RocksDB's directory lock: any process that had opened the log since the reboot
         // would have removed the `unsynced` marker file, which lists the relaxed groups.
@@ -173,17 +190,20 @@ impl LogStore {
         }
         // Opening the database has synced all recovered writes.
         unsynced::write_marker(path, "", &BTreeSet::new())?;
+        let opened_at = tokio::time::Instant::now();
         lease_marker::await_previous_promises(path, options.leases)?;
         let db = Arc::new(db);
         let writer = Writer::start(db.clone(), &options)?;
         Ok(Arc::new(Self {
             db,
+            cache: Mutex::new(cache),
             writer,
             options,
             path: path.to_owned(),
             groups: Mutex::new(HashMap::new()),
             relaxed: Mutex::default(),
             appended_bytes: AtomicU64::new(0),
+            opened_at,
         }))
     }
 
@@ -243,6 +263,24 @@ impl LogStore {
         if is_due && has_disk_space(live_bytes) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         }
+    }
+
+    /// Reads the whole log, until `step` breaks. Corruption is [recorded](damage::recorded_damage). Blocks.
+    pub fn scrub(&self, step: &mut dyn FnMut() -> ControlFlow<()>) -> Result<(), io::Error> {
+        // A cached block would hide damage in its file. One that is cached again meanwhile has just been verified.
+        {
+            let mut cache = self.cache.lock();
+            cache.set_capacity(0);
+            cache.set_capacity(CACHE_BYTES);
+        }
+        let mut read = ReadOptions::default();
+        read.fill_cache(false);
+        let mut entries = self.db.raw_iterator_opt(read);
+        entries.seek_to_first();
+        while entries.valid() && step().is_continue() {
+            entries.next();
+        }
+        entries.status().map_err(|e| db_error(&self.path, "read the log", e))
     }
 
     /// Sets the *relaxed* groups, whose entries may be acknowledged before they are synced. When this returns, all
@@ -309,6 +347,10 @@ impl LogStore {
         self.groups.lock().iter().for_each(|(id, state)| state.check(self, *id));
     }
 
+    pub(super) fn is_damaged(&self) -> bool {
+        damage::recorded_damage(&self.path).is_some()
+    }
+
     pub(crate) fn has_leases(&self) -> bool {
         self.options.leases
     }
@@ -368,6 +410,8 @@ impl LogStore {
         };
         // An unsynced log may have lost the committed entry. The commit index is then ignored.
         let last = last.map(|entry| entry.log_id);
+        // Promises for short leases are not stored, so one may be open for any vote.
+        let vote = vote.map(|vote| (vote, self.opened_at + crate::types::SHORT_PROMISE));
         Ok(GroupState::new(vote, purged, last, committed.filter(|committed| Some(*committed) <= last)))
     }
 
@@ -487,5 +531,9 @@ fn index_of(key: &[u8]) -> u64 {
 }
 
 fn db_error(path: &Path, what: &str, error: rocksdb::Error) -> io::Error {
-    io::Error::other(format!("{}: {what}: {error}", path.display()))
+    let text = format!("{}: {what}: {error}", path.display());
+    if damage::is_corruption(&error) {
+        damage::record(path, &text);
+    }
+    io::Error::other(text)
 }

@@ -776,3 +776,22 @@ async fn the_log_reads_from_disk_after_its_cache_is_released() {
     append(&mut log, entries(1, 1..3)).await;
     assert_eq!(Vec::from_iter(all(&mut log).await.iter().map(|entry| entry.log_id.index)), [0, 1, 2]);
 }
+
+#[tokio::test]
+async fn a_scrub_finds_damage_in_a_block_that_is_cached() {
+    let directory = TempDir::new().unwrap();
+    let open = || LogStore::open(directory.path(), LogOptions { tail_bytes: 0, ..LogOptions::default() }).unwrap();
+    submit(&mut open().group(ONE).unwrap(), entries(1, 0..500)).await.await.unwrap().unwrap();
+    // Opening the log turns its WAL into a table.
+    let store = open();
+    let scrub = || store.scrub(&mut || std::ops::ControlFlow::Continue(()));
+    scrub().unwrap();
+    assert_eq!(store.group(ONE).unwrap().try_get_log_entries(0..500).await.unwrap().len(), 500);
+    let mut files = std::fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
+    let table = files.find(|file| file.extension().is_some_and(|extension| extension == "sst")).unwrap();
+    let mut bytes = std::fs::read(&table).unwrap();
+    bytes[10] ^= 1;
+    std::fs::write(&table, bytes).unwrap();
+    assert!(scrub().is_err());
+    assert!(super::recorded_damage(directory.path()).is_some());
+}

@@ -292,6 +292,10 @@ impl BatchWriter {
         let bytes = batch.size_in_bytes();
         self.preallocation.reserve(bytes, needs_sync, self.db.path());
         if let Err(error) = self.db.write_opt(batch, if needs_sync { &self.synced } else { &self.unsynced }) {
+            // After a compaction has met a damaged block, RocksDB fails every write with that error.
+            if super::damage::is_corruption(&error) {
+                super::damage::record(self.db.path(), &error);
+            }
             crate::fatal(&format!("could not write the log: {error}"));
         }
         self.check_wal();

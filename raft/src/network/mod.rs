@@ -3,7 +3,7 @@
 //! Appends are pipelined: each request is sent as soon as openraft produces it, and the responses are returned in
 //! order. The receiver passes requests to its Raft core in the order of arrival (see [`crate::peers::Service::call`]).
 
-mod send_snapshot;
+pub(crate) mod send_snapshot;
 
 use std::collections::VecDeque;
 use std::io;

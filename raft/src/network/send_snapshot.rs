@@ -13,9 +13,10 @@ use super::Network;
 use crate::codec::{self, EncodedVote};
 use crate::machine;
 use crate::messages::{message_to, service};
-use crate::peers::{CallError, Class};
-use crate::snapshot::{Checkpoint, FileOffer, Request, Response};
-use crate::types::{ElementId, RaftLogId, RaftVote};
+use crate::peers::{CallError, Class, Peers};
+use crate::snapshot::{Checkpoint, FileOffer, OutgoingSnapshots, Request, Response};
+use crate::state_machine::StateMachine;
+use crate::types::{ElementId, GroupId, RaftLogId, RaftVote};
 
 const CHUNK_BYTES: usize = 512 << 10;
 /// Each of these files has one chunk in flight. The receiver only appends, so one file's chunks cannot overlap.
@@ -36,7 +37,8 @@ pub(super) async fn send(
     if network.machine()?.is_witness() {
         return Err(io::Error::other("a witness has no copy to give"));
     }
-    let receiver = Target { network, element: target, instance };
+    let receiver =
+        Target { peers: &network.peers, group: network.group, outgoing: &network.outgoing, element: target, instance };
     // Pin the log first: if it were purged beyond `min_log_id` meanwhile, the target would need another snapshot. A
     // target that is down pins only recent entries, because each attempt begins at the newest applied entry.
     network.outgoing.record_resume_point(target, &min_log_id);
@@ -50,7 +52,7 @@ pub(super) async fn send(
             let network = network.clone();
             let checkpoint = quorate_platform::spawn_blocking(move || {
                 let _token = token;
-                Checkpoint::create(&network, target, with_files)
+                Checkpoint::create(&*network.machine()?, &network.scratch, target, with_files)
             });
             Arc::new(checkpoint.await??)
         }
@@ -62,7 +64,7 @@ pub(super) async fn send(
         return Err(io::Error::other("this element does not lead any more"));
     }
     network.outgoing.retain_checkpoint(target, checkpoint.clone());
-    tracing::info!(group = %network.group, target, files = checkpoint.files.len(), "sending a copy");
+    tracing::info!(group = %network.group, to = target, files = checkpoint.files.len(), "sending a copy");
     let result = receiver.send_checkpoint(&checkpoint, vote).await;
     // After a connection failure, the next attempt resumes with this checkpoint. After other errors it starts afresh.
     match &result {
@@ -70,7 +72,7 @@ pub(super) async fn send(
             network.outgoing.retain_checkpoint(target, checkpoint)
         }
         Err(error) => {
-            tracing::warn!(group = %network.group, target, %error, "could not send a copy of the element");
+            tracing::warn!(group = %network.group, to = target, %error, "could not send a copy of the element");
             network.outgoing.drop_checkpoint(target);
             drop(checkpoint);
             tokio::time::sleep(REFUSED_PAUSE).await;
@@ -84,10 +86,15 @@ pub(super) async fn send(
 }
 
 impl Checkpoint {
-    fn create(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
-        let (id, machine) = (Uuid::new_v4(), network.machine()?);
-        std::fs::create_dir_all(&network.scratch)?;
-        let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
+    pub(crate) fn create(
+        machine: &dyn StateMachine,
+        scratch: &Path,
+        target: ElementId,
+        with_files: bool,
+    ) -> Result<Self, io::Error> {
+        let id = Uuid::new_v4();
+        std::fs::create_dir_all(scratch)?;
+        let directory = scratch.join(format!("checkpoint-{target}-{id}"));
         let state = if with_files {
             machine.checkpoint(&directory)
         } else {
@@ -116,16 +123,18 @@ impl Checkpoint {
 }
 
 /// The element that receives a snapshot.
-struct Target<'n> {
-    network: &'n Network,
-    element: ElementId,
-    instance: u32,
+pub(crate) struct Target<'a> {
+    pub(crate) peers: &'a Peers,
+    pub(crate) group: GroupId,
+    pub(crate) outgoing: &'a OutgoingSnapshots,
+    pub(crate) element: ElementId,
+    pub(crate) instance: u32,
 }
 
 impl Target<'_> {
     async fn call(&self, request: &Request<'_>) -> Result<Response, io::Error> {
-        let message = message_to(self.network.group, self.element, &codec::to_bytes(request));
-        let call = self.network.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
+        let message = message_to(self.group, self.element, &codec::to_bytes(request));
+        let call = self.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
         let bytes = call.await.map_err(|e| match e {
             CallError::NotSent { .. } | CallError::Lost { .. } => io::Error::new(io::ErrorKind::ConnectionAborted, e),
             CallError::Refused { .. } => io::Error::other(e),
@@ -144,6 +153,14 @@ impl Target<'_> {
 
     /// Sends the data that the target lacks, and asks it to install the snapshot.
     async fn send_checkpoint(&self, checkpoint: &Checkpoint, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
+        self.send_missing_data(checkpoint).await?;
+        match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
+            Response::Installed(vote) => Ok(vote),
+            response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
+        }
+    }
+
+    pub(crate) async fn send_missing_data(&self, checkpoint: &Checkpoint) -> Result<(), io::Error> {
         let Response::Have(received_bytes) =
             self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
         else {
@@ -151,7 +168,7 @@ impl Target<'_> {
         };
         let next_send = &Mutex::new(Instant::now());
         let send_chunk = |chunk: Chunk| async move {
-            if let Some(time) = self.network.outgoing.min_send_time(self.element, chunk.data.len() as u64) {
+            if let Some(time) = self.outgoing.min_send_time(self.element, chunk.data.len() as u64) {
                 tokio::time::sleep(reserve(next_send, time)).await;
             }
             let (Chunk { file, offset, data }, id) = (chunk, checkpoint.id);
@@ -159,18 +176,14 @@ impl Target<'_> {
             {
                 Response::Taken => Ok(true),
                 Response::Damaged => {
-                    let (group, file) = (self.network.group, &checkpoint.files[file as usize].name);
+                    let (group, file) = (self.group, &checkpoint.files[file as usize].name);
                     tracing::warn!(%group, file, offset, "a chunk of a copy failed its checksum in transit");
                     Ok(false)
                 }
                 response => Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
             }
         };
-        send_files(&checkpoint.directory, &checkpoint.files, &received_bytes, send_chunk).await?;
-        match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
-            Response::Installed(vote) => Ok(vote),
-            response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
-        }
+        send_files(&checkpoint.directory, &checkpoint.files, &received_bytes, send_chunk).await
     }
 }
 

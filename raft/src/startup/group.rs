@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use crate::commit_updates::CommitUpdateRequests;
 use crate::failover::FailoverTracker;
 use crate::group::host::RaftHost;
-use crate::group::{Group, GroupOptions, Inner, Leases};
+use crate::group::{Group, GroupOptions, Inner, Leases, ShortLeases};
 use crate::leadership::Leadership;
 use crate::liveness::quiescence::send_heartbeats;
 use crate::liveness::quorum_loss::QuorumLoss;
@@ -86,10 +86,13 @@ impl Group {
             witnesses: Mutex::default(),
             incoming_snapshots: IncomingSnapshots::new(scratch.join("incoming")),
             outgoing_snapshots: outgoing,
+            outgoing_directory: scratch.join("outgoing"),
+            last_repair: tokio::sync::Mutex::default(),
             failover_tracker,
             acknowledged: LastAcknowledgement::default(),
             quiescence,
             leases: leases.clone(),
+            short_leases: ShortLeases::default(),
             commit_requests,
             durable,
             purging: tokio::sync::Mutex::default(),
@@ -105,6 +108,7 @@ impl Group {
         let heartbeat = Duration::from_millis(inner.raft.config().heartbeat_interval);
         inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(send_heartbeats(inner.clone(), heartbeat)));
         let group = Self { inner };
+        group.inner.tasks.spawn(group.inner.stop.clone().run_until_cancelled_owned(group.clone().renew_short_leases()));
         if let Some(leases) = leases {
             group
                 .inner
@@ -143,7 +147,7 @@ async fn watch_raft_metrics(inner: Arc<Inner>) {
         tokio::select! {
             Ok(()) = applied.changed(), if inner.failover_tracker.is_taking_over() => {}
             changed = metrics.changed() => if changed.is_err() {
-                if !inner.stop.is_cancelled() && !inner.machine.is_abandoned() {
+                if !inner.stop.is_cancelled() {
                     crate::fatal(&format!("the Raft task of {} stopped unexpectedly", inner.id));
                 }
                 return;

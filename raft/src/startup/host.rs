@@ -57,7 +57,9 @@ impl RaftHost {
             service::SNAPSHOT,
             service::DURABLE_INDEX,
             service::LEASE,
+            service::SHORT_LEASE,
             service::LEADER_STATE,
+            service::REPAIR,
         ] {
             peers.register(kind, Arc::new(RaftService { kind, groups: groups.clone() }));
         }

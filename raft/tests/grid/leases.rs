@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use quorate_raft::Member;
+use quorate_raft::{Group, Member};
 use tokio::task::JoinSet;
 
 use crate::simulate;
@@ -103,38 +103,59 @@ fn no_new_leader_is_elected_while_a_lease_lasts() {
 
 #[test]
 fn a_leaders_lease_lasts_under_writes_and_ends_before_the_next_leader_serves() {
-    simulate(async || {
-        let grid = Grid::with_leases().await;
-        for round in 0..4 {
-            let (leader, term) = grid.leader(SET).await;
-            let (group, follower) = (grid.group(leader, SET), leader % 3 + 1);
-            until("the element has a lease", || group.leads_by_lease(term)).await;
-            for number in 1..50 {
-                let (written, is_leased) =
-                    tokio::join!(group.propose(term, command(100 * round + number, b"")), async {
-                        tokio::task::yield_now().await;
-                        group.leads_by_lease(term)
-                    });
-                assert!(written.is_ok() && is_leased);
-            }
-            assert!(!group.leads_by_lease(term + 1) && !grid.group(follower, SET).leads_by_lease(term));
+    simulate(async || check_leaders_lease(Grid::with_leases().await, Group::leads_by_lease).await);
+}
 
-            let has_new_leader = || (1..=3).any(|instance| grid.group(instance, SET).term() > Some(term));
-            let reads = until("another element leads", || {
-                let has_new_leader = has_new_leader();
-                assert!(!(group.leads_by_lease(term) && has_new_leader));
-                has_new_leader
-            });
-            if round % 2 == 0 {
-                grid.isolate(leader, Mode::Cut);
-                reads.await;
-                grid.isolate(leader, Mode::Open);
-            } else {
-                tokio::join!(grid.move_leader(SET, follower), reads);
-            }
-        }
+#[test]
+fn a_short_lease_does_so_too_and_needs_no_configuration() {
+    simulate(async || check_leaders_lease(Grid::with_sets(1).await, Group::leads_by_short_lease).await);
+}
+
+#[test]
+fn a_short_lease_ends_when_the_voters_change() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        let term = grid.move_leader(SET, 1).await;
+        let group = grid.group(1, SET);
+        until("the element has a lease", || group.leads_by_short_lease(term)).await;
+        let (began, alone) = (tokio::time::Instant::now(), BTreeMap::from([(element(1, 1), Member { instance: 1 })]));
+        group.step_membership(&alone, true).await.unwrap();
+        assert!(began.elapsed() < Duration::from_millis(50), "the lease would have expired anyway");
+        assert!(!group.leads_by_short_lease(term));
+        until("the element has a lease again", || group.leads_by_short_lease(term)).await;
         grid.stop().await;
     });
+}
+
+async fn check_leaders_lease(grid: Grid, leads: fn(&Group, u64) -> bool) {
+    for round in 0..4 {
+        let (leader, term) = grid.leader(SET).await;
+        let (group, follower) = (grid.group(leader, SET), leader % 3 + 1);
+        until("the element has a lease", || leads(&group, term)).await;
+        for number in 1..50 {
+            let (written, is_leased) = tokio::join!(group.propose(term, command(100 * round + number, b"")), async {
+                tokio::task::yield_now().await;
+                leads(&group, term)
+            });
+            assert!(written.is_ok() && is_leased);
+        }
+        assert!(!leads(&group, term + 1) && !leads(&grid.group(follower, SET), term));
+
+        let has_new_leader = || (1..=3).any(|instance| grid.group(instance, SET).term() > Some(term));
+        let reads = until("another element leads", || {
+            let has_new_leader = has_new_leader();
+            assert!(!(leads(&group, term) && has_new_leader));
+            has_new_leader
+        });
+        if round % 2 == 0 {
+            grid.isolate(leader, Mode::Cut);
+            reads.await;
+            grid.isolate(leader, Mode::Open);
+        } else {
+            tokio::join!(grid.move_leader(SET, follower), reads);
+        }
+    }
+    grid.stop().await;
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of changes to the set of voters.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use quorate_raft::Member;
 
@@ -55,6 +56,24 @@ fn one_vote_confirms_a_leader_only_where_two_are_a_quorum() {
             assert!(!group.is_confirmed_by(term, element(1, 5)), "a removed member has no vote");
             assert!(!group.is_confirmed_by(term - 1, element(1, leader % 3 + 1)), "that term is over");
             Some(())
+        })
+        .await;
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn the_last_voter_with_a_store_is_not_dropped() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        grid.move_leader(SET, 3).await;
+        let (leader, others) = (grid.group(3, SET), first_members(2));
+        (1..=2).for_each(|instance| grid.machine(instance, SET).is_witness.store(true, Ordering::Relaxed));
+        assert!(!leader.step_membership(&others, true).await.unwrap());
+        assert!(leader.term().is_some() && leader.is_target_voter(element(1, 3)));
+        grid.machine(2, SET).is_witness.store(false, Ordering::Relaxed);
+        eventually("two voters are left", async || {
+            grid.group(grid.leader(SET).await.0, SET).step_membership(&others, true).await.ok()?.then_some(())
         })
         .await;
         grid.stop().await;

@@ -15,6 +15,7 @@ mod index;
 mod inheritance;
 mod keys;
 mod labels;
+pub mod large_objects;
 mod lookup;
 mod object;
 pub mod oids;

@@ -11,6 +11,7 @@ use quorate_sql_types::{cancel, corrections, error, format, key, keywords, row, 
 
 pub mod collation;
 
+pub mod audit;
 pub mod databases;
 pub mod name_pattern;
 pub mod replication;

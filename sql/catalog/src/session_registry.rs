@@ -184,6 +184,8 @@ pub struct SessionRegistry {
     announced_version: AtomicU64,
     pub statements: Statements,
     pub traces: Traces,
+    /// The memory that these sessions may hold together.
+    pub memory_quota: quorate_budget::Quota,
     /// The counters of the sessions that have ended.
     ended_totals: Arc<Mutex<Totals>>,
 }

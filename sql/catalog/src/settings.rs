@@ -5,6 +5,7 @@
 //! are accepted and stored, so that drivers and tools which set them at startup work.
 
 mod definitions;
+mod enforced;
 mod info;
 mod server;
 mod shared;
@@ -16,14 +17,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::catalog::StagedRoles;
+use crate::catalog::{Rights, StagedRoles};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
+use crate::session_registry::SessionDefault;
 use definitions::{LEVELS, SESSION_SETTINGS, find};
 use values::{Values, on_off};
 
 pub use definitions::{SERVER_VERSION, needs_superuser};
+pub use enforced::{EnforcedSettings, LogStatement};
 pub use info::SettingInfo;
 pub use shared::{AppliedClauses, SharedSettings};
 
@@ -76,17 +79,49 @@ impl PlanCacheMode {
     }
 }
 
+/// The values of `quorate.join_pushdown`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum JoinPushdownMode {
+    /// Large joins run at the replicas where that saves work.
+    #[default]
+    Auto,
+    /// Every join runs at the gateway.
+    Off,
+    /// Joins of any size run at the replicas if they can.
+    Always,
+}
+
+impl JoinPushdownMode {
+    /// The name of the setting.
+    pub const SETTING: &str = "quorate.join_pushdown";
+
+    /// Parses a mode's name as SHOW prints it.
+    pub fn of(name: &str) -> JoinPushdownMode {
+        match name {
+            "off" => JoinPushdownMode::Off,
+            "always" => JoinPushdownMode::Always,
+            _ => JoinPushdownMode::Auto,
+        }
+    }
+}
+
 /// A setting's name as SHOW spells it.
 pub fn display_name(name: &str) -> String {
     find(name).map_or_else(|| name.to_owned(), |definition| definition.name.to_owned())
+}
+
+/// The bytes of the quota `name` among the stored defaults; `None` for no limit. Those of roles do not count.
+pub fn quota(name: &str, defaults: &[SessionDefault]) -> Option<usize> {
+    let default = defaults.iter().find(|default| default.role.is_none() && default.name == name)?;
+    usize::try_from(units::megabytes(&default.value)?).ok().map(|size| size << 20)
 }
 
 /// Checks that a user may change a setting.
 ///
 /// # Errors
 /// 42501 if only superusers may.
-pub fn check_privilege(name: &str, is_superuser: bool) -> Result<(), Error> {
-    if is_superuser || !needs_superuser(name) {
+pub fn check_privilege(name: &str, rights: &Rights) -> Result<(), Error> {
+    if rights.is_superuser || !needs_superuser(name, rights.roles.enforces_settings) {
         return Ok(());
     }
     let message = format!("permission denied to set parameter \"{}\"", display_name(name));
@@ -144,6 +179,15 @@ impl Settings {
             .for_each(|values| Arc::make_mut(values).staged_roles.clone_from(&staged));
     }
 
+    /// Removes the staged changes of roles, and returns them.
+    pub fn take_staged_roles(&mut self) -> Option<Arc<StagedRoles>> {
+        let staged = self.current.staged_roles.clone()?;
+        for values in [&mut self.pending, &mut self.current] {
+            Arc::make_mut(values).staged_roles = None;
+        }
+        Some(staged)
+    }
+
     /// Settings of a new session of `user`, with those of its startup message.
     ///
     /// # Errors
@@ -175,6 +219,26 @@ impl Settings {
 
     /// Gives a read-only setting the value of the session's database or instance.
     pub fn preset(&mut self, name: &str, value: &str) {
+        self.change_all(|values| {
+            values.texts.insert(name.to_owned(), value.to_owned());
+            values.derive_role_and_path();
+        });
+    }
+
+    /// Makes the [`EnforcedSettings`] take effect.
+    pub fn enforce(&mut self) {
+        self.change_all(|values| {
+            values.enforced = Some(EnforcedSettings::default());
+            values.derive_enforced();
+        });
+    }
+
+    /// Their current values.
+    pub fn enforced(&self) -> EnforcedSettings {
+        self.current.enforced.unwrap_or_default()
+    }
+
+    fn change_all(&mut self, change: impl Fn(&mut Values)) {
         // Copies that are shared stay so, because a session holds them for its whole life.
         let mut last: Option<(*const Values, Arc<Values>)> = None;
         for values in [&mut self.initial, &mut self.committed, &mut self.pending, &mut self.current] {
@@ -183,9 +247,7 @@ impl Settings {
                 *values = changed.clone();
                 continue;
             }
-            let own = Arc::make_mut(values);
-            own.texts.insert(name.to_owned(), value.to_owned());
-            own.derive_role_and_path();
+            change(Arc::make_mut(values));
             last = Some((old, values.clone()));
         }
     }

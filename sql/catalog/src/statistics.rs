@@ -84,6 +84,9 @@ pub struct SessionActivity {
     pub memory: u64,
     pub spilled: u64,
     pub cpu_time: Duration,
+    /// The OID and name of its database, if the sessions of several are listed. The receiver adds it.
+    #[serde(skip)]
+    pub database: Option<(u32, String)>,
 }
 
 /// The encryption of a client's connection.
@@ -186,7 +189,13 @@ impl Activity {
             memory: usage.memory,
             spilled: usage.spilled,
             cpu_time: usage.cpu_time,
+            database: None,
         }
+    }
+
+    /// The statement that is running.
+    pub fn running(&self) -> Option<Arc<Source>> {
+        self.statement.as_ref().filter(|it| it.counters.is_some()).map(|statement| statement.source.clone())
     }
 
     /// The statement that is running or ran last.

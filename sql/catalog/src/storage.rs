@@ -31,11 +31,11 @@ use crate::error::Error;
 use crate::key;
 use crate::value::Value;
 
-pub use backfill::{Backfill, NoBackfill};
+pub use backfill::{Backfill, BuildSize, NoBackfill, SetLayout};
 pub use catalog_access::{CatalogAccess, current_catalog, locked_catalog};
 pub use database::{Database, LocalSize};
 pub use extents::{Extent, Extents};
-pub use gateways::{Gateways, LockWait, TableLockInfo};
+pub use gateways::{Gateways, LockWait, ReplicaInfo, TableLockInfo};
 pub use history::{AsOfTarget, Durability, Epoch, HistoricalSnapshot, History};
 pub use isolation::{IfLocked, LockStrength, ReadMode, RowLock};
 pub use marks::{WriteMark, WriteMarks};
@@ -45,7 +45,7 @@ pub use row_locks::{RowFate, RowLocks, SeenAt, SeenIn};
 pub use sequence_ranges::{BoundRequest, SequenceRange, SequenceRanges, SequenceStore};
 pub use statement::{Declarations, DetachedReadView, ReadOnlyScope, StatementControl, StatementOptions};
 pub use table_locks::{ExcludedReaders, NoTableLocks, TableAccess, TableLocks};
-pub use transaction::{Transaction, TransactionOptions, with_retries};
+pub use transaction::{RowKind, Transaction, TransactionOptions, with_retries};
 
 pub use crate::settings::Isolation;
 
@@ -157,8 +157,20 @@ pub struct Scan {
     /// A pushdown plan whose filter selects the rows that matter to the statement. Changes of other rows need not be
     /// conflicts.
     pub condition: Option<Bytes>,
+    /// Set if the pushdown plan is a join, with the ranges in which it looks up rows beside each scanned row. Such a
+    /// scan is neither ordered nor short, always applies its plan, and needs [`Transaction::can_join`].
+    pub joined: Option<Vec<JoinedRange>>,
     /// Few rows are expected, so the scan is validated like a read by key, and takes no global read snapshot.
     pub short: bool,
     /// As [`ReadMode::Client`].
     pub client: bool,
+}
+
+/// A range of keys in which a join looks up rows.
+#[derive(Clone, Debug)]
+pub struct JoinedRange {
+    /// Whole keys, start inclusive, end exclusive.
+    pub range: Range<Bytes>,
+    /// As [`Scan::condition`].
+    pub condition: Option<Bytes>,
 }

@@ -1,34 +1,27 @@
 //! Client authentication. A secured grid requires a client certificate or SCRAM. Until the grid is secured, the user
-//! name is trusted if the client is local or the configuration allows it.
+//! name is trusted if the client is local or the configuration allows it. Login rules may select one method.
 //!
 //! A role that does not exist or has no password goes through the normal exchange, with a mock salt that is the same on
 //! every instance.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use quorate_sql::catalog::Roles;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::Verifier;
 use quorate_sql::value::timestamp_from_system;
 use quorate_tls::Kind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::Instant;
 
+use crate::login_delay::Failures;
+use crate::login_rules::{Login, Method};
 use crate::message::{self, violation};
 use crate::scram::{self, Exchange};
-use crate::startup::{Client, StartupError};
+use crate::startup::{Client, Parameters, StartupError};
 use crate::{Config, reply};
 
-/// The delay that a wrong password adds to later attempts for the same role from the same address, and its upper limit.
-const PENALTY: Duration = Duration::from_millis(250);
-const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Expired entries are removed when there are more than this many.
-const TRACKED_FAILURES_MAX: usize = 1000;
 /// The same parameters as in real verifiers.
 const ITERATIONS: u32 = 4096;
 const SALT_BYTES: usize = 16;
@@ -37,29 +30,10 @@ const SALT_BYTES: usize = 16;
 pub(crate) struct Authenticated {
     /// The OID of the role.
     pub role: u32,
-    /// The method and the identity, as `SYSTEM_USER` shows them.
-    pub system_user: String,
-}
-
-/// The earliest time of the next response, by address and role. A correct password is delayed too, because a fast
-/// response would reveal it.
-#[derive(Default)]
-pub(crate) struct Failures(Mutex<HashMap<(IpAddr, String), Instant>>);
-
-impl Failures {
-    fn respond_at(&self, address: IpAddr, user: &str, has_failed: bool) -> Option<Instant> {
-        let (mut all, now, key) = (self.0.lock(), Instant::now(), (address, user.to_owned()));
-        let free = all.get(&key).copied().filter(|free| *free > now);
-        if !has_failed {
-            return free;
-        }
-        if all.len() > TRACKED_FAILURES_MAX {
-            all.retain(|_, free| *free > now);
-        }
-        let at = (free.unwrap_or(now) + PENALTY).min(now + WAIT_MAX);
-        all.insert(key, at);
-        Some(at)
-    }
+    /// The method and the identity, as `SYSTEM_USER` shows them. `None` if the client gave no proof.
+    pub system_user: Option<String>,
+    /// The role is a superuser.
+    pub is_superuser: bool,
 }
 
 /// A verifier for a role without a password. It matches no password, and takes as long to check as a real one.
@@ -68,19 +42,15 @@ fn mock_verifier(seed: &[u8], user: &str) -> Verifier {
     Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() }
 }
 
-/// Whether a role may log in with this cleartext password.
-pub(crate) async fn has_password(roles: &Roles, user: &str, password: &str, from: IpAddr, failures: &Failures) -> bool {
+/// Whether a role may log in with this cleartext password. The caller must apply the delay.
+pub(crate) async fn has_password(roles: &Roles, user: &str, password: &str) -> bool {
     let Some(seed) = &roles.seed else { return false };
     let (role, now) = (roles.all.get(user), timestamp_from_system(SystemTime::now()));
     let (verifier, password) = (role.and_then(|role| role.verifier.clone()), password.to_owned());
     let verifier = verifier.unwrap_or_else(|| mock_verifier(seed, user));
     let fits =
         quorate_platform::spawn_blocking(move || scram::matches_password(&verifier, &password)).await.unwrap_or(false);
-    let is_in = fits && role.is_some_and(|role| role.login && role.valid_until.is_none_or(|end| now < end));
-    if let Some(at) = failures.respond_at(from, user, !is_in) {
-        tokio::time::sleep_until(at).await;
-    }
-    is_in
+    fits && role.is_some_and(|role| role.login && role.valid_until.is_none_or(|end| now < end))
 }
 
 fn authentication_failed(message: impl Into<String>, hint: &str) -> Error {
@@ -96,15 +66,35 @@ impl Client {
         Err(authentication_failed("connections from other machines require TLS", "Connect with sslmode=verify-full."))
     }
 
-    /// Authenticates the client as `user`. Returns `None` if the client is trusted without authentication.
+    /// The method that the login rules select for a session. Fails with 28000 if they refuse it.
+    pub(crate) fn method_for(&self, session: &Parameters, roles: &Roles, config: &Config) -> Result<Method, Error> {
+        let Parameters { user, database, .. } = session;
+        let login = Login { address: self.address.ip(), is_encrypted: self.is_encrypted(), database, user };
+        config.login_rules.as_ref().map_or(Ok(Method::PasswordOrCertificate), |rules| rules.method_for(login, roles))
+    }
+
+    /// Waits out the delay of a wrong password. A timeout may end the wait, so the refusal must be recorded before.
+    pub(crate) async fn delay_refusal(&mut self) {
+        if let Some(at) = self.refuse_at.take() {
+            tokio::time::sleep_until(at).await;
+        }
+    }
+
+    /// Authenticates the client as `user`. Returns `None` if the client is trusted without authentication. After an
+    /// error, [`Client::delay_refusal`] must precede the response.
     pub(crate) async fn authenticate(
         &mut self,
         user: &str,
+        method: Method,
         roles: &Roles,
         config: &Config,
         failures: &Failures,
     ) -> Result<Option<Authenticated>, StartupError> {
         let Some(seed) = &roles.seed else {
+            if !matches!(method, Method::Trust | Method::PasswordOrCertificate) {
+                let message = "the login rules require authentication, which is not enabled in this grid yet";
+                return Err(authentication_failed(message, "quorate-admin gridSecure").into());
+            }
             if self.is_local() || config.without_passwords {
                 return Ok(None);
             }
@@ -117,21 +107,34 @@ impl Client {
         let certificate =
             self.certificate.as_ref().filter(|shown| config.credentials.iter().all(|own| !own.is_revoked(&shown.key)));
         let has_certificate = certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user);
-        if !has_certificate {
+        let (needs_password, needs_certificate) = match method {
+            Method::Trust => (false, false),
+            Method::Password => (true, false),
+            Method::Certificate => (false, true),
+            Method::PasswordAndCertificate => (true, true),
+            Method::PasswordOrCertificate => (!has_certificate, has_certificate),
+        };
+        if needs_certificate && !has_certificate {
+            let message = format!("certificate authentication failed for user \"{user}\"");
+            return Err(authentication_failed(message, "Present a certificate from quorate cert client ROLE.").into());
+        }
+        if needs_password {
             let made_up = mock_verifier(seed, user);
             let server_final = self.exchange(role.and_then(|role| role.verifier.as_ref()).unwrap_or(&made_up)).await?;
             let now = timestamp_from_system(SystemTime::now());
             let server_final =
                 server_final.filter(|_| role.is_some_and(|role| role.valid_until.is_none_or(|end| now < end)));
-            if let Some(at) = failures.respond_at(self.address.ip(), user, server_final.is_none()) {
-                tokio::time::sleep_until(at).await;
-            }
+            let respond_at = failures.respond_at(self.address.ip(), user, server_final.is_none());
             let Some(server_final) = server_final else {
+                self.refuse_at = respond_at;
                 // Do not log an unknown user name: it may be a password typed into the wrong field.
                 tracing::info!(client = %self.address, role = ?role.map(|_| user), "wrong password");
                 let message = format!("password authentication failed for user \"{user}\"");
                 return Err(Error::new(SqlState::INVALID_PASSWORD, message).into());
             };
+            if let Some(at) = respond_at {
+                tokio::time::sleep_until(at).await;
+            }
             self.send_challenge(reply::SASL_FINAL, server_final.as_bytes()).await?;
         }
         let role = role.filter(|role| role.login).ok_or_else(|| {
@@ -140,8 +143,11 @@ impl Client {
                 "The role needs the LOGIN attribute.",
             )
         })?;
-        let system_user = if has_certificate { format!("cert:CN={user}") } else { format!("scram-sha-256:{user}") };
-        Ok(Some(Authenticated { role: role.oid, system_user }))
+        let system_user = match needs_password {
+            true => Some(format!("scram-sha-256:{user}")),
+            false => needs_certificate.then(|| format!("cert:CN={user}")),
+        };
+        Ok(Some(Authenticated { role: role.oid, system_user, is_superuser: role.superuser }))
     }
 
     async fn exchange(&mut self, verifier: &Verifier) -> Result<Option<String>, StartupError> {
@@ -184,22 +190,4 @@ impl Client {
 
 fn text(bytes: &[u8]) -> Result<&str, Error> {
     std::str::from_utf8(bytes).map_err(|_| violation("malformed SCRAM message"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn failed_logins_delay_only_the_same_role_and_address() {
-        let (failures, here, there) = (Failures::default(), IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let waits =
-            |address, user, has_failed| failures.respond_at(address, user, has_failed).map(|at| at - Instant::now());
-        assert_eq!([waits(here, "ann", true), waits(here, "ann", true)], [Some(PENALTY), Some(2 * PENALTY)]);
-        assert_eq!(
-            [waits(here, "ann", false), waits(here, "bob", false), waits(there, "ann", false)],
-            [Some(2 * PENALTY), None, None]
-        );
-        assert_eq!((0..100).filter_map(|_| waits(here, "ann", true)).max(), Some(WAIT_MAX));
-    }
 }

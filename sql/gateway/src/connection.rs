@@ -134,7 +134,7 @@ impl Connection {
         let Connection { mut io, session, .. } = self;
         session.close().await;
         if let Close::Fatal(error) = close {
-            tracing::debug!(code = %error.code, message = %error.message, "session ended");
+            tracing::debug!(code = %error.code, reason = %error.message, "session ended");
             reply::error(&error, Severity::Fatal, charset, &mut io.output);
             let send_final_error = async {
                 io.flush_at_end().await?;
@@ -239,6 +239,8 @@ impl Connection {
             }
             b'S' => {
                 self.skipping = false;
+                // Deferred triggers may run for long.
+                self.begin_statement(false);
                 let result = self.io.drive(self.session.sync()).await.map_err(ConnectionError::from);
                 self.report_error(result).await?;
                 return self.ready_when_notified().await;
@@ -246,9 +248,9 @@ impl Connection {
             b'P' => self.parse(&body).await,
             b'E' => self.execute(&body).await,
             b'F' => {
-                self.report_error(Err(Error::unsupported("the function call protocol", "Use SELECT.").into())).await?;
-                self.ready();
-                return Ok(());
+                let result = Box::pin(self.function_call(&body)).await;
+                self.report_error(result).await?;
+                return self.ready_when_notified().await;
             }
             b'X' => {
                 // A client may send Terminate right after a statement and still read that statement's result.
@@ -273,15 +275,15 @@ impl Connection {
         self.session.format_settings().client_encoding
     }
 
-    /// Marks the start or resumption of a query.
-    pub(crate) fn begin_query(&mut self) {
-        self.has_queried = true;
-        self.priority.begin_query();
+    /// Marks the start or resumption of a statement.
+    pub(crate) fn begin_statement(&mut self, is_query: bool) {
+        self.has_queried |= is_query;
+        self.priority.begin_statement(is_query);
     }
 
     /// Sends the error in `result`, if there is one. Returns whether the message succeeded.
     async fn report_error(&mut self, result: Result<(), ConnectionError>) -> Result<bool, Close> {
-        self.priority.end_query().await;
+        self.priority.end_statement().await;
         let mut error = match result {
             Ok(()) => return Ok(true),
             Err(ConnectionError::Close(close)) => return Err(close),
@@ -289,6 +291,7 @@ impl Connection {
         };
         self.session.redact_error(&mut error);
         self.metrics.note_error(error.code);
+        self.session.audit_outcome(Some(&error));
         self.end_statement(None);
         // Idempotent: the session has already done this for errors that it raised itself.
         self.io.drive(self.session.fail(&error)).await;
@@ -336,9 +339,7 @@ impl Connection {
             if script.next_may_change() {
                 self.spool_portals().await?;
             }
-            if script.next_is_query() {
-                self.begin_query();
-            }
+            self.begin_statement(script.next_is_query());
             let Some(execution) = self.io.drive(script.next(&mut self.session)).await? else { return Ok(()) };
             match execution {
                 Execution::Rows(mut rows) => {
@@ -351,7 +352,7 @@ impl Connection {
                 Execution::CopyOut(copy) => self.copy_out(copy).await?,
                 Execution::Empty => reply::empty_query(&mut self.io.output),
             }
-            self.priority.end_query().await;
+            self.priority.end_statement().await;
             self.io.flush_if_large().await?;
         }
     }
@@ -391,6 +392,7 @@ impl Connection {
 
     /// Sends the statement's notices, then CommandComplete.
     pub(crate) fn complete(&mut self, tag: &CommandTag) {
+        self.session.audit_outcome(None);
         self.end_statement(Some(tag.rows.unwrap_or(0)));
         self.report_notices();
         if let Some(savepoints) = self.session.take_portal_cutoff() {
@@ -401,7 +403,7 @@ impl Connection {
 
     /// Records the end of a statement, and logs it if it was slow. `rows` is `None` if it failed.
     pub(crate) fn end_statement(&self, rows: Option<u64>) {
-        if let Some(statement) = self.session.end_statement(rows, self.metrics.slow_threshold) {
+        if let Some(statement) = self.session.end_statement(rows, self.metrics.slow_threshold()) {
             let (user, database, process_id) = self.session.user_database_pid();
             let (user, database) = (user.to_owned(), database.to_owned());
             let has_failed = rows.is_none();
@@ -416,7 +418,7 @@ impl Connection {
         }
     }
 
-    fn report_notices(&mut self) {
+    pub(crate) fn report_notices(&mut self) {
         for notice in self.session.notices() {
             reply::notice(&notice, self.charset(), &mut self.io.output);
         }

@@ -173,9 +173,7 @@ impl Connection {
         let state = std::mem::replace(&mut portal.state, PortalState::Done);
         // The portal is passed as `&mut`, because holding a shared reference across an await would require the row
         // stream to be `Sync`.
-        if portal.statement.is_query() {
-            self.begin_query();
-        }
+        self.begin_statement(portal.statement.is_query());
         portal.state = self.run_portal(name, &mut portal, state, limit).await?;
         self.portals.put(name, portal);
         Ok(())

@@ -3,10 +3,11 @@
 //! - [`Gateway`] accepts connections, limits their number and ends them
 //! - [`startup`] reads the first messages of a connection, [`message`] all later ones, and [`reply`] writes responses
 //! - `authentication` authenticates clients, using `scram`; `operators` does the same for `quorate-admin`
+//! - `login_rules` selects a client's method of authentication, and `login_delay` slows down password guessing
 //! - [`io`] holds a socket and its buffers: one write per response, backpressure, disconnection
 //! - [`connection`] is a session's main loop: simple queries, errors, ReadyForQuery; `extended` adds the extended
 //!   protocol and portals, and `copy` adds COPY
-//! - `priority_demotion` accounts for a session's work and moves long queries to low-priority threads;
+//! - `priority_demotion` accounts for a session's work and moves long statements to low-priority threads;
 //!   `response_batching` runs short queries back to back
 //! - [`registry`] tracks the sessions: cancel requests, limits, disconnection
 //!
@@ -26,7 +27,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use quorate_platform::{Listener, Socket};
+use quorate_sql::audit::AuditLog;
 use quorate_sql::catalog::Roles;
 use quorate_sql::context::Endpoints;
 use quorate_sql::error::{Error, SqlState};
@@ -45,7 +48,11 @@ mod authentication;
 pub mod connection;
 mod copy;
 mod extended;
+mod function_call;
 pub mod io;
+mod login_audit;
+mod login_delay;
+mod login_rules;
 pub mod message;
 pub mod metrics;
 mod operators;
@@ -59,9 +66,11 @@ mod scram;
 pub mod startup;
 mod values;
 
-use authentication::Failures;
 use connection::Connection;
 use io::Io;
+use login_audit::LoginAttempt;
+use login_delay::Failures;
+pub use login_rules::{LoginRules, LoginRulesError};
 use metrics::Metrics;
 pub use operators::Operator;
 use priority_demotion::QueryPriority;
@@ -86,7 +95,9 @@ const DRAIN_MIN_AGE: Duration = Duration::from_secs(1);
 pub struct Config {
     /// The limit on concurrent sessions. Further ones are refused with 53300.
     pub max_connections: usize,
-    /// The origin of that limit, for the error that refused clients receive.
+    /// The further sessions that only authenticated superusers may open.
+    pub superuser_connections: usize,
+    /// The origin of the limit, for the error that refused clients receive.
     pub connections_bound: String,
     /// How many connections beyond `max_connections` may be in startup, including cancel requests. Each further one
     /// evicts another pending connection.
@@ -110,12 +121,19 @@ pub struct Config {
     pub without_tls: bool,
     /// Remote clients are trusted like local ones until the grid is secured.
     pub without_passwords: bool,
+    /// The rules for new sessions. Without them, every role may connect from anywhere.
+    pub login_rules: Option<LoginRules>,
+    /// The log for logins, refusals and the changes that sessions make.
+    pub audit: Option<Arc<dyn AuditLog>>,
+    /// Whether successful logins are recorded there too.
+    pub audits_logins: bool,
 }
 
 impl Default for Config {
     fn default() -> Config {
         Config {
             max_connections: 200,
+            superuser_connections: 3,
             connections_bound: "max_connections".to_owned(),
             opening_connections_max: 100,
             message_bytes_max: 64 * 1024 * 1024,
@@ -127,6 +145,9 @@ impl Default for Config {
             credentials: None,
             without_tls: false,
             without_passwords: false,
+            login_rules: None,
+            audit: None,
+            audits_logins: true,
         }
     }
 }
@@ -157,6 +178,11 @@ pub trait Databases: Send + Sync {
     fn admit_client(&self, _database: &str) -> Result<(), Error> {
         Ok(())
     }
+
+    /// Whether a client that wants the leader of the database's home should try another instance.
+    fn is_led_elsewhere(&self, _database: &str) -> bool {
+        false
+    }
 }
 
 /// How the clients of terminated sessions are informed.
@@ -170,7 +196,7 @@ pub enum TerminationReason {
 
 /// A PostgreSQL wire server.
 pub struct Gateway {
-    config: Config,
+    config: RwLock<Arc<Config>>,
     databases: Arc<dyn Databases>,
     /// Runs the multi-relation queries of all sessions.
     scratch: Arc<Scratch>,
@@ -178,6 +204,8 @@ pub struct Gateway {
     timer: Arc<dyn Timer>,
     failures: Failures,
     metrics: Arc<Metrics>,
+    /// One share for each database.
+    cpu_shares: Arc<quorate_budget::CpuShares>,
     /// The start time, as a `timestamptz`.
     started: i64,
 }
@@ -189,7 +217,27 @@ impl Gateway {
         let metrics = Arc::new(Metrics::new(config.slow_statement));
         let started = quorate_sql::value::timestamp_from_system(std::time::SystemTime::now());
         let timer = Arc::new(quorate_platform::sleep);
-        Gateway { config, databases, scratch, registry, timer, failures, metrics, started }
+        Gateway {
+            config: RwLock::new(Arc::new(config)),
+            databases,
+            scratch,
+            registry,
+            timer,
+            failures,
+            metrics,
+            cpu_shares: quorate_budget::CpuShares::new(quorate_platform::cores()),
+            started,
+        }
+    }
+
+    fn config(&self) -> Arc<Config> {
+        self.config.read().clone()
+    }
+
+    /// Replaces the configuration. Open sessions stay, even if the new limits or rules would refuse them.
+    pub fn reconfigure(&self, config: Config) {
+        self.metrics.set_slow_threshold(config.slow_statement);
+        *self.config.write() = Arc::new(config);
     }
 
     /// The gateway's counters.
@@ -220,11 +268,15 @@ impl Gateway {
                 _ = watch.tick() => self.registry.cancel_abandoned(),
                 accepted = listener.accept() => match accepted {
                     Ok((stream, client)) => {
-                        let crowded = sessions.len() >= self.config.max_connections + self.config.opening_connections_max;
+                        let config = self.config();
+                        let sessions_max = config.max_connections + config.superuser_connections;
+                        // After a reload, the open sessions may exceed the limit.
+                        let crowded =
+                            sessions.len() >= sessions_max.max(self.registry.count()) + config.opening_connections_max;
                         let (gateway, evicted) = (self.clone(), pending.enter(client.ip(), |_| crowded));
                         let priority = Arc::<QueryPriority>::default();
                         let connection = gateway.connection(stream, client, evicted, shutdown.clone(), priority.clone());
-                        sessions.spawn(priority_demotion::run(connection, priority, self.config.background.clone()));
+                        sessions.spawn(priority_demotion::run(connection, priority, config.background.clone()));
                     }
                     Err(error) => {
                         // Probably out of file descriptors. Without a pause, the loop would spin.
@@ -237,7 +289,7 @@ impl Gateway {
         drop(listener);
         let count = self.registry.close();
         tracing::info!(sessions = count, "gateway stops");
-        let ended = tokio::time::timeout(self.config.shutdown_grace, async {
+        let ended = tokio::time::timeout(self.config().shutdown_grace, async {
             while let Some(ended) = sessions.join_next().await {
                 report(ended);
             }
@@ -267,7 +319,7 @@ impl Gateway {
 
     /// The limit on sessions.
     pub fn connections_max(&self) -> usize {
-        self.config.max_connections
+        self.config().max_connections
     }
 
     /// The current number of sessions.
@@ -337,7 +389,7 @@ impl Gateway {
         let mut client = Some(Client::new(socket, address));
         let opened = tokio::select! {
             biased;
-            opened = tokio::time::timeout(self.config.startup_timeout, Box::pin(self.open(&mut client))) => opened.unwrap_or_else(|_| {
+            opened = tokio::time::timeout(self.config().startup_timeout, Box::pin(self.open(&mut client))) => opened.unwrap_or_else(|_| {
                 Err(message::violation("no complete startup packet and authentication within the startup timeout").into())
             }),
             _ = evicted => Err(self.too_many().into()),
@@ -370,13 +422,21 @@ impl Gateway {
         };
         // Register before opening the database, so that closing a database and then disconnecting its sessions misses
         // none.
-        let entered = self.registry.register(new_session, &socket, self.config.max_connections);
+        let is_superuser = authenticated.as_ref().is_some_and(|role| role.is_superuser);
+        let entered = {
+            let config = self.config();
+            let reserved = if is_superuser { config.superuser_connections } else { 0 };
+            self.registry.register(new_session, &socket, config.max_connections + reserved)
+        };
         let registration = entered.and_then(|registration| registration.ok_or_else(|| self.too_many()));
         let handle = registration
             .as_ref()
             .map_or_else(|_| Arc::new(SessionHandle::new(String::new())), |registration| registration.handle.clone());
-        let mut io = Io::new((socket, encryption), handle.clone(), client.input, self.config.message_bytes_max);
-        let replicates = parameters.replicates;
+        let mut io = Io::new((socket, encryption), handle.clone(), client.input, self.config().message_bytes_max);
+        let (replicates, user, database) =
+            (parameters.replicates, parameters.user.clone(), parameters.database.clone());
+        let attempt = LoginAttempt { user: &user, database: Some(&database), client: address };
+        let method = authenticated.as_ref().and_then(|role| role.system_user.clone());
         let session = match &registration {
             Ok(registration) => self.session(parameters, authenticated, registration).await,
             Err(error) => Err(error.clone()),
@@ -387,14 +447,19 @@ impl Gateway {
             Ok((mut session, greeting)) => {
                 io.output.extend_from_slice(&greeting);
                 let port = endpoints.map_or(0, |endpoints| endpoints.server.port());
-                session.describe_instance(self.config.max_connections, port, self.config.credentials.is_some());
+                session.describe_instance(self.config().max_connections, port, self.config().credentials.is_some());
                 session.set_client_info(endpoints);
                 session.set_tls(tls);
+                quorate_budget::Serving::set_share(self.cpu_shares.of(&database));
+                session.log_statements_with(log_statement);
+                self.audit_login(&attempt, Some(session.user_database_pid().2), method.as_deref().unwrap_or("trust"));
+                self.config().audit.iter().for_each(|log| session.audit_to(log.clone()));
                 Connection::new(io, session, handle, self.metrics.clone(), priority, replicates)
                     .run(FINAL_MESSAGE_TIMEOUT)
                     .await;
             }
             Err(error) => {
+                self.audit_refusal(&attempt, &error);
                 io.output = self.rejection_error(&error);
                 send_final_message(io.flush_at_end()).await;
             }
@@ -408,18 +473,20 @@ impl Gateway {
         client: &mut Option<Client>,
     ) -> Result<Option<(Parameters, Option<Authenticated>)>, StartupError> {
         while let Some(opening) = client {
-            match startup::open(opening, self.config.credentials.is_some()).await? {
+            match startup::open(opening, self.config().credentials.is_some()).await? {
                 StartupRequest::Session(parameters) => {
-                    opening.require_tls(&self.config)?;
-                    self.databases.admit_client(&parameters.database)?;
-                    let roles = self.databases.roles()?;
-                    let authenticated =
-                        opening.authenticate(&parameters.user, &roles, &self.config, &self.failures).await?;
+                    let authenticated = self.admit(opening, &parameters).await;
+                    if let Err(StartupError::Error(error)) = &authenticated {
+                        let (user, database) = (&*parameters.user, Some(&*parameters.database));
+                        self.audit_refusal(&LoginAttempt { user, database, client: opening.address }, error);
+                        opening.delay_refusal().await;
+                    }
+                    let authenticated = authenticated?;
                     return Ok(Some((parameters, authenticated)));
                 }
                 StartupRequest::Tls { is_direct } => {
-                    if let Some((plain, credentials)) = client.take().zip(self.config.credentials.as_ref()) {
-                        *client = Some(plain.encrypt(credentials, is_direct).await?);
+                    if let Some((plain, credentials)) = client.take().zip(self.config().credentials.clone()) {
+                        *client = Some(plain.encrypt(&credentials, is_direct).await?);
                     }
                 }
                 StartupRequest::Cancel { process_id, secret } => {
@@ -432,6 +499,21 @@ impl Gateway {
             }
         }
         Ok(None)
+    }
+
+    /// Applies the login rules, and authenticates the client.
+    async fn admit(&self, client: &mut Client, parameters: &Parameters) -> Result<Option<Authenticated>, StartupError> {
+        let config = self.config();
+        client.require_tls(&config)?;
+        self.databases.admit_client(&parameters.database)?;
+        let roles = self.databases.roles()?;
+        let method = client.method_for(parameters, &roles, &config)?;
+        if parameters.wants_leader() && self.databases.is_led_elsewhere(&parameters.database) {
+            let message = format!("this instance does not lead the home of database \"{}\"", parameters.database);
+            let hint = "With quorate.connect_to=leader, list all instances as hosts, and retry if none accepts.";
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint(hint).into());
+        }
+        client.authenticate(&parameters.user, method, &roles, &config, &self.failures).await
     }
 
     /// Counts a refused connection and encodes its ErrorResponse.
@@ -452,7 +534,7 @@ impl Gateway {
     }
 
     fn too_many(&self) -> Error {
-        let Config { max_connections, connections_bound, .. } = &self.config;
+        let Config { max_connections, connections_bound, .. } = &*self.config();
         Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
             .with_detail(format!("This instance allows at most {max_connections} sessions ({connections_bound})."))
             .with_hint("Connect to another instance, or end sessions that are not needed.")
@@ -470,13 +552,13 @@ impl Gateway {
             timer: self.timer.clone(),
             process_id: registration.process_id,
             startup_parameters: parameters.settings,
-            work_memory: self.config.work_memory,
+            work_memory: self.config().work_memory,
             scratch: self.scratch.clone(),
         };
         let mut session = Session::new(database, parameters.user, parameters.database, environment)?;
-        if let Some(Authenticated { role, system_user }) = authenticated {
+        if let Some(Authenticated { role, system_user, .. }) = authenticated {
             session.authenticated_as(role);
-            session.set_system_user(system_user);
+            system_user.into_iter().for_each(|identity| session.set_system_user(identity));
         }
         session.start().await?;
         registration.handle.set_session(&session);
@@ -506,6 +588,12 @@ async fn send_final_message(sending: impl Future<Output = std::io::Result<()>>) 
     if let Ok(Err(error)) = tokio::time::timeout(FINAL_MESSAGE_TIMEOUT, sending).await {
         tracing::debug!(%error, "refusal not sent");
     }
+}
+
+/// Logs a statement for `log_statement`.
+fn log_statement(session: &Session, statement: &str) {
+    let (user, database, pid) = session.user_database_pid();
+    tracing::info!(database, user, pid, statement, "statement");
 }
 
 /// Logs the panic of a session's task, if any.

@@ -30,8 +30,8 @@ pub struct Frame {
 pub fn next_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame>, Error> {
     let Some(&kind) = input.first() else { return Ok(None) };
     let limit = match kind {
-        b'Q' | b'P' | b'B' | b'd' => bytes_max,
-        b'C' | b'D' | b'E' | b'F' | b'H' | b'S' | b'X' | b'c' | b'f' | b'p' => SMALL_MESSAGE_BYTES_MAX,
+        b'Q' | b'P' | b'B' | b'F' | b'd' => bytes_max,
+        b'C' | b'D' | b'E' | b'H' | b'S' | b'X' | b'c' | b'f' | b'p' => SMALL_MESSAGE_BYTES_MAX,
         _ => return Err(violation(format!("invalid frontend message type {kind}"))),
     };
     let Some(length) = input.get(1..5) else { return Ok(None) };
@@ -244,6 +244,23 @@ impl<'a> Bind<'a> {
     pub fn decode(body: &'a [u8]) -> Result<Bind<'a>, Error> {
         let mut fields = Fields::new(body);
         let (portal, statement) = (fields.text()?, fields.text()?);
+        Bind::with_parameters(portal, statement, fields)
+    }
+
+    /// Decodes a FunctionCall up to its arguments, which have the form of a Bind's. Returns the function's OID too.
+    pub fn decode_function_call(body: &'a [u8]) -> Result<(u32, Bind<'a>), Error> {
+        let mut fields = Fields::new(body);
+        Ok((fields.i32()?.cast_unsigned(), Bind::with_parameters("", "", fields)?))
+    }
+
+    /// Reads the format of a FunctionCall's result, which follows the arguments.
+    pub fn function_result_format(mut self) -> Result<Formats, Error> {
+        let code = self.fields.bytes(2)?;
+        self.fields.end()?;
+        Ok(Formats::new(code, 1)?.unwrap_or_default())
+    }
+
+    fn with_parameters(portal: &'a str, statement: &'a str, mut fields: Fields<'a>) -> Result<Bind<'a>, Error> {
         let codes = format_codes(&mut fields)?;
         let parameter_count = usize::from(fields.u16()?);
         let parameter_formats = Formats::new(codes, parameter_count)?.ok_or_else(|| {

@@ -39,15 +39,25 @@ pub struct Metrics {
     micros: AtomicU64,
     errors: Mutex<BTreeMap<String, u64>>,
     refusals: Mutex<BTreeMap<String, u64>>,
-    /// The duration from which a statement counts as slow.
-    pub(crate) slow_threshold: Duration,
+    /// The duration from which a statement counts as slow, in microseconds.
+    slow_micros: AtomicU64,
     /// The total number of slow statements, and the most recent ones.
     slow_history: Mutex<(u64, VecDeque<SlowStatementRecord>)>,
 }
 
 impl Metrics {
     pub(crate) fn new(slow: Duration) -> Metrics {
-        Metrics { slow_threshold: slow, ..Metrics::default() }
+        let metrics = Metrics::default();
+        metrics.set_slow_threshold(slow);
+        metrics
+    }
+
+    pub(crate) fn set_slow_threshold(&self, slow: Duration) {
+        self.slow_micros.store(u64::try_from(slow.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn slow_threshold(&self) -> Duration {
+        Duration::from_micros(self.slow_micros.load(Ordering::Relaxed))
     }
 
     pub(crate) fn note_slow(&self, slow: SlowStatementRecord) {
@@ -65,6 +75,10 @@ impl Metrics {
             statement = text,
             "slow statement"
         );
+        // A session's `log_min_duration_statement` affects only the log.
+        if *duration < self.slow_threshold() {
+            return;
+        }
         let (count, last) = &mut *self.slow_history.lock();
         *count += 1;
         last.truncate(SLOW_HISTORY_MAX - 1);

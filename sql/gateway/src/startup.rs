@@ -64,6 +64,12 @@ pub struct Parameters {
 }
 
 impl Parameters {
+    /// Whether the client has set `quorate.connect_to` to `leader`. The last value counts, as for every setting.
+    pub(crate) fn wants_leader(&self) -> bool {
+        let last = self.settings.iter().rfind(|(name, _)| name.eq_ignore_ascii_case("quorate.connect_to"));
+        last.is_some_and(|(_, value)| value.eq_ignore_ascii_case("leader"))
+    }
+
     /// The last value given for a setting.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.iter().rev().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
@@ -102,6 +108,8 @@ pub(crate) struct Client {
     pub certificate: Option<Subject>,
     /// The TLS channel binding data.
     pub end_point: Option<Vec<u8>>,
+    /// The time before which it must not learn that its password was wrong.
+    pub refuse_at: Option<tokio::time::Instant>,
 }
 
 impl Client {
@@ -112,6 +120,7 @@ impl Client {
             input: BytesMut::with_capacity(1024),
             certificate: None,
             end_point: None,
+            refuse_at: None,
         }
     }
 

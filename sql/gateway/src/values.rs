@@ -28,9 +28,34 @@ pub fn put_row(
         let error = format!("a result row has {} values for {} columns", row.len(), columns.len());
         return Err(Error::internal(error));
     }
+    put_values(b'D', row, columns, formats, settings, out)
+}
+
+/// Writes a FunctionCallResponse with the only value of a row. On an error, `out` is left unchanged.
+pub fn put_function_result(
+    row: &Row,
+    columns: &[Column],
+    formats: &Formats,
+    settings: &FormatSettings,
+    out: &mut BytesMut,
+) -> Result<(), Error> {
+    put_values(b'V', row, columns, formats, settings, out)
+}
+
+#[inline]
+fn put_values(
+    kind: u8,
+    row: &Row,
+    columns: &[Column],
+    formats: &Formats,
+    settings: &FormatSettings,
+    out: &mut BytesMut,
+) -> Result<(), Error> {
     let (whole, charset) = (out.len(), settings.client_encoding);
-    let start = reply::begin(b'D', out);
-    out.put_u16(u16::try_from(row.len()).unwrap_or(u16::MAX));
+    let start = reply::begin(kind, out);
+    if kind == b'D' {
+        out.put_u16(u16::try_from(row.len()).unwrap_or(u16::MAX));
+    }
     for (at, (value, column)) in row.iter().zip(columns).enumerate() {
         if value.is_null() {
             out.put_i32(-1);

@@ -78,6 +78,8 @@ pub(crate) struct Optimizer<'b, 'a> {
     operators_planned: usize,
     /// The deepest nesting of `Materialize` operators in the input that is being planned for one.
     materialize_depth: usize,
+    /// See [`PlanInputs::avoids_global_indexes`](crate::planner::PlanInputs::avoids_global_indexes).
+    pub(crate) avoids_global_indexes: bool,
     /// The ids of the leaf partitions that a scan was planned for.
     pub(crate) scanned_partitions: HashSet<u32>,
     /// The statistics that the plan was chosen with.
@@ -90,6 +92,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
     pub(crate) fn new(binder: &'b Binder<'a>) -> Optimizer<'b, 'a> {
         let (columns, subqueries, arguments) = (Vec::new(), Vec::new(), Vec::new());
         Optimizer {
+            avoids_global_indexes: false,
             binder,
             columns,
             subqueries,

@@ -6,6 +6,7 @@
 pub mod access;
 pub mod index_path;
 pub mod join_filter;
+pub mod join_pushdown;
 pub mod measurements;
 pub mod operator;
 pub mod pushdown;

@@ -40,6 +40,8 @@ pub struct PlanInputs<'a> {
     /// Set for a statement inside a routine.
     pub scope: Option<RoutineScope<'a>>,
     pub values: PlanFor<'a>,
+    /// Indexes whose entries are not stored with their rows must not be read.
+    pub avoids_global_indexes: bool,
 }
 
 fn build(
@@ -48,7 +50,7 @@ fn build(
     context: &dyn EvalContext,
     inputs: PlanInputs<'_>,
 ) -> Result<Plan, Error> {
-    let PlanInputs { parameters, as_of_snapshots, literal_format, scope, values } = inputs;
+    let PlanInputs { parameters, as_of_snapshots, literal_format, scope, values, .. } = inputs;
     if let Statement::Explain(explain) = &*parsed.statement {
         let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
         let scope = scope.map(|scope| RoutineScope { result: None, ..scope });
@@ -74,7 +76,7 @@ fn build(
         return build(parsed, catalog, context, PlanInputs { parameters: &declared, ..inputs });
     }
     let nested = scope.map(|scope| binder.nested_plan(&command.statement, scope).map(Box::new)).transpose()?;
-    let mut plan = Plan { nested, ..optimized(binder, command, values)? };
+    let mut plan = Plan { nested, ..optimized(binder, command, inputs)? };
     if matches!(values, PlanFor::AnyValues) && plan.reads_only_by_key() {
         plan.assumptions.clear();
     }
@@ -82,7 +84,8 @@ fn build(
 }
 
 /// Optimizes a bound statement, and keeps what the binder has recorded about it.
-fn optimized(mut binder: Binder<'_>, command: BoundCommand, values: PlanFor<'_>) -> Result<Plan, Error> {
+fn optimized(mut binder: Binder<'_>, command: BoundCommand, inputs: PlanInputs<'_>) -> Result<Plan, Error> {
+    let PlanInputs { values, avoids_global_indexes, .. } = inputs;
     let BoundCommand { statement, table_query, call } = command;
     let (mut statement, utility) = match (table_query, statement) {
         (Some(query), BoundStatement::Utility(utility)) => (BoundStatement::Select(query), Some(utility)),
@@ -90,6 +93,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand, values: PlanFor<'_>)
     };
     let (mut init_plans, mut ctes) = (std::mem::take(&mut binder.init_plans), std::mem::take(&mut binder.ctes));
     let mut optimizer = Optimizer::new(&binder);
+    optimizer.avoids_global_indexes = avoids_global_indexes;
     let (values, constants) = match values {
         PlanFor::AnyValues => (None, None),
         PlanFor::ValuesLike(values) => (Some(values), None),

@@ -1,6 +1,6 @@
 //! Pushdown plans: the work that a replica does on the rows of a scan before it sends them.
 //!
-//! A pushdown plan filters rows, projects them, and may group them and compute partial aggregates. The gateway encodes
+//! A pushdown plan filters rows, joins and projects them, and may compute partial aggregates. The gateway encodes
 //! it from a physical plan, as bytes that only this module reads. An element runs it over the rows of one page
 //! ([`Runner`]) without a session, a catalog or a clock, so expressions that need one are not pushed down (see
 //! `physical::pushdown_expr`); a plan may include the time zone. The gateway decodes the output with
@@ -10,7 +10,9 @@
 //! An error on one row fails the scan, with the error that the gateway would have reported.
 
 mod columns;
+mod filter;
 mod grouping;
+mod join;
 mod kernel;
 mod key_filter;
 mod run;
@@ -20,6 +22,7 @@ mod wire;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use join::{JoinInput, JoinSpec, JoinedRows};
 pub use key_filter::KeyFilter;
 pub use run::{RowFailure, Runner, run_on_rows};
 pub use wire::{decode_error, encode_error};
@@ -90,6 +93,8 @@ enum Output {
     Groups { keys: Vec<PushdownExpr>, calls: Vec<Call> },
     /// As `Rows` without keys, but only the first ones by keys with DESC and NULLS FIRST. From feature level 4 on.
     TopN { projection: Vec<usize>, keys: Vec<(PushdownExpr, bool, bool)>, count: usize },
+    /// Another output, over the rows of a join. From feature level 5 on.
+    Joined { join: join::JoinPlan, output: Box<Output> },
 }
 
 /// The parts from which a pushdown plan is encoded.
@@ -98,6 +103,8 @@ pub struct PushdownSpec<'a> {
     pub codec: &'a RowCodec,
     pub stored_ordinals: &'a [usize],
     pub filter: &'a [Expr],
+    /// If there is a join, the output refers to its combined row.
+    pub join: Option<&'a JoinSpec<'a>>,
     pub output: OutputSpec<'a>,
     pub limit: Option<u64>,
     /// Encoded after the rest. An instance of feature level 1 would ignore it.
@@ -119,11 +126,7 @@ pub enum OutputSpec<'a> {
 /// Encodes a pushdown plan; `None` if it cannot be pushed down.
 pub fn encode(spec: &PushdownSpec<'_>, eval_const: ConstEvaluator<'_>) -> Option<Bytes> {
     let session_inputs = if spec.time_zone.is_some() { SessionInputs::TimeZone } else { SessionInputs::Nothing };
-    let mut filter = Vec::with_capacity(spec.filter.len());
-    for condition in spec.filter {
-        filter.push(pushdown_expr::of(condition, session_inputs, eval_const)?);
-    }
-    let filter = if filter.len() > 1 { Some(PushdownExpr::And(filter)) } else { filter.pop() };
+    let filter = encode_filter(spec.filter, session_inputs, eval_const)?;
     let output = match spec.output {
         OutputSpec::Rows { projection, keyed } => Output::Rows { projection: projection.to_vec(), keyed },
         OutputSpec::TopN { projection, output, order, count } => {
@@ -148,8 +151,15 @@ pub fn encode(spec: &PushdownSpec<'_>, eval_const: ConstEvaluator<'_>) -> Option
             Output::Groups { keys: forms, calls: begun }
         }
     };
+    let (output, bytes_max) = match spec.join {
+        Some(join) => {
+            let output = Output::Joined { join: join.encode(session_inputs, eval_const)?, output: Box::new(output) };
+            (output, PLAN_BYTES_MAX + join.extra_bytes())
+        }
+        None => (output, PLAN_BYTES_MAX),
+    };
     let wire = PushdownPlan {
-        layout: spec.codec.layout().map(|(ty, missing)| (ty.clone(), missing.clone())).collect(),
+        layout: layout_of(spec.codec),
         stored_ordinals: spec.stored_ordinals.to_vec(),
         filter,
         output,
@@ -159,7 +169,22 @@ pub fn encode(spec: &PushdownSpec<'_>, eval_const: ConstEvaluator<'_>) -> Option
     put(&Zone::of(spec.time_zone.unwrap_or(&TimeZone::UTC)), &mut bytes).ok()?;
     let locale = LOCALES.iter().position(|locale| *locale == (spec.ctype, spec.stemmers))?;
     put(&locale, &mut bytes).ok()?;
-    (bytes.len() <= PLAN_BYTES_MAX).then(|| bytes.into())
+    (bytes.len() <= bytes_max).then(|| bytes.into())
+}
+
+fn layout_of(codec: &RowCodec) -> Vec<(Type, Value)> {
+    codec.layout().map(|(ty, missing)| (ty.clone(), missing.clone())).collect()
+}
+
+/// The conjunction of the conditions, if there are any. The outer `None` means that one cannot be pushed down.
+fn encode_filter(
+    conditions: &[Expr],
+    session_inputs: SessionInputs,
+    eval_const: ConstEvaluator<'_>,
+) -> Option<Option<PushdownExpr>> {
+    let encoded = conditions.iter().map(|condition| pushdown_expr::of(condition, session_inputs, eval_const));
+    let mut encoded: Vec<_> = encoded.collect::<Option<_>>()?;
+    Some(if encoded.len() > 1 { Some(PushdownExpr::And(encoded)) } else { encoded.pop() })
 }
 
 /// Splits the output of a keyed pushdown plan into keys and rows. The rows are still encoded.

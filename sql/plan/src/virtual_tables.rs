@@ -58,10 +58,10 @@ pub use types::declared_type;
 
 use self::arrays::{array, text_array, vector};
 use self::definition::{Builder, system_table};
-use crate::catalog::PUBLIC;
+use crate::catalog::{Catalog, PUBLIC};
 use crate::error::Error;
 use crate::types::Type;
-use crate::value::Row;
+use crate::value::{Row, Value};
 
 thread_local! {
     static ROWS_BUILT: Cell<usize> = const { Cell::new(0) };
@@ -169,6 +169,12 @@ impl VirtualTable {
         self.key(column).is_some()
     }
 
+    /// The objects that may have rows with an OID in a column; `None` for all.
+    pub fn select(&self, catalog: &Catalog, column: usize, value: &Value) -> Option<Selection> {
+        let (Value::Oid(oid), mut selection) = (value, Selection::default()) else { return None };
+        selection.add_oid(catalog, self.key(column)?, *oid).map(|()| selection)
+    }
+
     pub(crate) fn key(&self, column: usize) -> Option<Key> {
         self.0.rows.as_ref()?.keys.get(column)?.first().copied()
     }
@@ -195,7 +201,7 @@ mod tests {
 
     use super::*;
     use crate::catalog::testing::table;
-    use crate::catalog::{Catalog, ObjectDescriptor, Rights};
+    use crate::catalog::{ObjectDescriptor, Rights};
     use crate::context::SessionInfo;
     use crate::context::testing::test_context;
     use crate::session_registry::{Lock, LockTarget, SessionDefault};
@@ -203,7 +209,6 @@ mod tests {
     use crate::statistics::advice::PlacementAdvice;
     use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
     use crate::storage::Epoch;
-    use crate::value::Value;
 
     /// Whether a value is one that a column of this type holds.
     fn fits(value: &Value, ty: &Type) -> bool {
@@ -268,6 +273,10 @@ mod tests {
             Ok(Vec::new())
         }
 
+        fn replicas(&self) -> Result<Vec<crate::storage::ReplicaInfo>, Error> {
+            Ok(vec![crate::storage::ReplicaInfo { replica_set: 1, instance: "alpha".to_owned(), state: "leader" }])
+        }
+
         fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error> {
             Ok(BTreeMap::new())
         }
@@ -284,7 +293,16 @@ mod tests {
             database: "test",
             rights: &Rights::of_session(Default::default(), "ann", None, None).expect("the grid is open"),
             context: &test_context(),
-            builds: &|| Ok(vec![IndexBuildProgress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
+            builds: &|| {
+                Ok(vec![IndexBuildProgress {
+                    table: 7,
+                    index: 8,
+                    process_id: 1,
+                    rows_done: 2,
+                    rows: 3,
+                    rows_per_second: None,
+                }])
+            },
             epochs: &|| Ok(vec![Epoch { number: 1, time: 0 }]),
             gateways: &OneSession,
         };

@@ -20,7 +20,8 @@ const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 const BYTES_MAX: usize = 512 << 10;
 
 impl Coordination {
-    /// The default settings for a user, in the order in which they apply.
+    /// The default settings for a user, in the order in which they apply. Also puts the session under its database's
+    /// memory quota.
     pub(crate) async fn defaults(&self, user: &str) -> Vec<(String, String)> {
         let (registry, now) = (self.database.gateways().session_registry(), self.timer.now().timestamp());
         let (read_at, changes) = {
@@ -42,8 +43,14 @@ impl Coordination {
             }
         }
         let cache = registry.defaults();
-        let of = |role| cache.all.iter().filter(move |default| default.role.as_deref() == role);
-        let chosen = of(None).chain(of(Some(user))).map(|default| (default.name.clone(), default.value.clone()));
+        let of = |role| cache.all.iter().filter(move |it| it.role.as_deref() == role).map(|it| (&it.name, &it.value));
+        registry.memory_quota.join(crate::settings::quota("quorate.memory_quota", &cache.all));
+        let roles = self.database.roles();
+        // With legacy settings, ALTER ROLE … RESET cannot remove these, so they must not apply.
+        let role = roles.all.get(user).filter(|_| roles.enforces_settings);
+        let in_all_databases = role.into_iter().flat_map(|role| &role.settings);
+        let chosen = of(None).chain(in_all_databases).chain(of(Some(user)));
+        let chosen = chosen.map(|(name, value)| (name.clone(), value.clone()));
         self.database.initial_settings().into_iter().chain(chosen).collect()
     }
 
@@ -76,7 +83,9 @@ impl Coordination {
         self.database.require_feature("SET in ALTER DATABASE or ALTER ROLE")?;
         let row = SystemRow::defaults();
         let mut all: Vec<SessionDefault> = row.read(ReadMode::EXCLUSIVE, transaction).await?.unwrap_or_default();
-        let is_changed = |stored: &str| name.map_or(is_superuser || !needs_superuser(stored), |name| stored == name);
+        let is_enforced = self.database.roles().enforces_settings;
+        let is_changed =
+            |stored: &str| name.map_or(is_superuser || !needs_superuser(stored, is_enforced), |name| stored == name);
         all.retain(|default| default.role.as_deref() != role || !is_changed(&default.name));
         let role = role.map(str::to_owned);
         all.extend(name.zip(value).map(|(name, value)| SessionDefault { role, name: name.to_owned(), value }));

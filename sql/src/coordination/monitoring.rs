@@ -7,13 +7,20 @@ use futures::StreamExt;
 use quorate_levels::Feature;
 
 use super::Coordination;
+use crate::catalog::oids;
 use crate::session_registry::{Lock, RegistryRequest, RegistryResponse};
 use crate::statistics::traces::Trace;
 use crate::statistics::{DatabaseCounters, SessionActivity, SessionEncryption, StatementStats, TableCounters};
+use crate::storage::system_rows::{decode, encode};
 
 impl Coordination {
     async fn collect_responses(&self, request: &RegistryRequest) -> Vec<RegistryResponse> {
         let responses: Vec<_> = self.request_all(request).collect().await;
+        self.warn_if_incomplete(&responses);
+        responses.into_iter().flatten().collect()
+    }
+
+    fn warn_if_incomplete<T>(&self, responses: &[Option<T>]) {
         let unreachable = responses.iter().filter(|response| response.is_none()).count();
         if unreachable > 0 {
             self.warn(format!(
@@ -21,10 +28,44 @@ impl Coordination {
                 responses.len()
             ));
         }
-        responses.into_iter().flatten().collect()
     }
 
-    /// All sessions, by process id.
+    /// The responses for all databases, each with its database's OID and name. `None` if the grid cannot do that.
+    pub(super) async fn request_in_grid(
+        &self,
+        request: &RegistryRequest,
+    ) -> Option<Vec<(u32, String, RegistryResponse)>> {
+        // In an older grid, scripts rely on reaching only their own database until its operator decides otherwise.
+        let is_supported =
+            self.database.feature_level() >= Feature::GridActivity.level() && self.database.roles().enforces_settings;
+        let responses =
+            self.database.databases().filter(|_| is_supported)?.request_all_registries(&encode(request)).await;
+        self.warn_if_incomplete(&responses);
+        let all = responses.into_iter().flatten().flatten();
+        Some(
+            all.filter_map(|(number, name, response)| Some((oids::database(number), name, decode(&response).ok()?)))
+                .collect(),
+        )
+    }
+
+    /// The sessions of all databases, by process id.
+    pub(crate) async fn grid_sessions(&self) -> Vec<SessionActivity> {
+        let Some(responses) = self.request_in_grid(&RegistryRequest::Activity).await else {
+            return self.sessions().await;
+        };
+        let mut all = Vec::new();
+        for (oid, name, response) in responses {
+            if let RegistryResponse::Activity(sessions) = response {
+                all.extend(
+                    sessions.into_iter().map(|it| SessionActivity { database: Some((oid, name.clone())), ..it }),
+                );
+            }
+        }
+        all.sort_by_key(|session| session.process_id);
+        all
+    }
+
+    /// The sessions of this database, by process id.
     pub(crate) async fn sessions(&self) -> Vec<SessionActivity> {
         let mut all = Vec::new();
         for response in self.collect_responses(&RegistryRequest::Activity).await {

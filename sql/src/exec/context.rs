@@ -4,9 +4,11 @@
 //! session, and the [`TopLevel`], which lasts for one attempt of the client's statement.
 
 pub(crate) mod attempts;
+pub(crate) mod audit;
 mod cursor_rows;
 pub(crate) mod cursors;
 pub(crate) mod deferred;
+pub(crate) mod descriptors;
 mod new_keys;
 pub(crate) mod read_points;
 pub(crate) mod routine_runner;
@@ -319,7 +321,7 @@ impl SessionInfo for StatementContext {
 
 impl SideEffects for StatementContext {
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
-        check_privilege(name, self.rights()?.is_superuser)?;
+        check_privilege(name, &*self.rights()?)?;
         let (name, scope) = (name.to_lowercase(), if local { SetScope::Local } else { SetScope::Session });
         self.refuse_identity_change(&name)?;
         Ok(self
@@ -410,10 +412,19 @@ impl CatalogInfo for StatementContext {
     }
 
     fn has_system_row(&self, catalog: &str, oid: u32) -> Result<bool, Error> {
-        let table =
-            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
-        let column = table.columns().iter().position(|(name, _)| *name == "oid");
-        Ok(self.virtual_rows(&table, column.as_slice(), None)?.contains(&vec![Value::Oid(oid)]))
+        Ok(self.system_column(catalog, None, "oid")?.contains(&Value::Oid(oid)))
+    }
+
+    fn system_column(&self, catalog: &str, key: Option<(&str, &Value)>, column: &str) -> Result<Vec<Value>, Error> {
+        let missing = || Error::internal(format!("{catalog}.{column} is missing"));
+        let table = VirtualTable::find(None, catalog).ok_or_else(missing)?;
+        let position = |column| table.columns().iter().position(|(name, _)| *name == column).ok_or_else(missing);
+        let Some((key, value)) = key else {
+            return Ok(self.virtual_rows(&table, &[position(column)?], None)?.concat());
+        };
+        let wanted = [position(key)?, position(column)?];
+        let rows = self.virtual_rows(&table, &wanted, table.select(&self.catalog, wanted[0], value).as_ref())?;
+        Ok(rows.into_iter().filter(|row| row[0] == *value).filter_map(|mut row| row.pop()).collect())
     }
 
     fn system_rows(&self, catalog: &str) -> Result<Vec<crate::value::Row>, Error> {
@@ -511,6 +522,11 @@ impl virtual_tables::Gateways for StatementContext {
             .map(Option::unwrap_or_default)
     }
 
+    fn grid_sessions(&self) -> Result<Vec<SessionActivity>, Error> {
+        self.awaited(Request::GridSessions, async |this| Ok(this.session_state.coordination.grid_sessions().await))
+            .map(Option::unwrap_or_default)
+    }
+
     fn encryption(&self) -> Result<Vec<crate::statistics::SessionEncryption>, Error> {
         self.awaited(Request::Encryption, async |this| Ok(this.session_state.coordination.encryption().await))
             .map(Option::unwrap_or_default)
@@ -518,6 +534,11 @@ impl virtual_tables::Gateways for StatementContext {
 
     fn session_defaults(&self) -> Result<Vec<crate::session_registry::SessionDefault>, Error> {
         self.awaited(Request::SessionDefaults, async |this| this.session_state.coordination.stored_defaults().await)
+            .map(Option::unwrap_or_default)
+    }
+
+    fn replicas(&self) -> Result<Vec<crate::storage::ReplicaInfo>, Error> {
+        self.awaited(Request::Replicas, async |this| Ok(this.database.gateways().replicas().await))
             .map(Option::unwrap_or_default)
     }
 
@@ -678,17 +699,26 @@ impl StatementContext {
         wanted: &[usize],
         selection: Option<&Selection>,
     ) -> Result<Vec<crate::value::Row>, Error> {
+        let estimated_rows = |table: u32| {
+            let cache = &self.database.gateways().session_registry().table_statistics;
+            Some(
+                cache.get(self.catalog.table_by_id(table)?.storage_id, crate::table_statistics::Purpose::Display)?.rows,
+            )
+        };
         let builds = || {
-            let all =
-                self.awaited(Request::IndexBuilds, async |this| with_retries(|| Build::all(&*this.database)).await)?;
+            let all = self.awaited(Request::IndexBuilds, async |this| {
+                with_retries(|| Build::all_with_rates(&*this.database)).await
+            })?;
             Ok(all
                 .unwrap_or_default()
                 .into_iter()
-                .map(|Build { table, index, process_id, rows_done, .. }| IndexBuildProgress {
+                .map(|(Build { table, index, process_id, rows_done, .. }, rows_per_second)| IndexBuildProgress {
                     table,
                     index,
                     process_id: process_id.max(0),
                     rows_done,
+                    rows_per_second,
+                    rows: estimated_rows(table).map_or(0, |rows| rows_done.max(rows as u64)),
                 })
                 .collect())
         };

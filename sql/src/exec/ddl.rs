@@ -22,6 +22,7 @@ mod fixed_objects;
 mod grants;
 mod indexes;
 mod inheritance;
+mod large_objects;
 mod locks;
 mod names;
 mod partitions;
@@ -133,8 +134,8 @@ pub(crate) async fn run(
         }
         Change::DropFixed { objects, if_exists } => editor.drop_fixed_objects(objects, *if_exists)?,
         Change::Analyze(names) => editor.analyze(&names.tables).await?,
-        Change::Grant(grant) => editor.grant(grant)?,
-        Change::Owner(owned, to) => editor.change_owner(owned, to)?,
+        Change::Grant(grant) => Box::pin(editor.grant(grant)).await?,
+        Change::Owner(owned, to) => Box::pin(editor.change_owner(owned, to)).await?,
         Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade).await?,
         Change::CreateSchema { name, if_not_exists, owner, elements } => {
             editor.create_schema(name.as_deref(), *if_not_exists, owner.as_ref(), elements).await?

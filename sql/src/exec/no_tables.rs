@@ -14,7 +14,7 @@ use crate::parse::TableLock;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
     Backfill, CatalogAccess, Declarations, DetachedReadView, LockStrength, NoBackfill, NoTableLocks, Placement,
-    RangeRows, RangeScan, ReadCounters, ReadMode, RowLocks, Scan, ScanCursor, ScanPage, StatementControl,
+    RangeRows, RangeScan, ReadCounters, ReadMode, RowKind, RowLocks, Scan, ScanCursor, ScanPage, StatementControl,
     StatementOptions, TableLocks, Transaction, WriteMark, WriteMarks,
 };
 
@@ -69,6 +69,10 @@ impl Transaction for NoTables {
         Err(table_access())
     }
 
+    fn can_join(&self, _: &[std::ops::Range<Bytes>]) -> bool {
+        false
+    }
+
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         scan.scan_sequentially(self).await
     }
@@ -85,7 +89,7 @@ impl Transaction for NoTables {
         &mut self.changes
     }
 
-    fn new_row_id(&mut self) -> [u8; 16] {
+    fn new_row_id(&mut self, _: RowKind) -> [u8; 16] {
         [0; 16]
     }
 

@@ -120,6 +120,10 @@ impl Meter {
         });
     }
 
+    pub(super) fn note_join_at_replicas(&self) {
+        self.update(|plan| plan.actuals.is_joined_at_replicas = true);
+    }
+
     /// Counts rows or index entries that were read from storage.
     pub(super) fn read(&self, rows: u64) {
         self.update(|plan| plan.actuals.rows_read += rows);

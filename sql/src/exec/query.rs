@@ -15,6 +15,7 @@ pub(crate) mod evaluate;
 mod frame;
 pub(crate) mod index_reader;
 mod init_plans;
+mod join_pushdown;
 mod key_index;
 mod lock_order;
 pub(crate) mod locking;

@@ -6,6 +6,7 @@
 
 mod cursors;
 mod fewer_yields;
+mod internal;
 mod invocation;
 mod nested;
 mod plpgsql;
@@ -107,6 +108,17 @@ impl RoutineRunner for Interpreters {
         on_growing_stack(work.boxed()).boxed()
     }
 
+    fn run_internal<'a>(
+        &self,
+        sql: &'a str,
+        parameters: Row,
+        shares_snapshot: bool,
+        caller: &'a StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> BoxFuture<'a, Result<Vec<Row>, Error>> {
+        on_growing_stack(internal::run(sql, parameters, shares_snapshot, caller, transaction).boxed()).boxed()
+    }
+
     fn validate_plpgsql(&self, routine: &Routine, context: &StatementContext) -> Result<(), Error> {
         plpgsql::validate(routine, context)
     }
@@ -122,6 +134,9 @@ async fn invoke(
     caller.rights()?.require(&routine.acl, Privileges::EXECUTE, routine.object_kind(), &routine.name)?;
     if routine.is_strict && arguments.iter().any(Value::is_null) {
         return Ok(if routine.returns_set { Vec::new() } else { vec![Value::Null] });
+    }
+    if routine.is_built_in() {
+        return Ok(vec![Box::pin(super::large_objects::call(&routine.name, &arguments, caller, transaction)).await?]);
     }
     if routine.is_range_constructor() {
         return Ok(vec![crate::functions::construct_range(&call.result_type, &arguments)?]);

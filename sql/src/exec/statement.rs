@@ -396,7 +396,7 @@ async fn set_default(
         ));
     }
     let (name, settings) = (statement.name.as_deref(), &context.settings);
-    name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;
+    name.into_iter().try_for_each(|name| check_privilege(name, &rights))?;
     let value = match (name, &statement.value) {
         (Some(name), Some(SetValue::Values(parts))) => Some(settings.as_default(name, parts)?),
         (Some(name), None) => Some(settings.current_as_default(name)?),

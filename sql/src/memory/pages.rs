@@ -1,12 +1,13 @@
 //! The rows that one replica set contributes to a page of a scan. The cost is independent of the table's size.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
 use super::{PAGE_ROWS, Versions, version_at};
-use crate::storage::{Scan, ScanCursor};
+use crate::pushdown_plan::JoinedRows;
+use crate::storage::{JoinedRange, Scan, ScanCursor};
 
 /// The keys that remain to be read in `set`; `None` if there are none. A cursor names the last row returned.
 pub(super) fn remaining(scan: &Scan, set: usize, from: Option<&ScanCursor>) -> Option<Range<Bytes>> {
@@ -47,4 +48,27 @@ pub(super) fn first_rows<'w>(
     }
     let skipped = if reverse { rows.len().saturating_sub(PAGE_ROWS + 1) } else { 0 };
     rows.into_iter().skip(skipped).take(PAGE_ROWS + 1).collect()
+}
+
+/// The rows that a join can look up in one replica set.
+pub(super) struct Lookups<'a> {
+    pub stored: &'a BTreeMap<Bytes, Versions>,
+    pub snapshot: u64,
+    pub joined: &'a [JoinedRange],
+    /// The number of rows visited.
+    pub rows: u64,
+}
+
+impl JoinedRows for Lookups<'_> {
+    fn look_up(&mut self, range: usize, prefix: &[u8], visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) -> bool {
+        let keys = self.stored.range(crate::key::prefix_range(Bytes::copy_from_slice(prefix)));
+        let keys = keys.filter(|(key, _)| self.joined[range].range.contains(*key));
+        for row in keys.filter_map(|(_, versions)| version_at(versions, self.snapshot)) {
+            self.rows += 1;
+            if visit(&row).is_break() {
+                break;
+            }
+        }
+        true
+    }
 }

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
     Backfill, CatalogAccess, Database as _, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadMode,
-    RowLock, RowLocks, Scan, ScanCursor, ScanPage, StatementControl, StatementOptions, StoredRow, TableLocks,
+    RowKind, RowLock, RowLocks, Scan, ScanCursor, ScanPage, StatementControl, StatementOptions, StoredRow, TableLocks,
     Transaction, WriteMarks,
 };
 
@@ -184,9 +184,11 @@ impl Transaction for MemoryTransaction {
         let mut wrote = false;
         for set in sets {
             self.reads.replica_sets.insert(set as u32 + 1);
-            self.ranges_read.extend(is_validated.then(|| (set, scan.range.clone())));
+            let ranges = scan.joined.iter().flatten().map(|joined| &joined.range).chain([&scan.range]);
+            self.ranges_read.extend(ranges.filter(|_| is_validated).map(|range| (set, range.clone())));
             let writes = self.visible_writes(scan.client, &scan.range.start);
             let own = writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
+            let own = own.filter(|_| scan.joined.is_none());
             wrote |= own.clone().next().is_some();
             let Some(range) = pages::remaining(scan, set, from.as_ref()) else { continue };
             let own = own.map(|((_, key), value)| (key, value));
@@ -203,6 +205,15 @@ impl Transaction for MemoryTransaction {
         rows.truncate(PAGE_ROWS);
         self.reads.rows += rows.len() as u64;
         self.reads.round_trips += 1;
+        if let (Some(plan), Some(joined)) = (&scan.pushdown, &scan.joined) {
+            let mut runner = crate::pushdown_plan::Runner::new(plan)?;
+            for (set, _, value) in rows {
+                let mut lookups = pages::Lookups { stored: &state.sets[set], snapshot, joined, rows: 0 };
+                runner.push_driving_row(&value, &mut lookups)?;
+                self.reads.rows += lookups.rows;
+            }
+            return Ok(ScanPage { rows: Vec::new(), output: Some(runner.finish()?), next });
+        }
         if let Some(program) = scan.pushdown.as_ref().filter(|_| !wrote) {
             let pairs: Vec<(Bytes, Bytes)> = rows.into_iter().map(|(_, key, value)| (key, value)).collect();
             let (output, stopped) = crate::pushdown_plan::run_on_rows(program, &pairs)?;
@@ -213,6 +224,10 @@ impl Transaction for MemoryTransaction {
         }
         let rows = rows.into_iter().map(|(_, key, value)| StoredRow { key, value }).collect();
         Ok(ScanPage { rows, output: None, next })
+    }
+
+    fn can_join(&self, ranges: &[std::ops::Range<Bytes>]) -> bool {
+        !self.writes.keys().any(|(_, key)| ranges.iter().any(|range| range.contains(key)))
     }
 
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
@@ -247,7 +262,7 @@ impl Transaction for MemoryTransaction {
         &mut self.changes
     }
 
-    fn new_row_id(&mut self) -> [u8; 16] {
+    fn new_row_id(&mut self, kind: RowKind) -> [u8; 16] {
         let mut state = self.database.state.lock();
         let counter = state.next_row_id;
         state.next_row_id += 1;
@@ -255,6 +270,9 @@ impl Transaction for MemoryTransaction {
         let mut id = [0; 16];
         id[..2].copy_from_slice(&u16::to_be_bytes(slot));
         id[8..].copy_from_slice(&counter.to_be_bytes());
+        if kind == RowKind::HomeTable {
+            RowKind::take_slots_in_turn(&mut id);
+        }
         id
     }
 

@@ -3,9 +3,12 @@
 //! Each step is a transaction of its own. A slot names the session that uses it, and only that session may advance it,
 //! so a session that takes a slot over fences the previous holder.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use quorate_replication::Lsn;
 use quorate_sql_catalog::replication::{ConsumerProgress, SlotLoss, SlotStatus};
@@ -129,7 +132,34 @@ impl Slot {
     }
 }
 
+/// The keys of all slots and of the feed's head, which every replica set has.
+pub fn slot_rows() -> Range<Bytes> {
+    let after_head = [&SystemRow::feed_head().key[..], &[0]].concat();
+    Bytes::copy_from_slice(&key::storage_prefix(REPLICATION_SLOTS))..after_head.into()
+}
+
+/// The names of the slots that are not lost, in order, given one replica set's [`slot_rows`].
+///
+/// # Errors
+/// If a row cannot be decoded.
+pub fn valid_slot_names(mut rows: BTreeMap<Bytes, Bytes>) -> Result<Vec<String>, Error> {
+    let Some(head) = rows.remove(&SystemRow::feed_head().key) else { return Ok(Vec::new()) };
+    let history = decode::<Head>(&head)?.history;
+    let slots = rows.values().map(|row| decode(row)).collect::<Result<Vec<Slot>, _>>()?;
+    Ok(slots.into_iter().filter(|slot| slot.loss_in(history).is_none()).map(|slot| slot.name).collect())
+}
+
 impl Feed {
+    /// The names of the slots that were lost with a replica set, in order.
+    pub(crate) async fn slots_of_other_histories(&self) -> Result<Vec<String>, Error> {
+        if !self.is_available() {
+            return Ok(Vec::new());
+        }
+        let Overview { slots, history, .. } = self.with_retries(|| self.read_overview()).await?;
+        let lost = slots.into_iter().filter(|slot| slot.loss_in(history) == Some(SlotLoss::OtherHistory));
+        Ok(lost.map(|slot| slot.name).collect())
+    }
+
     /// Reads the change feed's `Head` row in `mode`, and then the slots, the history id and the size limit.
     pub(super) async fn overview(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Overview, Error> {
         let head = Head::read(mode, transaction).await?;

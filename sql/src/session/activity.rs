@@ -8,7 +8,11 @@ use super::Session;
 use super::api::TransactionStatus;
 use super::prepared::CompiledStatement;
 use crate::context::Endpoints;
+use crate::exec::context::audit::audited_as;
+use crate::parse::Statement;
+use crate::parse::ddl::Change;
 use crate::session_registry::SessionEntry;
+use crate::settings::{EnforcedSettings, LogStatement};
 use crate::statistics::{SlowStatement, State, TlsConnection};
 
 /// Reads a session's activity from any thread.
@@ -19,6 +23,19 @@ impl ActivityHandle {
     /// The statement that is running or ran last, without its constants.
     pub fn statement(&self) -> String {
         self.0.upgrade().map(|entry| entry.activity().normalised()).unwrap_or_default()
+    }
+}
+
+/// The lowest value of `log_statement` that covers a statement.
+fn log_level(statement: &Statement) -> LogStatement {
+    match statement {
+        Statement::Ddl(ddl) if matches!(ddl.change, Change::Truncate { .. }) => LogStatement::Mod,
+        _ if audited_as(statement).is_some() => LogStatement::Ddl,
+        Statement::Copy(copy) if copy.from => LogStatement::Mod,
+        Statement::Prepare { statement, .. } => log_level(statement),
+        Statement::Explain(explain) if explain.options.analyze => log_level(&explain.statement),
+        _ if statement.is_query_or_dml() && statement.may_write() => LogStatement::Mod,
+        _ => LogStatement::All,
     }
 }
 
@@ -34,6 +51,30 @@ impl Session {
             .get_or_init(|| self.database.gateways().session_registry().statements.counters_for(&entry.user, source));
         entry.activity().begin_statement(source.clone(), counters.clone(), is_resumed);
         entry.tracer.begin_statement();
+        let EnforcedSettings { log_statement, temp_file_limit, .. } = self.settings.enforced();
+        self.state.scratch.limit_session(temp_file_limit);
+        if log_statement > LogStatement::None && !is_resumed {
+            self.log_statement(compiled, log_statement);
+        }
+    }
+
+    /// Logs a statement if `log_statement` covers it. EXECUTE counts as the statement that it runs.
+    fn log_statement(&self, compiled: &CompiledStatement, setting: LogStatement) {
+        let prepared = match &*compiled.parsed.statement {
+            Statement::Execute { name, into: None, .. } => {
+                self.statements.get(name).and_then(|it| it.compiled.as_ref())
+            }
+            _ => None,
+        };
+        let level = log_level(&prepared.map_or(&compiled.parsed, |prepared| &prepared.parsed).statement);
+        if let Some(log) = self.statement_log.filter(|_| level <= setting) {
+            log(self, &compiled.parsed.source.for_logs());
+        }
+    }
+
+    /// Sets the function that logs statements for `log_statement`. It gets their text without constants.
+    pub fn log_statements_with(&mut self, log: fn(&Session, &str)) {
+        self.statement_log = Some(log);
     }
 
     /// Decides whether a new transaction is sampled for the placement advisor.
@@ -50,8 +91,9 @@ impl Session {
     }
 
     /// Records that the statement has returned or changed `rows` rows, or has failed. Returns a description of the
-    /// statement if it took at least `slow`.
+    /// statement if it took at least `slow`, or `log_min_duration_statement`.
     pub fn end_statement(&self, rows: Option<u64>, slow: Duration) -> Option<SlowStatement> {
+        let slow = self.settings.enforced().log_duration.map_or(slow, |own| own.min(slow));
         self.registry_entry().activity().end_statement(rows, slow)
     }
 

@@ -104,7 +104,7 @@ fn is_same_locale(one: &str, other: &str) -> bool {
 }
 
 /// The database whose owner, privileges or default settings a statement changes, with the statement's tag.
-fn target_of(statement: &Statement) -> Option<(&str, &'static str)> {
+pub(super) fn target_of(statement: &Statement) -> Option<(&str, &'static str)> {
     match statement {
         Statement::SetDefault(set) => Some((set.database.as_deref()?, set.tag)),
         Statement::Ddl(ddl) => match &ddl.change {
@@ -182,6 +182,8 @@ impl Session {
         name: String,
         parsed: Parsed,
     ) -> Result<Execution, Error> {
+        self.store_staged_roles().await?;
+        self.audit_as_immediate();
         let mut other =
             Session::new(databases.open(&name)?, self.identity.user.clone(), name, self.environment.clone())?;
         self.identity.authenticated_role.get().into_iter().for_each(|oid| other.authenticated_as(*oid));
@@ -197,6 +199,7 @@ impl Session {
         let (DatabaseStatement { name, action }, tag) = (statement, statement.tag());
         let databases = self.check_database_statement(statement)?;
         let (databases, rights) = (&*databases, self.rights()?);
+        self.audit_as_immediate();
         match (action, find(databases, name)) {
             (DatabaseAction::Create(create), _) => self.create_database(databases, name, create, &rights).await?,
             (DatabaseAction::Drop { if_exists: true, .. }, None) => {

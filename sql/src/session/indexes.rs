@@ -2,16 +2,21 @@
 
 mod bulk;
 mod pace;
+mod parts;
+mod pass;
+mod worker;
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bulk::{PassEnd, backfill_pass};
+use bulk::{Driver, PassEnd};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_levels::Feature;
 use quorate_platform::{Pause, RetryPolicy, retry_with_timer};
+
+pub use worker::BuildWorker;
 
 use super::Session;
 use super::placement::MOVE_LOCK_TIMEOUT;
@@ -20,6 +25,7 @@ use crate::cancel::{Deadline, Timer, interruptible};
 use crate::catalog::OutdatedObject;
 use crate::context::{CatalogInfo as _, EvalContext as _};
 use crate::error::{Error, SqlState};
+use crate::exec::build_progress::RateMeter;
 use crate::exec::maintenance::verify;
 use crate::exec::{Build, IndexReport, StatementContext};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
@@ -198,12 +204,15 @@ impl Session {
         }
     }
 
-    /// Compares all indexes with their tables.
+    /// Compares all indexes with their tables, and reports the estimated fraction that is done.
     ///
     /// # Errors
     /// The errors of the transactions that it runs.
-    pub fn verify_indexes(&mut self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
-        Box::pin(async move { verify::indexes(&self.internal_context()).await })
+    pub fn verify_indexes<'a>(
+        &'a mut self,
+        report: &'a (dyn Fn(f64) + Sync),
+    ) -> BoxFuture<'a, Result<Vec<IndexReport>, Error>> {
+        Box::pin(async move { verify::indexes(&self.internal_context(), report).await })
     }
 }
 
@@ -231,14 +240,22 @@ async fn backfill(
     context: &StatementContext,
     timer: &dyn Timer,
 ) -> Result<bool, Error> {
-    let mut reported = Instant::now();
+    let (mut reported, meter) = (Instant::now(), RateMeter::start(&build));
     let (mut batch_rows, mut failed_passes) = (BATCH_ROWS_MIN, 0);
     // Only a complete pass advances the stored position. After a failure, passes start short and double in length.
     let mut runs_max = usize::MAX;
     loop {
+        match Box::pin(Driver::new(&mut build, &mut last_seen, context, timer).run_parts()).await? {
+            PassEnd::Complete => return Ok(true),
+            PassEnd::TakenOver => return Ok(false),
+            PassEnd::Advanced => {}
+            PassEnd::Unavailable => break,
+        }
+    }
+    loop {
         let rows_done = build.rows_done;
         let pass = if failed_passes < FAILED_PASSES_MAX {
-            Box::pin(backfill_pass(runs_max, &mut build, &mut last_seen, context, timer)).await
+            Box::pin(Driver::new(&mut build, &mut last_seen, context, timer).run_pass(runs_max)).await
         } else {
             Ok(PassEnd::Unavailable)
         };
@@ -275,7 +292,9 @@ async fn backfill(
                     _ => {}
                 }
                 build.rows_done = done_after - left.len() as u64;
-                if !retry_step(timer, || build.report(last_seen.as_ref(), &*context.database)).await? {
+                if !retry_step(timer, || build.report(last_seen.as_ref(), meter.rate(&build), &*context.database))
+                    .await?
+                {
                     return Ok(false);
                 }
                 (last_seen, reported) = (last_seen.map(|_| build.clone()), Instant::now());

@@ -16,22 +16,38 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::new`]; 42501 if its user may not connect, or may not change a setting of the startup message;
-    /// 55000 and 53300 if the database accepts no (more) connections.
+    /// 55000 and 53300 if the database or the role accepts no (more) connections.
     pub fn start(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let is_superuser = self.check_connect_privilege().await?;
-            self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, is_superuser))?;
+            let rights = self.check_connect_privilege().await?;
+            let is_superuser = rights.is_superuser;
+            self.check_role_limit(&rights).await?;
+            self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, &rights))?;
             let mut settings = self.state.coordination.defaults(&self.identity.user).await;
             // A default role that the user may no longer assume must not prevent the login.
             settings
                 .retain(|(name, value)| name != "role" || self.identity.rights(&*self.database, Some(value)).is_ok());
+            // Nor must an invalid value of a newer setting. An earlier release takes its name for an application's
+            // setting, and stores any value.
+            settings.retain(|setting| {
+                !setting.0.to_ascii_lowercase().starts_with("quorate.")
+                    || Settings::new(&self.identity.user, std::slice::from_ref(setting)).is_ok()
+            });
             if !settings.is_empty() || !is_superuser {
                 settings.extend_from_slice(&self.environment.startup_parameters);
                 self.settings = Settings::of_user(&self.identity.user, is_superuser, &settings)?;
             }
+            if rights.roles.enforces_settings {
+                self.settings.enforce();
+            }
             self.enter_database(is_superuser).await?;
             self.rights().map(drop)
         })
+    }
+
+    /// Reads the database's default settings into the gateway's cache, unless the cached ones are recent.
+    pub fn refresh_defaults(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move { drop(self.state.coordination.defaults("").await) })
     }
 
     /// Registers the callback that terminates the session from outside. May be called only once.

@@ -142,10 +142,12 @@ impl CompiledStatement {
         context: &dyn EvalContext,
         as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
         values: PlanFor<'_>,
+        avoids_global_indexes: bool,
     ) -> Result<Plan, Error> {
         self.times_planned.fetch_add(1, Ordering::Relaxed);
         let (parameters, literal_format) = (&self.explicit_types, self.format_if_changed(context.format()));
-        let inputs = PlanInputs { parameters, as_of_snapshots, literal_format, scope: None, values };
+        let inputs =
+            PlanInputs { parameters, as_of_snapshots, literal_format, scope: None, values, avoids_global_indexes };
         let written = self.sharing.as_ref().map(|query| query.parse(context.database())).transpose()?;
         let mut plan = Plan::new(written.as_ref().unwrap_or(&self.parsed), catalog, context, inputs)?;
         if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
@@ -168,7 +170,7 @@ impl CompiledStatement {
             return Ok(plan);
         }
         let (plan, memory) =
-            RetainedMemory::of(|| self.new_plan(catalog, context, snapshots, PlanFor::AnyValues).map(Arc::new));
+            RetainedMemory::of(|| self.new_plan(catalog, context, snapshots, PlanFor::AnyValues, false).map(Arc::new));
         let plan = plan?;
         // AS OF SYSTEM TIME may resolve to another snapshot next time, so such a plan is not cached.
         if self.parsed.positions.as_of().is_empty() {
@@ -193,8 +195,17 @@ impl CompiledStatement {
         context: &StatementContext,
         snapshots: &[Arc<dyn HistoricalSnapshot>],
     ) -> Result<Arc<Plan>, Error> {
+        // A global index in a replica set that is down would hide rows of the sets that are available.
+        if super::statement::may_be_partial(&generic, &context.settings)
+            && values.len() >= generic.parameters.len()
+            && generic.tables.iter().any(|table| table.indexes.iter().any(|index| index.is_global(table)))
+        {
+            return self
+                .new_plan(&context.catalog, context, snapshots, PlanFor::OnlyValues(values), true)
+                .map(Arc::new);
+        }
         let is_current = |plan: &Plan| self.is_current(plan, &context.catalog, context);
-        let make = |values: PlanFor<'_>| self.new_plan(&context.catalog, context, snapshots, values);
+        let make = |values: PlanFor<'_>| self.new_plan(&context.catalog, context, snapshots, values, false);
         generic.for_values(values, context.settings.plan_cache_mode(), context, &is_current, &make)
     }
 }
@@ -357,7 +368,7 @@ impl Cache {
     /// Clears the cache if the session is close to being refused memory. Must be called before each lookup.
     fn clear_if_low_on_memory(&mut self) {
         let holds_much = self.scripts.len() + self.shapes.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
-        if holds_much && quorate_budget::admit(quorate_budget::limit() / 8).is_err() {
+        if holds_much && quorate_budget::is_memory_short() {
             self.clear();
         }
     }

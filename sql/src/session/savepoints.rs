@@ -34,6 +34,8 @@ pub(super) struct Savepoint {
     pub(super) read_only: bool,
     deferred: DeferredMark,
     coordination: coordination::Mark,
+    /// The number of statements that were pending in the audit log.
+    audited: usize,
     /// Since the savepoint, an older query has locked rows before the client fetched them.
     keeps_row_locks: bool,
 }
@@ -129,6 +131,7 @@ impl Session {
             read_only: self.settings.read_only(),
             deferred: self.state.deferred().mark(),
             coordination: self.state.coordination.mark(),
+            audited: self.state.audit.mark(),
             keeps_row_locks: false,
         });
         Ok(CommandTag::plain("SAVEPOINT"))
@@ -183,6 +186,7 @@ impl Session {
         self.settings.restore(&self.savepoints[index].settings);
         self.state.deferred().restore(&self.savepoints[index].deferred);
         self.state.coordination.restore(self.savepoints[index].coordination);
+        self.state.audit.roll_back_to(self.savepoints[index].audited);
         self.block = Block::Open;
         self.portal_cutoff = Some(self.portal_cutoff.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);

@@ -45,6 +45,14 @@ impl Session {
             notes.extend(views.map(|view| {
                 format!("materialized view {} may lack rows: run REFRESH MATERIALIZED VIEW", view.display_name())
             }));
+            let slots = self.state.coordination.feed().slots_of_other_histories().await?;
+            notes.extend((!slots.is_empty()).then(|| {
+                format!(
+                    "These replication slots are lost. Drop them, create new ones, and have their consumers copy the \
+                     tables again: {}",
+                    slots.join(", ")
+                )
+            }));
             Ok(notes)
         })
     }

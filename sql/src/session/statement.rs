@@ -101,6 +101,7 @@ impl SessionContext {
             locks_tables: false,
             strict_locks: self.settings.strict_locks(),
             readers_lock: self.settings.readers_lock(),
+            accepts_leases: self.settings.accepts_leases(),
         }
     }
 
@@ -178,6 +179,9 @@ impl Session {
     ) -> BoxFuture<'a, Result<Execution, Error>> {
         Box::pin(async move {
             self.begin_statement(compiled, false);
+            if self.begin_audit(&compiled.parsed) {
+                Box::pin(self.state.audit.sync()).await;
+            }
             let result = match self.run_inner(compiled, parameters, commit_mode).await {
                 Ok(execution) => {
                     self.release_locks().await;
@@ -615,7 +619,7 @@ pub(super) fn as_explain_execute(statement: &Statement) -> Option<&Explain> {
     }
 }
 
-fn may_be_partial(plan: &Plan, settings: &SettingsSnapshot) -> bool {
+pub(super) fn may_be_partial(plan: &Plan, settings: &SettingsSnapshot) -> bool {
     settings.partial_results() && plan.effects.is_read_only() && !plan.effects.nests_statements()
 }
 

@@ -144,13 +144,16 @@ impl Session {
             return Err(error);
         }
         let staged = self.settings.snapshot().staged_roles().cloned();
+        let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
+        if self.state.audit.needs_sync() && (has_written || staged.is_some()) {
+            Box::pin(self.state.audit.sync()).await;
+        }
         if let Some(staged) = &staged
             && let Err(error) = Box::pin(roles::store(staged, &*self.database, &self.identity.user)).await
         {
             self.roll_back().await;
             return Err(error);
         }
-        let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
         let wants_epoch = self.wants_epoch || (has_written && self.settings.create_epoch_at_commit());
         let must_be_durable = wants_epoch || (has_written && self.settings.durable_commit());
         let was_open = self.open.is_some();
@@ -166,6 +169,7 @@ impl Session {
         {
             Box::pin(self.undo_roles(staged)).await;
         }
+        self.state.audit.end_transaction(true, result.as_ref().err());
         if was_open {
             self.count_transaction(result.is_ok());
         }
@@ -205,6 +209,7 @@ impl Session {
         if let Some(open) = self.open.take() {
             open.transaction.rollback().await;
         }
+        self.state.audit.end_transaction(false, None);
         self.count_transaction(false);
         self.leave_block();
         self.end_settings(false);

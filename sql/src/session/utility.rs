@@ -8,6 +8,7 @@ use super::statement::interrupt_error;
 use super::streams::{Execution, RowStream};
 use crate::cancel::interruptible;
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::roles::as_role_change;
 use crate::exec::prepared::argument_values;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
 use crate::response::{Column, CommandTag};
@@ -22,6 +23,11 @@ impl Session {
         let done = |result: Result<(), Error>, tag: &'static str| {
             Some(result.map(|()| Execution::Done(CommandTag::plain(tag))))
         };
+        if let Statement::SetDefault(set) = statement
+            && let Some(change) = self.rights().ok().and_then(|rights| as_role_change(set, &rights))
+        {
+            return Some(Box::pin(self.change_roles(&change)).await.map(Execution::Done));
+        }
         match statement {
             Statement::Set { scope, name, value } => {
                 if *scope == SetScope::Local
@@ -84,8 +90,8 @@ impl Session {
     fn set(&mut self, scope: SetScope, name: &str, value: &SetValue) -> Result<(), Error> {
         // Look up the rights only if needed. The lookup fails if the session's role was dropped, but RESET ROLE must
         // still work then.
-        if needs_superuser(name) {
-            check_privilege(name, self.rights()?.is_superuser)?;
+        if needs_superuser(name, true) {
+            check_privilege(name, &*self.rights()?)?;
         }
         self.change_settings(|settings| settings.set(scope, name, value))
     }

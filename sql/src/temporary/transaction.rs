@@ -16,9 +16,9 @@ use crate::key;
 use crate::parse::TableLock;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowFate, RowLock,
-    RowLocks, Scan, ScanCursor, ScanPage, SeenAt, SeenIn, StatementControl, StatementOptions, StoredRow, TableAccess,
-    TableLocks, Transaction, WriteMark, WriteMarks,
+    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowFate, RowKind,
+    RowLock, RowLocks, Scan, ScanCursor, ScanPage, SeenAt, SeenIn, StatementControl, StatementOptions, StoredRow,
+    TableAccess, TableLocks, Transaction, WriteMark, WriteMarks,
 };
 
 const PAGE_ROWS: u64 = 1024;
@@ -161,6 +161,10 @@ impl Transaction for TemporaryTransaction {
         }
     }
 
+    fn can_join(&self, ranges: &[std::ops::Range<Bytes>]) -> bool {
+        !ranges.iter().any(|range| is_temporary(&range.start)) && self.inner.can_join(ranges)
+    }
+
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         if scan.ranges.iter().any(|(_, range)| is_temporary(&range.start)) {
             return scan.scan_sequentially(self).await;
@@ -193,8 +197,8 @@ impl Transaction for TemporaryTransaction {
         self.inner.change_log()
     }
 
-    fn new_row_id(&mut self) -> [u8; 16] {
-        self.inner.new_row_id()
+    fn new_row_id(&mut self, kind: RowKind) -> [u8; 16] {
+        self.inner.new_row_id(kind)
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
@@ -486,6 +490,10 @@ impl WriteMarks for TemporaryTransaction {
         self.inner.marks().are_costly()
     }
 
+    fn are_nearly_lost(&mut self) -> bool {
+        self.inner.marks().are_nearly_lost()
+    }
+
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
         let Some(marked) = self.marked(Some(mark), key) else { return self.inner.marks().written_since(mark, key) };
         // Each write copies its value, and the mark keeps the old copy alive, so addresses identify versions.
@@ -502,6 +510,23 @@ impl Backfill for TemporaryTransaction {
 
     fn can_backfill(&mut self, table: &Table) -> bool {
         !table.is_temporary() && self.inner.index_builds().can_backfill(table)
+    }
+
+    fn set_layout(&mut self) -> Option<crate::storage::SetLayout> {
+        self.inner.index_builds().set_layout()
+    }
+
+    fn slots_by_set(&mut self) -> Vec<Vec<u16>> {
+        self.inner.index_builds().slots_by_set()
+    }
+
+    fn require_space(
+        &mut self,
+        source: &Table,
+        destination: &Table,
+        size: crate::storage::BuildSize,
+    ) -> Result<(), Error> {
+        self.inner.index_builds().require_space(source, destination, size)
     }
 
     async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {

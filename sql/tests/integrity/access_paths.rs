@@ -136,7 +136,7 @@ async fn indexes_change_no_answer() {
             assert!(answers[0] == answers[1], "seed {seed}: {sql}\n{plan}\n{setup:#?}");
         }
         run(&mut session, "COMMIT").await.unwrap();
-        let reports = session.verify_indexes().await.unwrap();
+        let reports = session.verify_indexes(&drop).await.unwrap();
         assert!(reports.iter().all(|report| report.missing + report.surplus == 0), "seed {seed}: {reports:?}");
     }
     assert!(by_index * 4 > asked, "{by_index} of {asked} statements used an index: that proves little");

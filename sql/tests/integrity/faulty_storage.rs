@@ -15,8 +15,8 @@ use quorate_sql::parse::TableLock;
 use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::{
     AsOfTarget, Backfill, CatalogAccess, Database, Declarations, DetachedReadView, Durability, Epoch, Gateways,
-    HistoricalSnapshot, History, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowLocks, Scan,
-    ScanCursor, ScanPage, SequenceStore, StatementControl, StatementOptions, TableLocks, Transaction,
+    HistoricalSnapshot, History, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowKind,
+    RowLocks, Scan, ScanCursor, ScanPage, SequenceStore, StatementControl, StatementOptions, TableLocks, Transaction,
     TransactionOptions, WriteMarks,
 };
 
@@ -229,6 +229,10 @@ impl Transaction for FaultyTransaction {
         }
     }
 
+    fn can_join(&self, ranges: &[std::ops::Range<Bytes>]) -> bool {
+        self.inner.can_join(ranges)
+    }
+
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         scan.scan_sequentially(self).await
     }
@@ -246,8 +250,8 @@ impl Transaction for FaultyTransaction {
         self.inner.change_log()
     }
 
-    fn new_row_id(&mut self) -> [u8; 16] {
-        self.inner.new_row_id()
+    fn new_row_id(&mut self, kind: RowKind) -> [u8; 16] {
+        self.inner.new_row_id(kind)
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {

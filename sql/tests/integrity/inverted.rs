@@ -205,7 +205,7 @@ async fn a_search_finds_the_same_rows_as_a_scan() {
             with_rows += usize::from(plan.contains("Inverted") && !results[0].is_empty());
         }
         run(&mut session, "COMMIT").await.unwrap();
-        let reports = session.verify_indexes().await.unwrap();
+        let reports = session.verify_indexes(&drop).await.unwrap();
         assert!(reports.iter().all(|report| report.missing + report.surplus == 0), "seed {seed}: {reports:?}");
         check_placements(&database).await;
     }
@@ -297,9 +297,20 @@ async fn lost_and_stray_entries_are_reported_and_repaired() {
         transaction.put(placement, entry.key, None, false).await.unwrap();
     }
     transaction.commit().await.unwrap();
-    let report = session.verify_indexes().await.unwrap().remove(0);
+    let report = session.verify_indexes(&drop).await.unwrap().remove(0);
     assert_eq!((report.missing, report.surplus), (30, 30));
     assert_eq!(session.repair_after_loss(&|_| false).await.unwrap(), Vec::<String>::new());
-    let report = session.verify_indexes().await.unwrap().remove(0);
+    let report = session.verify_indexes(&drop).await.unwrap().remove(0);
     assert_eq!((report.entries, report.missing, report.surplus), (30, 0, 0));
+
+    // The right keys and the right values, but paired wrongly.
+    let mut transaction = database.begin(&TransactionOptions::default()).unwrap();
+    let entries = Scan::of_all(table, index.storage_id).pages().next(&mut *transaction).await.unwrap().unwrap();
+    for (entry, other) in [(&entries[0], &entries[1]), (&entries[1], &entries[0])] {
+        let placement = Placement::of_entry(table, &index, &entry.key, &entry.value).unwrap();
+        transaction.put(placement, entry.key.clone(), Some(other.value.clone()), false).await.unwrap();
+    }
+    transaction.commit().await.unwrap();
+    let report = session.verify_indexes(&drop).await.unwrap().remove(0);
+    assert_eq!((report.entries, report.missing, report.surplus), (30, 2, 2));
 }

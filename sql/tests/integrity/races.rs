@@ -148,7 +148,8 @@ async fn check_invariants(session: &mut Session) -> Result<(), String> {
             return Err(format!("{wrong}: {row:?}"));
         }
     }
-    let wrong = session.verify_indexes().await.unwrap().into_iter().find(|report| report.missing + report.surplus > 0);
+    let wrong =
+        session.verify_indexes(&drop).await.unwrap().into_iter().find(|report| report.missing + report.surplus > 0);
     wrong.map_or(Ok(()), |report| Err(format!("a wrong entry: {report:?}")))
 }
 
@@ -240,7 +241,7 @@ fn a_killed_change_of_an_index_placement_is_resumed_beside_writers() {
             assert_ne!(is_placed(&mut resumer), was_placed, "after {steps} steps");
             resumed += 1;
         }
-        let reports = block_on(resumer.verify_indexes()).unwrap();
+        let reports = block_on(resumer.verify_indexes(&drop)).unwrap();
         let found = Vec::from_iter(reports.iter().map(|report| (report.entries, report.missing, report.surplus)));
         assert_eq!(found, [(600, 0, 0)], "after {steps} steps");
         if let Some(result) = ended {
@@ -249,6 +250,41 @@ fn a_killed_change_of_an_index_placement_is_resumed_beside_writers() {
         }
     }
     assert!(resumed >= 5, "{resumed} changes were resumed: that proves little");
+}
+
+#[test]
+fn asking_for_the_old_distribution_cancels_a_move_that_has_lost_its_session() {
+    let memory = MemoryDatabase::new();
+    let mut other = session(memory.clone());
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, a int UNIQUE) DISTRIBUTE BY HOME (1);
+        INSERT INTO t SELECT i, i FROM generate_series(1, 900) i";
+    block_on(run(&mut other, schema)).unwrap();
+    let mut owner = session(FaultyDatabase { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
+    let mut moving = Box::pin(run(&mut owner, "ALTER TABLE t DISTRIBUTE BY HASH"));
+    while block_on(other.index_builds()).unwrap().is_empty() {
+        assert!(moving.as_mut().now_or_never().is_none(), "the move is seen before it ends");
+    }
+    drop(moving);
+    drop(owner);
+
+    let refused = block_on(run(&mut other, "ALTER TABLE t DISTRIBUTE BY HOME (2)")).unwrap_err();
+    assert_eq!(refused.code.as_str(), "55006");
+    for sql in ["ALTER TABLE t DISTRIBUTE BY HOME (1)", "ALTER TABLE t ADD b int", "DELETE FROM t WHERE id = 1"] {
+        block_on(run(&mut other, sql)).unwrap();
+    }
+    for build in block_on(other.index_builds()).unwrap() {
+        assert_eq!(block_on(other.resume_build(build)).unwrap_err().code.as_str(), "55000");
+    }
+    assert_eq!(block_on(other.index_builds()).unwrap(), []);
+    let at_home = "SELECT FROM quorate_tables WHERE tablename = 't' AND distribution LIKE 'HOME%'";
+    assert_eq!(block_on(run(&mut other, at_home)).unwrap().len(), 1);
+
+    block_on(run(&mut other, "ANALYZE t")).unwrap();
+    let fractions = std::sync::Mutex::new(Vec::new());
+    let reports = block_on(other.verify_indexes(&|fraction| fractions.lock().unwrap().push(fraction))).unwrap();
+    assert_eq!((reports[0].entries, reports[0].missing, reports[0].surplus), (899, 0, 0));
+    let fractions = fractions.into_inner().unwrap();
+    assert!(fractions.is_sorted() && fractions[0] <= 0.6 && fractions[fractions.len() - 1] > 0.9, "{fractions:?}");
 }
 
 #[test]
@@ -288,6 +324,6 @@ fn a_resuming_builder_stops_if_another_builder_is_active() {
     drop(building);
     let ended: Vec<bool> = seen.into_iter().map(|build| block_on(resumer.resume_build(build)).unwrap()).collect();
     assert_eq!(ended, [false, true]);
-    let reports = block_on(resumer.verify_indexes()).unwrap();
+    let reports = block_on(resumer.verify_indexes(&drop)).unwrap();
     assert_eq!((reports[0].entries, reports[0].missing), (900, 0));
 }

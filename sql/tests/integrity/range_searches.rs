@@ -82,7 +82,7 @@ async fn a_range_search_finds_the_same_rows_as_a_scan() {
             assert_eq!(run(session, &indexed).await, Ok(expected), "seed {seed}: {indexed}\n{plan}");
             (asked, searched) = (asked + 1, searched + usize::from(plan.contains("_idx")));
         }
-        let reports = session.verify_indexes().await.unwrap();
+        let reports = session.verify_indexes(&drop).await.unwrap();
         assert!(reports.iter().all(|report| report.missing + report.surplus == 0), "seed {seed}: {reports:?}");
     }
     assert!(searched * 2 > asked, "{searched} of {asked} used the index");

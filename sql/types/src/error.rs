@@ -438,9 +438,10 @@ impl Error {
 impl From<quorate_budget::Exhausted> for Error {
     #[cold]
     fn from(exhausted: quorate_budget::Exhausted) -> Error {
-        Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
-            .with_detail(exhausted.to_string())
-            .with_hint("Process less data per statement, close prepared statements and cursors, or raise memory_limit.")
+        let limit = if exhausted.is_quota { "quorate.memory_quota" } else { "memory_limit" };
+        Error::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(exhausted.to_string()).with_hint(format!(
+            "Process less data per statement, close prepared statements and cursors, or raise {limit}."
+        ))
     }
 }
 

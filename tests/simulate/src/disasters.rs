@@ -18,13 +18,14 @@ use crate::grid::{DATABASE, Grid, MANAGERS, host_name};
 use crate::ledger::{self, Ledger};
 use crate::operator::{COMMAND_TIMEOUT, eventually};
 use crate::plan::pick;
+use crate::random_loss;
 
 /// How long the ledger is written before the failure.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// In a sound grid, every copy and an epoch have a commit within this time.
-const LAG_MAX: Duration = Duration::from_millis(2500);
+pub(crate) const LAG_MAX: Duration = Duration::from_millis(2500);
 /// How long the operator watches a failure before acting.
-const REACTION_TIME: Duration = Duration::from_secs(8);
+pub(crate) const REACTION_TIME: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Disaster {
@@ -38,26 +39,31 @@ pub(crate) enum Disaster {
     PowerFailure,
     /// The database is destroyed, and restored from a backup
     Restore,
+    /// Random replica sets are lost under every placement; the status and the dry runs must predict what is lost
+    RandomLoss,
 }
 
 impl Disaster {
+    /// The disasters of random plans. Only `--disaster` selects a random loss, which is not swept after random faults.
+    pub(crate) fn random_choices() -> &'static [Disaster] {
+        Disaster::value_variants().strip_suffix(&[Disaster::RandomLoss]).expect("it is the last one")
+    }
+
     pub(crate) async fn run(self, grid: &Grid, directory: &Path, mut rng: StdRng) -> anyhow::Result<()> {
-        if self == Disaster::None {
-            return Ok(());
-        }
-        let ledger = Ledger::create(grid).await?;
+        let (ledger, backups, rng) = (Ledger::create(grid), directory.join("backups"), &mut rng);
         match self {
-            Disaster::None => {}
-            Disaster::LostMajority | Disaster::LostSet => lose_hosts(self, grid, &ledger, &mut rng).await?,
-            Disaster::PowerFailure => fail_power(grid, &ledger, &mut rng).await?,
-            Disaster::Restore => restore(grid, &ledger, &directory.join("backups"), &mut rng).await?,
+            Disaster::None => return Ok(()),
+            Disaster::LostMajority | Disaster::LostSet => lose_hosts(self, grid, &ledger.await?, rng).await?,
+            Disaster::PowerFailure => fail_power(grid, &ledger.await?, rng).await?,
+            Disaster::Restore => restore(grid, &ledger.await?, &backups, rng).await?,
+            Disaster::RandomLoss => Box::pin(random_loss::run(grid, &backups, rng)).await?,
         }
         grid.operator.run(&format!("dbVerify {DATABASE}")).await.map(drop)
     }
 }
 
 /// The hosts of a replica set's copies, without its witness.
-fn copies(grid: &Grid, status: &DatabaseStatus, set: u32) -> Vec<Host> {
+pub(crate) fn copies(grid: &Grid, status: &DatabaseStatus, set: u32) -> Vec<Host> {
     let elements = || status.elements.iter().filter(|element| element.replica_set == set && !element.witness);
     grid.members().iter().copied().filter(|host| elements().any(|element| element.host == host_name(*host))).collect()
 }
@@ -96,7 +102,7 @@ async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut 
         }
         required = &required & &available;
     }
-    follow_advice(grid).await?;
+    follow_advice(grid, async |_| Ok(())).await?;
     replace(grid, &lost).await?;
     ledger.check(grid, &required, false).await?;
     // The replica sets that were revived have kept rows too.
@@ -106,7 +112,7 @@ async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut 
 }
 
 /// The steps of the manual for hosts that are rebuilt under their old names.
-async fn replace(grid: &Grid, lost: &[Host]) -> anyhow::Result<()> {
+pub(crate) async fn replace(grid: &Grid, lost: &[Host]) -> anyhow::Result<()> {
     for host in lost {
         grid.operator.run_with_retries(&format!("instanceReplace {}", host_name(*host))).await?;
     }
@@ -134,7 +140,7 @@ async fn fail_power(grid: &Grid, ledger: &Ledger, rng: &mut StdRng) -> anyhow::R
         anyhow::Ok(())
     };
     ledger.write_during(grid, failure).await?;
-    follow_advice(grid).await?;
+    follow_advice(grid, async |_| Ok(())).await?;
     grid.await_health().await?;
     ledger.check(grid, &ledger.acknowledged_before(complete_until), true).await
 }
@@ -191,8 +197,11 @@ fn commands(line: &str) -> Vec<String> {
     commands.split(", then ").map(|command| format!("{command}{}", if asks(command) { " -yes" } else { "" })).collect()
 }
 
-/// Runs the advised commands until all replica sets serve again.
-async fn follow_advice(grid: &Grid) -> anyhow::Result<()> {
+/// Runs the advised commands until all replica sets serve again. A command is retried later if `prepare` fails for it.
+pub(crate) async fn follow_advice(
+    grid: &Grid,
+    prepare: impl AsyncFn(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let operator = &grid.operator;
     let follow = async || {
         let status = operator.status().await;
@@ -205,8 +214,11 @@ async fn follow_advice(grid: &Grid) -> anyhow::Result<()> {
         }
         let status_command = if status.is_ok() { format!("dbStatus {DATABASE}") } else { "mgmtExamine".to_owned() };
         let (_, advice) = operator.try_run(&status_command).await?;
+        // These are alternatives: the hosts are replaced afterwards, and a restore would not revive the database.
+        let is_needed = |command: &String| !command.starts_with("dbRestore") && !command.starts_with("instanceDelete");
         let is_step = |line: &&str| line.contains("Next:") || line.trim_start().starts_with("quorate-admin ");
-        for command in advice.lines().filter(is_step).flat_map(commands) {
+        for command in advice.lines().filter(is_step).flat_map(commands).filter(is_needed) {
+            prepare(&command).await?;
             operator.try_run(&command).await?;
         }
         anyhow::bail!("{advice}")

@@ -2,14 +2,19 @@
 //!
 //! Links to clients and to the operator stay sound, so a host that is cut off still gets requests.
 
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use clap::ValueEnum;
 use quorate_simulator::{Crash, Host, Link};
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 
 use crate::grid::Grid;
+use crate::observer;
 use crate::plan::pick;
 
 /// The longest stall of a slow CPU, and the highest latency of a slow link, in milliseconds.
@@ -39,15 +44,27 @@ pub(crate) enum Fault {
     KillAll,
     PowerCutAll,
     Split,
+    BitRot,
+    LogRot,
 }
 
 impl Fault {
+    /// The faults of random plans. Bit rot needs constant scrubs, which a plan has only if it names that fault.
+    pub(crate) fn random_choices() -> &'static [Fault] {
+        Fault::value_variants().strip_suffix(&[Fault::BitRot, Fault::LogRot]).expect("they are the last ones")
+    }
+
+    /// Whether it damages files, which are then repaired without an operator.
+    pub(crate) fn rots(self) -> bool {
+        matches!(self, Fault::BitRot | Fault::LogRot)
+    }
+
     /// Whether the clients of all other hosts must still be served, in a grid with `k` copies.
     pub(crate) fn leaves_others_available(self, k: usize) -> bool {
         match self {
             Fault::KillAll | Fault::PowerCutAll | Fault::Split => false,
             // A replica set refuses to grow unless the copies with free space are a majority.
-            Fault::LowDisk => k > 2,
+            Fault::LowDisk | Fault::BitRot => k > 2,
             _ => true,
         }
     }
@@ -91,6 +108,33 @@ impl Fault {
             },
             Fault::KillAll => grid.hosts.iter().for_each(|host| crash(*host, Crash::Kill, rng)),
             Fault::PowerCutAll => grid.hosts.iter().for_each(|host| crash(*host, Crash::PowerCut, rng)),
+            Fault::BitRot => {
+                observer::expect_damage();
+                let other = pick(grid.members(), rng);
+                let victims = std::iter::once(victim).chain((other != victim).then_some(other));
+                for host in victims.take(grid.plan.k - 1) {
+                    if let Err(error) = flip_in_store(&host.directory().join("data/elements"), rng) {
+                        tracing::info!(%error, "no bit was flipped");
+                    }
+                }
+            }
+            Fault::LogRot => {
+                observer::expect_damage();
+                victim.crash(Crash::Kill);
+                // The next start finds damage in the WAL. It also turns the WAL into a table, which only a scrub reads.
+                let extension = pick(&["log", "sst"], rng);
+                if extension == "sst" {
+                    grid.restart(victim);
+                    tokio::time::sleep(Duration::from_secs(2)).await;
+                }
+                if let Err(error) = flip_in_largest(&victim.directory().join("data/log"), extension, rng) {
+                    tracing::info!(%error, "no bit was flipped");
+                }
+                loop {
+                    grid.restart(victim);
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            }
             Fault::Freeze => victim.change(|host| host.is_frozen = true),
             Fault::SlowCpu => victim.change(|host| host.cpu_wait = 0..=pick(&[20, 100, 400, CPU_WAIT_MAX], rng)),
             Fault::SlowDisk => victim.change(|host| host.disk_latency = 120..=pick(&[200, 800, 1800], rng)),
@@ -148,4 +192,25 @@ fn crash(host: Host, crash: Crash, rng: &mut StdRng) {
     } else {
         host.crash(crash);
     }
+}
+
+fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// Flips a bit in the store of one element.
+fn flip_in_store(elements: &Path, rng: &mut StdRng) -> io::Result<()> {
+    let mut elements = list(elements)?;
+    elements.sort();
+    let element = elements.choose(rng).ok_or(io::ErrorKind::NotFound)?;
+    flip_in_largest(&element.join(fs::read_to_string(element.join("CURRENT"))?.trim()), "sst", rng)
+}
+
+/// Flips a bit in the first block of the largest file with this extension. The names of files differ between runs.
+fn flip_in_largest(directory: &Path, extension: &str, rng: &mut StdRng) -> io::Result<()> {
+    let files = list(directory)?.into_iter().filter(|file| file.extension().is_some_and(|own| own == extension));
+    let path = files.max_by_key(|file| file.metadata().map_or(0, |it| it.len())).ok_or(io::ErrorKind::NotFound)?;
+    let (file, at, mut byte) = (fs::File::options().read(true).write(true).open(path)?, rng.random_range(0..16), [0]);
+    file.read_exact_at(&mut byte, at)?;
+    file.write_all_at(&[byte[0] ^ 1], at)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_node::config::Config;
-use quorate_node::instance::{self, Stop};
+use quorate_node::instance::{self, Restart, Stop};
 use quorate_simulator::{Conditions, Exit, Host, Link};
 use quorate_torture::client::{Client, Protocol};
 pub(crate) use quorate_torture::grid::{DATABASE, MANAGERS};
@@ -29,6 +29,9 @@ const PEER_PORT: u16 = 7510;
 /// How long a grid may take to be healthy once all faults are healed.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
+/// The result of an instance whose real process would start itself again.
+const RESTART: &str = "restart";
+
 pub(crate) struct Grid {
     pub plan: Plan,
     pub operator: Operator,
@@ -47,6 +50,10 @@ pub(crate) fn host_name(host: Host) -> String {
     format!("host{}", host.number())
 }
 
+fn restarts(host: Host) -> bool {
+    matches!(host.exit(), Some(Exit::Returned(Err(error))) if error == RESTART)
+}
+
 fn peer_address(host: &Host) -> String {
     format!("{}:{PEER_PORT}", host.ip())
 }
@@ -63,7 +70,14 @@ pub(crate) async fn connect(host: Host) -> anyhow::Result<Client> {
 
 pub(crate) async fn connect_to(host: Host, database: &str) -> anyhow::Result<Client> {
     let rng = StdRng::seed_from_u64(0);
-    let client = Client::connect(gateway(&host).dbname(database), "read committed", Protocol::Simple, false, rng).await;
+    let client = Client::connect(
+        gateway(&host).dbname(database),
+        &Client::settings("read committed", false),
+        Protocol::Simple,
+        false,
+        rng,
+    )
+    .await;
     client.with_context(|| format!("connect to {}", host_name(host)))
 }
 
@@ -135,13 +149,20 @@ impl Grid {
         host.start(async move |directory| {
             keys.insert("data".to_owned(), directory.join("data").display().to_string().into());
             let config = Config::from_table(&keys, None).map_err(|error| error.to_string())?;
-            instance::run(config, stop).await.map_err(|error| format!("{error:#}"))
+            instance::run(config, stop).await.map_err(|error| match error.downcast_ref() {
+                Some(Restart::ToBeReplaced) => RESTART.to_owned(),
+                Some(Restart::Empty) => {
+                    observer::forget_votes(host);
+                    RESTART.to_owned()
+                }
+                None => format!("{error:#}"),
+            })
         });
     }
 
-    /// Starts an instance that has crashed, unless the operator has retired it.
+    /// Starts an instance that has crashed or asked for a restart, unless the operator has retired it.
     pub(crate) fn restart(&self, host: Host) {
-        if self.desired_running.borrow().contains(&host) && host.exit() == Some(Exit::Crashed) {
+        if self.desired_running.borrow().contains(&host) && (host.exit() == Some(Exit::Crashed) || restarts(host)) {
             self.start(host);
         }
     }
@@ -184,7 +205,7 @@ impl Grid {
     fn supervise(&self) -> anyhow::Result<()> {
         let wanted = self.desired_running.borrow().clone();
         for host in wanted {
-            if let Some(Exit::Returned(result)) = host.exit() {
+            if let Some(Exit::Returned(result)) = host.exit().filter(|_| !restarts(host)) {
                 bail!("the instance on {} has ended by itself: {result:?}", host_name(host));
             }
             self.start(host);

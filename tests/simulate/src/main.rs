@@ -6,12 +6,15 @@
 //! - [`grid`] starts the instances, and [`operator`] gives `quorate-admin` commands
 //! - [`faults`] and [`operations`] disturb the grid while the workloads of `quorate-torture` run
 //! - [`disasters`] then lose data on purpose, and the [`ledger`] checks that no more is lost than is declared
+//! - [`random_loss`] is the disaster that compares a [`forecast`] with what an [`inventory`] has really lost
 //! - [`liveness`] checks that clients are served, and [`raft_checks`] that Raft's invariants hold
 //! - [`observer`] writes the log, and counts the rare paths that were reached
 
 mod disasters;
 mod faults;
+mod forecast;
 mod grid;
+mod inventory;
 mod ledger;
 mod liveness;
 mod observer;
@@ -19,6 +22,7 @@ mod operations;
 mod operator;
 mod plan;
 mod raft_checks;
+mod random_loss;
 mod run;
 mod sweep;
 

@@ -40,13 +40,20 @@ pub(crate) const RARE_PATHS: &[&str] = &[
     "settled a transaction that has lost a participant",
 ];
 
+/// The beginnings of the errors that report a damaged store or log, and the ends of the messages about their repairs.
+const DAMAGE: [&str; 2] = ["files lost or damaged", "The Raft log of this instance is damaged"];
+const REPAIRS: [&str; 2] = ["repaired from a sound copy", "removed the files of the replaced instance"];
+
 #[derive(Default)]
 struct State {
     groups: BTreeMap<u64, GroupHistory>,
     rare_paths: BTreeMap<String, u64>,
+    expects_damage: bool,
+    repairs: u64,
 }
 
-static STATE: Mutex<State> = Mutex::new(State { groups: BTreeMap::new(), rare_paths: BTreeMap::new() });
+static STATE: Mutex<State> =
+    Mutex::new(State { groups: BTreeMap::new(), rare_paths: BTreeMap::new(), expects_damage: false, repairs: 0 });
 
 struct Observer {
     /// Unbuffered, so that it is complete however the process ends.
@@ -73,6 +80,16 @@ fn fail(problem: &str) -> ! {
 /// A host has lost its disk, and may vote anew under another identity.
 pub(crate) fn forget_votes(host: Host) {
     STATE.lock().groups.values_mut().for_each(|group| group.forget_vote(host.number()));
+}
+
+/// From now on, a report of a damaged store or log does not fail the run.
+pub(crate) fn expect_damage() {
+    STATE.lock().expects_damage = true;
+}
+
+/// The number of damaged stores and logs that were repaired.
+pub(crate) fn repairs() -> u64 {
+    STATE.lock().repairs
 }
 
 /// Whether every kind of event has reached the Raft checks, which know the events only by their messages.
@@ -148,7 +165,9 @@ impl<S: Subscriber> Layer<S> for Observer {
         if let Some(path) = RARE_PATHS.iter().find(|path| fields.message.starts_with(**path)) {
             *state.rare_paths.entry((*path).to_owned()).or_default() += 1;
         }
-        if *level == Level::ERROR {
+        state.repairs += u64::from(REPAIRS.iter().any(|text| fields.message.ends_with(text)));
+        let is_damage = DAMAGE.iter().any(|text| fields.message.starts_with(text));
+        if *level == Level::ERROR && !(state.expects_damage && is_damage) {
             fail(&line());
         }
         if is_raft_trace && let Err(error) = state.check_raft(host.number(), &fields) {

@@ -124,7 +124,7 @@ impl Episode {
     fn random(rng: &mut StdRng) -> Episode {
         let count = pick(&[1, 1, 1, 2, 2, 3], rng);
         Episode {
-            faults: Fault::value_variants().choose_multiple(rng, count).copied().collect(),
+            faults: Fault::random_choices().choose_multiple(rng, count).copied().collect(),
             is_scattered: count > 1 && rng.random(),
             operation: rng.random_ratio(1, 3).then(|| pick(Operation::value_variants(), rng)),
             length: Duration::from_millis(pick(&[300, 1500, 3000, 6500, 6500, 12_000], rng)),
@@ -170,12 +170,15 @@ impl Plan {
             bootstraps: rng.random(),
             settings: LIMITS.into_iter().filter(|_| rng.random_ratio(1, 3)).map(owned).collect(),
             latency: pick(&[1..=1, 1..=3, 2..=10], rng),
-            workloads: workload::ALL.choose_multiple(rng, workloads).collect(),
+            workloads: Vec::from_iter(workload::ALL.iter().filter(|kind| !kind.is_heavy))
+                .choose_multiple(rng, workloads)
+                .copied()
+                .collect(),
             clients: overrides.clients.map_or(3, usize::from),
             model: overrides.model.unwrap_or(pick(Model::value_variants(), rng)),
             placement: overrides.placement.unwrap_or(pick(Placement::value_variants(), rng)),
             episodes: (0..episodes).map(|_| Episode::random(rng)).collect(),
-            disaster: overrides.disaster.unwrap_or(pick(Disaster::value_variants(), rng)),
+            disaster: overrides.disaster.unwrap_or(pick(Disaster::random_choices(), rng)),
             has_idle_database: rng.random(),
         };
         for setting in &overrides.set {
@@ -204,8 +207,17 @@ impl Plan {
         self.episodes.iter().any(|episode| episode.operation == Some(Operation::Finalize))
     }
 
+    pub(crate) fn has_fault(&self, is_wanted: impl Fn(Fault) -> bool) -> bool {
+        self.episodes.iter().flat_map(|episode| &episode.faults).copied().any(is_wanted)
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = (String, toml::Value)> {
-        self.settings.iter().map(|(key, value)| (key.clone(), value.as_str().into()))
+        let scrubs = self.has_fault(Fault::rots).then(|| ("scrub_interval".to_owned(), "1s".into()));
+        let rebuilds = self.has_fault(|it| it == Fault::LogRot).then(|| ("rebuild_if_empty".to_owned(), true.into()));
+        scrubs
+            .into_iter()
+            .chain(rebuilds)
+            .chain(self.settings.iter().map(|(key, value)| (key.clone(), value.as_str().into())))
     }
 }
 

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::faults::Fault;
 use crate::grid::{DATABASE, Grid, IDLE_DATABASE, host_name};
 use crate::liveness::{self, Probes};
 use crate::observer;
@@ -98,7 +99,7 @@ async fn run_workloads(grid: &Grid, directory: &Path, rng: &mut StdRng) -> anyho
     let Plan { seed, model, placement, clients, .. } = grid.plan;
     let context = RunContext {
         gateways: grid.gateways.subscribe(),
-        isolation: model.level().to_owned(),
+        settings: quorate_torture::client::Client::settings(model.level(), seed % 2 == 1),
         model,
         protocols: vec![Protocol::Simple, Protocol::Prepared, Protocol::Pipelined],
         has_indexes: true,
@@ -193,6 +194,15 @@ async fn run_episode(grid: &Grid, episode: &Episode, probes: &Probes, rng: &mut 
         operation.perform(grid, StdRng::from_rng(rng)).await
     };
     let (since, ()) = try_join(striking, operating).await?;
+    if faults.iter().copied().any(Fault::rots) {
+        // Damage that no scrub has found yet could add up with that of the next episode.
+        grid.await_health().await?;
+        for _ in 0..150 {
+            sleep(Duration::from_millis(100)).await;
+            grid.members().iter().for_each(|host| grid.restart(*host));
+        }
+        println!("Damaged stores and logs repaired so far: {}", observer::repairs());
+    }
     grid.await_health().await?;
     if is_one_host {
         // The return of the host must not stop the others either.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::Parser;
 use futures::StreamExt as _;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::observer::RARE_PATHS;
 use crate::plan::{Overrides, Plan};
@@ -14,6 +15,9 @@ use crate::run::Summary;
 
 /// Computing takes no simulated time, so only a real deadline ends a busy loop.
 const REAL_TIME_MAX: Duration = Duration::from_mins(5);
+
+/// The least time between two lines of progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// A shorter sweep may miss a rare path by chance.
 const SEEDS_FOR_COVERAGE: u64 = 300;
 
@@ -80,7 +84,19 @@ async fn sweep(options: &Options) -> anyhow::Result<bool> {
     let mut runs = seeds.map(async |seed| (seed, run_seed(seed, &options.overrides).await)).buffer_unordered(jobs);
     let (mut passed, mut failed, mut simulated) = (0, Vec::new(), Duration::ZERO);
     let mut seeds_by_path: BTreeMap<String, u64> = RARE_PATHS.iter().map(|path| ((*path).to_owned(), 0)).collect();
-    while let Some((seed, result)) = runs.next().await {
+    let (mut interrupted, mut reported) = (signal(SignalKind::interrupt())?, began);
+    let mut terminated = signal(SignalKind::terminate())?;
+    let is_stopped = loop {
+        // A terminal's Ctrl-C also ends the runs, which must not count as failures.
+        let (seed, result) = tokio::select! {
+            biased;
+            _ = interrupted.recv() => break true,
+            _ = terminated.recv() => break true,
+            next = runs.next() => match next {
+                Some(next) => next,
+                None => break false,
+            },
+        };
         match result? {
             Ok(summary) => {
                 (passed, simulated) = (passed + 1, simulated + summary.simulated);
@@ -90,11 +106,15 @@ async fn sweep(options: &Options) -> anyhow::Result<bool> {
                 println!("{}\n", output.trim_end());
                 failed.push(seed);
                 if options.fail_fast {
-                    break;
+                    break false;
                 }
             }
         }
-    }
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
+            eprintln!("{} of {} seeds are done, {} failed", passed + failed.len(), options.seeds, failed.len());
+        }
+    };
     println!("Seeds that reached each rare path:");
     seeds_by_path.iter().for_each(|(path, seeds)| println!("{seeds:6}  {path}"));
     let (simulated, real) = (simulated.as_secs_f64(), began.elapsed().as_secs_f64());
@@ -103,6 +123,10 @@ async fn sweep(options: &Options) -> anyhow::Result<bool> {
     if !failed.is_empty() {
         failed.sort_unstable();
         println!("{} seeds failed: {failed:?}. Repeat one with: quorate-simulate run SEED", failed.len());
+        return Ok(false);
+    }
+    if is_stopped {
+        println!("Stopped after {passed} of {} seeds", options.seeds);
         return Ok(false);
     }
     let must_cover = options.seeds >= SEEDS_FOR_COVERAGE && options.overrides.is_empty();

@@ -61,6 +61,29 @@ fn a_host_with_a_slow_or_hung_disk_is_named_and_does_not_stop_the_others() {
 }
 
 #[test]
+fn flipped_bits_in_one_or_two_stores_are_repaired_under_load() {
+    for seed in 1..=2 {
+        let faults = "--faults bit-rot,bit-rot+kill --fault-time 8s";
+        let (code, output) = simulate(&format!("run {seed} --hosts 3 -k 3 --workloads bank --disaster none {faults}"));
+        assert!(code == Some(0) && output.contains("repaired so far") && !output.contains("so far: 0"), "{output}");
+    }
+}
+
+#[test]
+fn an_instance_with_a_flipped_bit_in_its_log_rebuilds_itself_under_load() {
+    for seed in 1..=2 {
+        let faults = "--faults log-rot --fault-time 8s";
+        let (code, output) = simulate(&format!("run {seed} --hosts 3 -k 3 --workloads bank --disaster none {faults}"));
+        assert!(code == Some(0) && output.contains("repaired so far: 1"), "{output}");
+    }
+}
+
+#[test]
+fn the_status_and_the_dry_runs_predict_what_random_losses_take() {
+    assert_seeds_pass(6, "--workloads set --clients 1 --faults none --fault-time 0s --disaster random-loss");
+}
+
+#[test]
 fn a_host_with_two_faults_at_once_does_not_stop_the_others() {
     for (seed, faults) in [
         // Its leaders' commits need its own disk, or only the witness is in reach.

@@ -130,6 +130,11 @@ impl Host {
         self.disk().crash_after(pending);
     }
 
+    /// The directory of its disk, which changes with every crash.
+    pub fn directory(self) -> PathBuf {
+        self.disk().path()
+    }
+
     /// Cuts the power, and replaces the disk with an empty one.
     pub fn lose_disk(self) {
         self.crash(Crash::PowerCut);

@@ -24,7 +24,7 @@ pub(super) async fn secured_grid(options: Options) -> Grid {
 }
 
 /// A session, or the SQLSTATE of its refusal.
-async fn connect(port: u16, user: &str, password: &str) -> Result<Client, String> {
+pub(super) async fn connect(port: u16, user: &str, password: &str) -> Result<Client, String> {
     let settings = format!("host=127.0.0.1 port={port} dbname={DATABASE} user={user} password={password}");
     let refused = |error: tokio_postgres::Error| error.code().unwrap().code().to_owned();
     let (client, connection) = tokio_postgres::connect(&settings, NoTls).await.map_err(refused)?;
@@ -116,8 +116,8 @@ fn every_port_listens_on_loopback_unless_configured_otherwise() {
 #[tokio::test(flavor = "multi_thread")]
 async fn non_members_are_rejected_and_viewers_are_read_only() {
     const FOR_VIEWERS: &str = "ConfigCheck FailoverLog ModelShow DbAdvise DbBackup DbConnections DbDetails \
-        DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance GridDisplay GridEvents GridIdentity GridUpgrade \
-        MgmtStatus";
+        DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance GridDisplay GridEvents GridIdentity GridOptions \
+        GridUpgrade MgmtStatus DbVerifyProgress";
     let mut grid = secured_grid(Options::default()).await;
     let display = grid.admin().display().await.unwrap();
     let active: usize =
@@ -456,9 +456,13 @@ async fn clients_authenticate_and_no_secret_is_exposed() {
         exposed_text += &superuser.batch(&sql.replace('_', PASSWORD)).await.unwrap_err().to_string();
     }
     superuser.batch(&format!("ALTER ROLE ann PASSWORD '{PASSWORD}'")).await.unwrap();
-    for line in
-        ["--json dbStatus -all -details -connections", "--json gridEvents", "--json gridDisplay", "--json mgmtExamine"]
-    {
+    for line in [
+        "--json dbStatus -all -details -connections",
+        "--json gridEvents",
+        "--json gridDisplay",
+        "--json mgmtExamine",
+        "gridDiagnose",
+    ] {
         exposed_text += &grid.admin().must(line).await;
     }
     exposed_text += &format!("{:?}", superuser.rows("SELECT * FROM pg_authid, pg_shadow").await.unwrap());

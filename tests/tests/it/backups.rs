@@ -3,6 +3,8 @@
 mod bulk;
 mod disasters;
 mod names;
+mod schedules;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -40,7 +42,8 @@ pub(super) async fn take_backup(grid: &Grid, line: &str) -> GoodBackup {
 pub(super) async fn await_job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
     eventually(what, 2 * SETTLE, async || {
         let printed = grid.admin().run(&["--json", "dbBackup", "demo"]).await.done()?;
-        let job = serde_json::from_str::<DbBackupReply>(&printed)?.jobs.pop().unwrap();
+        let job = serde_json::from_str::<DbBackupReply>(&printed)?.jobs.pop();
+        let job = job.ok_or_else(|| anyhow::anyhow!("no job has begun"))?;
         ensure!(holds(&job), "{job:?}");
         Ok(job)
     })
@@ -191,7 +194,7 @@ async fn backups_and_restores_can_be_controlled_and_survive_a_kill_of_the_active
 
     destroy(&grid).await;
     grid.admin().must(&format!("dbRestore demo -from {location} -replicaSets 2 -bandwidth 1 -nowait")).await;
-    await_job(&grid, "rows are restored", |job| job.rows_done > 4000).await;
+    await_job(&grid, "rows are restored", |job| job.rows_done > 4000 && job.seconds_left.is_some()).await;
     assert_admin_refused(&grid, "dbOpen demo", "Error 58").await;
     kill_active_manager(&mut grid).await;
     await_job(&grid, "another manager has it", |job| job.rows_done > 0).await;
@@ -209,6 +212,48 @@ async fn backups_and_restores_can_be_controlled_and_survive_a_kill_of_the_active
     assert_eq!(all, [("demo", &stored[1..]), ("demo", &stored[..1])]);
     grid.admin().must(&format!("dbBackup demo -to {location} -verify")).await;
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continuous_backup_switches_to_a_rotated_key() {
+    let (grid, keys, folder) = (Grid::start().await, tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ([key, new_key], location) = ([1, 2].map(|number| write_key(keys.path(), number)), folder.path().display());
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
+    grid.admin().must(&format!("dbBackup demo -to {location} -continuous -keyFile {key}")).await;
+    let mut ship = async |id: u64| {
+        session.batch(&format!("INSERT INTO t VALUES ({id})")).await.unwrap();
+        let epoch = session.number("CALL epoch_create()").await.unwrap() as u64;
+        let job = await_job(&grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
+        job.last_good.unwrap().epoch
+    };
+    let before = ship(1).await;
+    let old_key = format!("{key}.old.1");
+    std::fs::copy(&key, &old_key).unwrap();
+    std::fs::write(&key, "too short").unwrap();
+    eventually("the status reports the unusable key", SETTLE, async || {
+        ensure!(grid.admin().run(&["dbStatus", "demo"]).await.out.contains("still uses the earlier key"));
+        Ok(())
+    })
+    .await;
+    std::fs::rename(new_key, &key).unwrap();
+    let restore = format!("dbRestore demo -from {location} -keyFile {key}");
+    eventually("a second full backup is taken", SETTLE, async || {
+        anyhow::ensure!(grid.admin().must(&format!("{restore} -list")).await.matches(" full").count() == 2);
+        Ok(())
+    })
+    .await;
+    ship(2).await;
+    grid.admin().must(&format!("{restore} -epoch {before} -as earlier")).await;
+
+    std::fs::remove_file(old_key).unwrap();
+    grid.admin().must("dbBackup demo -cancel").await;
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {location} -verify -epoch {before} -keyFile {key}"), "key")
+        .await;
+    destroy(&grid).await;
+    grid.admin().must(&restore).await;
+    open(&grid).await;
+    assert_eq!(ids(&mut grid.session(2), "t").await, BTreeSet::from([1, 2]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,5 @@
-//! Large loads, index builds, table moves and restores reach the stores as sorted files, and large tables spread by
-//! themselves.
+//! Large loads, index builds, table and slot moves and restores reach the stores as sorted files, and large tables
+//! spread by themselves.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn load(first: u64, last: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_an_index_a_move_and_a_restore_bypass_the_write_buffers() {
+async fn a_load_an_index_moves_and_a_restore_bypass_the_write_buffers() {
     let (mut grid, folder) = (Grid::start_with(Options::slow_elections()).await, tempfile::tempdir().unwrap());
     let (addresses, location) = (listen(&mut grid).await, folder.path().display());
     let ingested = async || metric(&addresses, "quorate_ingested_rows_total").await.unwrap().iter().sum::<u64>();
@@ -41,6 +41,14 @@ async fn a_load_an_index_a_move_and_a_restore_bypass_the_write_buffers() {
     assert_eq!(session.number("SELECT id FROM t WHERE v = repeat(md5('77'), 4)").await.unwrap(), 77);
     grid.verify().await;
 
+    let before = ingested().await;
+    grid.admin().must("dbDistribute demo -replicaSets 6 -apply").await;
+    let count = ingested().await - before;
+    assert!((ROWS * 7 / 10..=ROWS * 11 / 10).contains(&count), "{count} keys, of about {ROWS} in the moved slots");
+    assert_eq!(grid.session(2).rows(DIGEST).await.unwrap(), digest);
+    assert_eq!(session.number("SELECT count(*) FROM t WHERE v > ''").await.unwrap(), ROWS as i64);
+    grid.verify().await;
+
     take_backup(&grid, &format!("dbBackup demo -to {location}")).await;
     destroy(&grid).await;
     let before = ingested().await;
@@ -48,6 +56,76 @@ async fn a_load_an_index_a_move_and_a_restore_bypass_the_write_buffers() {
     open(&grid).await;
     assert!(ingested().await - before >= 2 * ROWS * 8 / 10, "{} keys", ingested().await - before);
     assert_eq!(grid.session(3).rows(DIGEST).await.unwrap(), digest);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_groups_the_slots_as_its_backup_does_and_can_be_redistributed() {
+    let mut grid = Grid::start().await;
+    let rows = "SELECT i AS id, i % 7 AS n, md5(i::text) AS v FROM generate_series(1, 300) i";
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, n int, v text UNIQUE) DISTRIBUTE BY HASH (id)";
+    grid.session(1).batch(&format!("{schema}; INSERT INTO t {rows}")).await.unwrap();
+    let digest = grid.session(1).rows(DIGEST).await.unwrap();
+    grid.admin().must("dbDistribute demo -replicaSets 4 -apply").await;
+    // A scan without an order reads one set after the other.
+    let groups = "SELECT id, v FROM t";
+    let before = grid.session(1).rows(groups).await.unwrap();
+    assert!(!before.is_sorted_by_key(|row| row[0].as_deref().unwrap().parse::<u32>().unwrap()));
+    let location = grid.folder().join("backups").display().to_string();
+    std::fs::create_dir(&location).unwrap();
+    take_backup(&grid, &format!("dbBackup demo -to {location}")).await;
+    destroy(&grid).await;
+    grid.admin().must(&format!("dbRestore demo -from {location}")).await;
+    open(&grid).await;
+    assert_eq!(grid.session(2).rows(groups).await.unwrap(), before);
+    grid.admin().must("dbDistribute demo -replicaSets 5 -apply").await;
+    grid.kill(3);
+    grid.restart(3);
+    grid.settled().await;
+    assert_eq!(grid.session(3).rows(DIGEST).await.unwrap(), digest);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_without_a_key_spreads_over_the_sets() {
+    let mut grid = Grid::start_with(Options { k: 1, ..Options::slow_elections() }).await;
+    let mut session = grid.session(1);
+    let rows = "SELECT i AS id, 1 AS n, repeat('x', 4000) AS v FROM generate_series(1, 6000) i";
+    session.batch(&format!("CREATE TABLE t (id int, n int, v text); INSERT INTO t {rows}")).await.unwrap();
+    grid.kill(3);
+    let reachable = "SET partial_results = on; SELECT count(*) FROM t";
+    let count =
+        eventually("the other sets answer", SETTLE, async || Ok(grid.session(1).number(reachable).await?)).await;
+    assert!((2900..4800).contains(&count), "{count} rows are in two of three sets");
+    grid.restart(3);
+    grid.settled().await;
+    let digest = session.rows(DIGEST).await.unwrap();
+    assert_eq!(digest, session.rows(&DIGEST.replace("FROM t", &format!("FROM ({rows}) t"))).await.unwrap());
+    session.batch("ALTER TABLE t ADD PRIMARY KEY (id)").await.unwrap();
+    assert_eq!(grid.session(2).rows(DIGEST).await.unwrap(), digest);
+    grid.verify().await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn most_of_a_large_load_without_a_key_bypasses_the_write_buffers() {
+    let mut grid = Grid::start_with(Options { k: 1, ..Options::slow_elections() }).await;
+    let addresses = listen(&mut grid).await;
+    let ingested = async || metric(&addresses, "quorate_ingested_rows_total").await.unwrap().iter().sum::<u64>();
+    let mut session = grid.session(1);
+    let rows = "SELECT i AS id, 1 AS n, repeat('x', 4000) AS v FROM generate_series(1, 20000) i";
+    let digest = session.rows(&DIGEST.replace("FROM t", &format!("FROM ({rows}) t"))).await.unwrap();
+    for placement in ["", "DISTRIBUTE BY HOME (0)"] {
+        let before = ingested().await;
+        session.batch(&format!("CREATE TABLE t (id int, n int, v text) {placement}")).await.unwrap();
+        session.batch(&format!("BEGIN; INSERT INTO t {rows}; UPDATE t SET n = 0 WHERE id > 19990")).await.unwrap();
+        assert_eq!(grid.session(2).number("SELECT count(*) FROM t").await.unwrap(), 0);
+        session.batch("UPDATE t SET n = 1 WHERE n = 0; COMMIT").await.unwrap();
+        let count = ingested().await - before;
+        assert!(count >= 12_000, "{placement}: {count} rows");
+        assert_eq!(grid.session(2).rows(DIGEST).await.unwrap(), digest);
+        session.batch("DROP TABLE t").await.unwrap();
+    }
     grid.finish().await;
 }
 
@@ -168,6 +246,42 @@ async fn changes_of_more_rows_than_fit_into_work_memory_spill() {
     let ids =
         BTreeSet::from_iter(returned.iter().filter(|row| row[1].as_ref().unwrap().len() == 12_800).map(|row| &row[0]));
     assert_eq!((returned.len(), ids.len()), (3000, 3000));
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_with_a_volatile_function_exceed_transaction_memory_unless_it_uses_their_table() {
+    let config = "transaction_memory = '1MiB'".to_owned();
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, config, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let setup = "
+        INSERT INTO t SELECT i, 0, repeat('x', 1000) FROM generate_series(1, 2000) i;
+        CREATE TABLE calls (id int);
+        CREATE FUNCTION f(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN INSERT INTO calls VALUES (i); RETURN 1; END';
+        CREATE FUNCTION reads_late(i int) RETURNS int LANGUAGE plpgsql AS
+            'BEGIN IF i < 1990 THEN RETURN 1; END IF; RETURN (SELECT max(n) FROM t); END';
+        CREATE FUNCTION catches(i int) RETURNS int LANGUAGE plpgsql AS
+            'BEGIN RETURN reads_late(i); EXCEPTION WHEN OTHERS THEN RETURN -1; END'";
+    session.batch(&format!("{TABLE}; {setup}")).await.unwrap();
+    let twice = "(SELECT 1 + i % 2000 AS id FROM generate_series(0, 3999) i) s";
+    let changes = [
+        "UPDATE t SET n = n + 1 WHERE f(id) = 1".to_owned(),
+        format!("UPDATE t SET n = n + f(t.id) FROM {twice} WHERE s.id = t.id"),
+        "MERGE INTO t USING t s ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = s.n + f(t.id)".to_owned(),
+    ];
+    for (done, change) in (1..).zip(changes) {
+        session.batch(&change).await.unwrap_or_else(|failure| panic!("{change}: {failure}"));
+        assert_eq!(
+            session.number(&format!("SELECT count(*) FROM t WHERE n = {done}")).await.unwrap(),
+            2000,
+            "{change}"
+        );
+    }
+    let late = "UPDATE t SET n = reads_late(s.id) FROM generate_series(1, 2000) s (id) WHERE s.id = t.id";
+    assert_eq!(session.refused(late).await, "54000");
+    assert_eq!(session.refused(&late.replace("reads_late", "catches")).await, "54000");
+    session.batch("DELETE FROM t USING t s WHERE s.id = t.id AND f(s.id) = 1").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
     grid.finish().await;
 }
 

@@ -50,11 +50,20 @@ async fn until_stored(data: &Path, what: &str, mib: impl std::ops::RangeBounds<u
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_spills_no_more_than_its_limit() {
     let config = "memory_limit = '128MiB'\nspill_limit = '32MiB'".to_owned();
-    let grid = Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let mut grid =
+        Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);
     assert_eq!(session.refused(ENDLESS_SORT).await, "53100");
     let fits = "SELECT g FROM generate_series(1, 2000000) g ORDER BY -g OFFSET 1999999";
     assert_eq!(session.number(fits).await.unwrap(), 1, "what it had taken is free again");
+
+    grid.configure(1, "spill_limit", "1MiB");
+    crate::logins::reload(&mut grid, "the configuration was reloaded").await;
+    eventually("the new limit applies", SETTLE, async || {
+        ensure!(grid.session(1).number(fits).await.is_err_and(|failure| failure.code() == Some("53100")));
+        Ok(())
+    })
+    .await;
     grid.finish().await;
 }
 
@@ -104,6 +113,7 @@ async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
 
 mod long {
     use super::*;
+    use crate::distribution::assert_admin_refused;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn dropped_data_is_readable_at_old_epochs_and_then_reclaimed() {
@@ -145,6 +155,40 @@ mod long {
         for (table, rows) in [("kept", 4000), ("kept WHERE n = 1", 4000), ("truncated", 1), ("rewritten", 2000)] {
             assert_eq!(session.number(&format!("SELECT count(*) FROM {table}")).await.unwrap(), rows, "{table}");
         }
+        grid.finish().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs the right to mount a file system: make test-long runs it"]
+    async fn a_small_disk_refuses_a_restore_and_warns_of_a_redistribution() {
+        let config = "disk_reserve = '32MiB'".to_owned();
+        let mut grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
+        let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
+        grid.kill(3);
+        let process = grid.instance(3).start_as(command);
+        grid.settled().await;
+        let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
+        let mut session = grid.session(1);
+        must(&mut session, "CREATE TABLE t (id uuid PRIMARY KEY, v text)").await;
+        for _ in 0..8 {
+            must(&mut session, &insert_mib("t")).await;
+        }
+        let location = tempfile::tempdir().unwrap();
+        grid.admin().must(&format!("dbBackup demo -to {}", location.path().display())).await;
+        until_stored(&data, "all is flushed", 7..).await;
+
+        // Copies leave 256 MiB free.
+        let ballast = File::create(data.join("ballast")).unwrap();
+        let size = quorate_files::disk_space(&data).unwrap().available - 250 * MIB;
+        nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
+        let restore = format!("dbRestore demo -from {} -as copy", location.path().display());
+        let distribute = "dbDistribute demo -replicaSets 2 -dryRun";
+        assert_admin_refused(&grid, &restore, "cannot hold the backup; localhost.instance3 would receive").await;
+        assert!(grid.admin().must(distribute).await.contains("equally large, localhost.instance3 would receive"));
+
+        ballast.set_len(0).unwrap();
+        assert!(!grid.admin().must(distribute).await.contains("Warning"));
+        grid.admin().must(&restore).await;
         grid.finish().await;
     }
 
@@ -200,6 +244,22 @@ mod long {
         })
         .await;
         until_stored(&data, "all is flushed", 85..).await;
+
+        leave(300);
+        await_verdict(&grid, "healthy").await;
+        let mut builder = grid.session(3);
+        must(&mut builder, "ANALYZE t").await;
+        let refusal = builder.batch("CREATE UNIQUE INDEX ON t (v) INCLUDE (v)").await.unwrap_err();
+        assert!(refusal.to_string().contains("not enough disk space to index"), "{refusal}");
+        for copy in ["ALTER TABLE t DUPLICATE", "BEGIN; ALTER TABLE t DUPLICATE"] {
+            let refusal = grid.session(3).batch(copy).await.unwrap_err();
+            assert!(refusal.to_string().contains("not enough disk space to index or rewrite"), "{refusal}");
+        }
+        must(&mut builder, "BEGIN; ALTER TABLE t ALTER v TYPE int USING length(v); ROLLBACK").await;
+        must(&mut builder, "CREATE UNIQUE INDEX small ON t (left(v, 16)); DROP INDEX small").await;
+
+        leave(150);
+        await_verdict(&grid, "nearly full").await;
         must(&mut session, "DELETE FROM t").await;
         must(&mut session, "DROP TABLE u").await;
         until_stored(&data, "both have given their room back", ..15).await;

@@ -90,7 +90,9 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
     });
     let enough = eventually("commits go on", SETTLE, async || {
         let safe = safe.lock().unwrap().len();
-        ensure!(safe >= 500 && acknowledged.lock().unwrap().len() >= safe + 100);
+        // The transfers beyond the safe ones are those of about one epoch, which are few on a busy machine.
+        let all = acknowledged.lock().unwrap().len();
+        ensure!(safe >= 200 && all >= safe + 20, "{safe} of {all} transfers are safe");
         Ok(())
     });
     tokio::select! {

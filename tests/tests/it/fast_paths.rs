@@ -79,6 +79,45 @@ async fn a_leader_with_a_lease_serves_blocks_without_a_quorum_check_until_it_exp
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_leader_lease_serves_only_plain_reads_below_serializable_and_only_until_it_expires() {
+    let config = "replica_set_timeout = '1s'".to_owned();
+    let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, config, ..Options::default() }).await;
+    grid.session(1).batch(TABLE).await.unwrap();
+    grid.session(1).batch("ALTER DATABASE demo SET quorate.leader_lease = on").await.unwrap();
+    let block = |level: &str, sql: &str| format!("BEGIN ISOLATION LEVEL {level}; {sql}; COMMIT");
+    let read = block("READ COMMITTED", READ);
+    for refused in [
+        block("SERIALIZABLE", READ),
+        block("READ COMMITTED", &format!("SET LOCAL quorate.leader_lease = off; {READ}")),
+        block("READ COMMITTED", &format!("{READ} FOR UPDATE")),
+    ] {
+        let (leader, mut session) = eventually("a leader that is cut off serves a read", SETTLE, async || {
+            (1..=3).for_each(|instance| grid.set_all_links(instance, Link::Open(Duration::ZERO)));
+            let leader = grid.leader(1).await;
+            let mut session = grid.session(leader);
+            for _ in 0..50 {
+                session.batch(&read).await?;
+            }
+            grid.set_all_links(leader, Link::Refused);
+            for _ in 0..3 {
+                session.batch(&read).await?;
+            }
+            Ok((leader, session))
+        })
+        .await;
+        assert!(session.batch(&refused).await.is_err(), "{refused}");
+        eventually("a successor commits", SETTLE, async || {
+            Ok(grid.session(leader % 3 + 1).batch("UPDATE t SET n = n + 1").await?)
+        })
+        .await;
+        assert_eq!(session.refused(&format!("ROLLBACK; {read}")).await, "58000");
+        grid.set_all_links(leader, Link::Open(Duration::ZERO));
+        grid.settled().await;
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_of_single_rows_through_all_gateways_lose_nothing_and_wait_for_locks() {
     let grid = Grid::start().await;
     let mut holder = grid.session(1);

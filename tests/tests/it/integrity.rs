@@ -256,9 +256,10 @@ async fn keys_and_indexes_are_built_in_bulk_and_beside_writers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn indexes_that_exceed_memory_are_merged_from_disk_or_built_in_several_passes() {
-    // A run takes 12.8 MiB, and each index has 25. The disk suffices for one build at a time.
+    // A run takes 12.8 MiB, and each index has 25. The disk suffices for one build at a time. Several sets would each
+    // build a part that fits into one run.
     let config = "memory_limit = '128MiB'\nspill_limit = '52MiB'".to_owned();
-    let grid = Grid::start_with(Options { config, ..Options::default() }).await;
+    let grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
     let rows = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT i, i FROM generate_series(1, 24000) i";
     let [mut first, ..] = sessions_with(&grid, rows).await;
     let mut second = grid.session(1);

@@ -28,6 +28,26 @@ async fn a_connection_over_the_limit_is_refused_until_another_closes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn temp_file_limit_bounds_the_temporary_files_of_one_session() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let sort = |rows| {
+        format!("SELECT count(v) FROM (SELECT md5(g::text) v FROM generate_series(1, {rows}) g ORDER BY 1 OFFSET 1) s")
+    };
+    let (mut limited, mut other) = (grid.session(1), grid.session(1));
+    limited.batch("SET quorate.work_memory = '64kB'; SET temp_file_limit = 1024").await.unwrap();
+    other.batch("SET quorate.work_memory = '64kB'").await.unwrap();
+    assert_eq!(limited.value("SHOW temp_file_limit").await.unwrap(), "1MB");
+    assert_eq!(limited.refused(&sort(60_000)).await, "53400");
+    assert_eq!(other.number(&sort(60_000)).await.unwrap(), 59_999);
+    for _ in 0..10 {
+        assert_eq!(limited.number(&sort(4000)).await.unwrap(), 3999, "deleted files no longer count");
+    }
+    limited.batch("RESET temp_file_limit").await.unwrap();
+    limited.number(&sort(60_000)).await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_row_too_large_is_refused_and_a_large_one_kept() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::sql::{Gateways, Session};
 use quorate_tests::wait::eventually;
 
 /// Takes hours.
@@ -79,6 +80,119 @@ async fn more_long_computations_than_cpus_can_still_be_watched_and_cancelled() {
         ended.iter().all(|ended| ended.as_ref().is_err_and(|failure| failure.code() == Some("57014"))),
         "{ended:?}"
     );
+    grid.finish().await;
+}
+
+const JOIN: &str = "SELECT count(*) FROM generate_series(1, 100000) a, generate_series(1, 100000) b WHERE a + b < 0";
+
+/// Statements of every kind that compute for hours.
+fn endless_statements() -> Vec<String> {
+    let simple =
+        [JOIN, LIKE, "SELECT spin()", "SELECT spin_immutable()", "DO $$ BEGIN LOOP PERFORM 1; END LOOP; END $$"];
+    let joins = [
+        format!("INSERT INTO sink {JOIN}"),
+        format!("PREPARE p AS {JOIN}; EXECUTE p"),
+        format!("COPY ({JOIN}) TO STDOUT"),
+    ];
+    simple.into_iter().map(str::to_owned).chain(joins).collect()
+}
+
+fn session_in(grid: &Grid, database: &str) -> Session {
+    Gateways { database: database.to_owned(), ..grid.gateways() }.only(0)
+}
+
+/// Creates the database `other`, in which the [`endless_statements`] can run.
+async fn create_neighbor(grid: &Grid) {
+    grid.session(1).batch("CREATE DATABASE other").await.unwrap();
+    let body = "RETURNS int LANGUAGE plpgsql AS 'DECLARE n int; BEGIN LOOP n := 1; END LOOP; END'";
+    let schema = format!(
+        "CREATE TABLE sink (n bigint); CREATE FUNCTION spin() {body}; CREATE FUNCTION spin_immutable() {body} IMMUTABLE"
+    );
+    session_in(grid, "other").batch(&schema).await.unwrap();
+}
+
+/// The result of `measure` while `count` sessions of `database` run `sql`.
+async fn beside<T>(grid: &Grid, (database, count): (&str, usize), sql: &str, measure: impl Future<Output = T>) -> T {
+    let long = futures::future::join_all((0..count).map(async |_| {
+        let mut session = session_in(grid, database);
+        session.batch("SET application_name = 'endless'").await.unwrap();
+        session.batch(sql).await
+    }));
+    let measure = async {
+        let busy = format!("FROM pg_stat_activity WHERE application_name = 'endless' AND datname = '{database}'");
+        eventually("all compute", SETTLE, async || {
+            ensure!(
+                grid.session(1).number(&format!("SELECT count(*) {busy} AND cpu_time > 60")).await? == count as i64
+            );
+            Ok(())
+        })
+        .await;
+        let measured = measure.await;
+        grid.session(1).rows(&format!("SELECT pg_terminate_backend(pid) {busy}")).await.unwrap();
+        measured
+    };
+    tokio::join!(long, measure).1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
+async fn key_reads_keep_a_third_of_their_rate_beside_endless_statements_of_any_kind() {
+    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    create_neighbor(&grid).await;
+    let mut reader = grid.session(1);
+    reader.batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
+    let mut reads = async || {
+        let (began, mut count) = (std::time::Instant::now(), 0);
+        while began.elapsed() < Duration::from_secs(1) {
+            reader.number("SELECT id FROM t WHERE id = 1").await.unwrap();
+            count += 1;
+        }
+        count
+    };
+    for sql in endless_statements() {
+        // Other work on the machine can slow one round, but starvation slows all of them.
+        let mut rounds = Vec::new();
+        while rounds.last().is_none_or(|(alone, shared)| shared * 3 < *alone) {
+            assert!(rounds.len() < 5, "reads alone and beside {sql}: {rounds:?}");
+            rounds.push((reads().await, beside(&grid, ("other", 4), &sql, reads()).await));
+        }
+        eprintln!("reads alone and beside {sql}: {rounds:?}");
+    }
+    let events = grid.admin().must("gridEvents").await;
+    assert!(!events.contains(" is down"), "{events}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
+async fn a_database_with_many_long_statements_of_any_kind_gets_no_more_cpu_than_one_with_few() {
+    let grid = one_instance().await;
+    create_neighbor(&grid).await;
+    let cores = std::thread::available_parallelism().unwrap().get();
+    let used = async |database: &str| {
+        let sessions = format!("pg_stat_activity WHERE application_name = 'endless' AND datname = '{database}'");
+        grid.session(1).number(&format!("SELECT sum(cpu_time)::bigint FROM {sessions}")).await
+    };
+    let measure = async || {
+        let before = (used("demo").await.unwrap(), used("other").await.unwrap());
+        eventually("each core has worked for a second", 2 * SETTLE, async || {
+            let (few, many) = (used("demo").await? - before.0, used("other").await? - before.1);
+            ensure!(few + many >= 1000 * cores as i64);
+            Ok((few, many))
+        })
+        .await
+    };
+    for sql in endless_statements() {
+        // Equal shares for statements would give a sixth in every round. The shares count elapsed time, so other work
+        // on the machine takes more CPU time from the side with the lower priority.
+        let mut rounds = Vec::<(i64, i64)>::new();
+        while rounds.last().is_none_or(|(few, many)| few * 3 < *many) {
+            assert!(rounds.len() < 5, "CPU times of few joins and of many {sql}: {rounds:?}");
+            let crowded = beside(&grid, ("other", 6 * cores), &sql, measure());
+            rounds.push(beside(&grid, ("demo", cores), JOIN, crowded).await);
+        }
+        eprintln!("CPU times of few joins and of many {sql}: {rounds:?}");
+    }
     grid.finish().await;
 }
 

@@ -193,7 +193,8 @@ async fn reviving_a_lagging_copy_damages_no_other_set_and_reports_the_missed_cha
     .await;
     assert_eq!(printed.matches("also lacks").count(), 1, "{printed}");
     assert!(
-        printed.contains("all its rows of table \"wide\"") && printed.contains("NOT NULL of column \"v\" is violated"),
+        printed.contains("share of the rows of table \"wide\"")
+            && printed.contains("NOT NULL of column \"v\" is violated"),
         "{printed}"
     );
     assert_eq!(grid.session(second[0]).number("SELECT count(*) FROM kind").await.unwrap(), 10);

@@ -223,3 +223,42 @@ async fn no_commit_is_lost_in_a_cutback_under_load() {
     expect_run(migrate(&source, &grid).arg("--cutback"), 1, &["there is no way back"]).await;
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_cutback_compares_casts_and_mappings_and_leaves_no_large_object_behind() {
+    const CAST: &str = "CREATE CAST (text AS mood) WITH INOUT AS ASSIGNMENT";
+    const MAPPING: &str = "ALTER TEXT SEARCH CONFIGURATION words ALTER MAPPING FOR asciiword WITH plain";
+    let (source, grid) = servers().await;
+    let mut old = source.gateways().only(0);
+    old.batch(
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE TYPE mood AS ENUM ('ok');
+         CREATE TYPE span AS RANGE (subtype = text);
+         CREATE TEXT SEARCH DICTIONARY plain (TEMPLATE = simple);
+         CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
+    )
+    .await
+    .unwrap();
+    follow(&source, &grid).await.kill().await.unwrap();
+    let forward =
+        "CREATE CAST (varchar AS mood) WITH INOUT; ALTER TEXT SEARCH CONFIGURATION words DROP MAPPING FOR url";
+    old.batch(forward).await.unwrap();
+    let mut copy = following(&grid).await;
+    copy.batch("SET default_transaction_read_only = off").await.unwrap();
+    copy.batch(forward).await.unwrap();
+    drop(copy);
+    let mut reverse = start(migrate(&source, &grid).args(["--cutover", "--reverse"]), "Applying the grid's").await;
+    reverse.kill().await.unwrap();
+
+    let (mut old, mut new) = (source.gateways().only(0), session(&grid, "moved"));
+    new.batch(&format!("{CAST}; {MAPPING}; SELECT lo_create(1)")).await.unwrap();
+    let changes = ["definition of CAST (text AS public.mood)", "definition of TEXT SEARCH CONFIGURATION public.words"];
+    expect_run(migrate(&source, &grid).arg("--cutback"), 1, &changes).await;
+    old.batch("SET default_transaction_read_only = off").await.unwrap();
+    old.batch(&format!("{CAST}; {MAPPING}")).await.unwrap();
+    drop(old);
+    expect_run(migrate(&source, &grid).arg("--cutback"), 1, &["the grid has large objects"]).await;
+    let accepting = ["--cutback", "--accept-difference", "LARGE OBJECTS"];
+    expect_run(migrate(&source, &grid).args(accepting), 0, &["PostgreSQL's database is open"]).await;
+    grid.finish().await;
+}

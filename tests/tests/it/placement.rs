@@ -257,7 +257,8 @@ async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_o
         format!("INSERT INTO a{tenant} VALUES ({id}); INSERT INTO b{tenant} VALUES (-{id}, {id}); TABLE b{tenant}")
     };
     sessions[0].batch(&format!("{}; {}", tables(0), tables(1))).await.unwrap();
-    assert!(grid.admin().must("dbAdvise demo").await.starts_with("No change is proposed"));
+    let said = grid.admin().must("dbAdvise demo").await;
+    assert!(said.starts_with("No change is proposed") && !said.contains("Advice needs"), "{said}");
     // Neither gateway alone has enough traces.
     for id in 0..110 {
         sessions[id % 2].batch(&work(id % 2, id)).await.unwrap();
@@ -378,6 +379,32 @@ async fn a_table_move_shows_progress_fires_no_trigger_and_outlasts_a_slot_move_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_a_move_into_a_set_that_is_down_and_its_eviction_lets_writes_go_on() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let (home, third) = (grid.leader(1).await, grid.leader(3).await);
+    let (mut blocker, mut mover) = (grid.session(home), grid.session(home));
+    let table = "CREATE TABLE sale (id int PRIMARY KEY, n int) DISTRIBUTE BY HOME (0); \
+        INSERT INTO sale SELECT generate_series(1, 6000)";
+    blocker.batch(table).await.unwrap();
+    stop_backfills_at(&mut blocker, "sale", 5999).await;
+    let moving = tokio::spawn(async move { mover.batch("ALTER TABLE sale DISTRIBUTE BY HASH").await });
+    await_value(&grid, "SELECT count(*) FROM pg_stat_progress_create_index", "1").await;
+    grid.lose(third);
+    eventually("the status names the move", quorate_tests::grid::SETTLE, async || {
+        let warnings = grid.status().await?.warnings.concat();
+        anyhow::ensure!(warnings.contains("without a majority: sale;"), "{warnings}");
+        Ok(())
+    })
+    .await;
+    drop(blocker);
+    grid.admin().must(&format!("{} -yes", last_resort_command(&grid).await)).await;
+    assert!(moving.await.unwrap().is_err());
+    let update = "WITH changed AS (UPDATE sale SET n = 1 RETURNING id) SELECT count(*) FROM changed";
+    assert_eq!(grid.session(home).number(update).await.unwrap(), 6000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn writes_to_a_duplicated_table_need_every_set_and_those_with_a_placed_index_need_its_set() {
     let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
     let mut grid = with_homes(options).await;
@@ -385,9 +412,17 @@ async fn writes_to_a_duplicated_table_need_every_set_and_those_with_a_placed_ind
     let mut session = grid.session(home);
     let schema = "CREATE TABLE plain (id int PRIMARY KEY, n int) DISTRIBUTE BY HASH (id); CREATE INDEX ON plain (n);
         CREATE TABLE placed (id int PRIMARY KEY, n int) DISTRIBUTE BY HASH (id); CREATE INDEX by_n ON placed (n);
-        ALTER INDEX by_n DISTRIBUTE BY HOME (2)";
+        ALTER INDEX by_n DISTRIBUTE BY HOME (2);
+        CREATE TABLE read (id int PRIMARY KEY, n int) DISTRIBUTE BY HASH (id); CREATE INDEX read_n ON read (n);
+        ALTER INDEX read_n DISTRIBUTE BY HOME (2); INSERT INTO read SELECT i, i FROM generate_series(1, 1000) g(i)";
     session.batch(schema).await.unwrap();
     grid.kill(third);
+    let mut partial = grid.session(home);
+    partial.batch("SET partial_results = on").await.unwrap();
+    let scanned = partial.number("SELECT count(*) FROM read WHERE n + 0 <= 10").await.unwrap();
+    assert!(scanned > 0);
+    assert_eq!(partial.number("SELECT count(*) FROM read WHERE n <= 10").await.unwrap(), scanned);
+    assert!(partial.number("SELECT max(n) FROM read").await.unwrap() > 990);
     assert_eq!(session.number("SELECT count(*) FROM parent JOIN kind ON kind = kind.id").await.unwrap(), 300);
     assert_eq!(session.refused("INSERT INTO kind VALUES (9, 'new')").await, "58000");
     // Equal keys have equal slots, so both rows belong to the same running set.

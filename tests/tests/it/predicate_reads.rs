@@ -170,11 +170,12 @@ async fn a_large_change_waits_for_a_locked_row_however_late_it_reaches_it() {
     tokio::join!(release, large.batch(change)).1.unwrap();
     assert_eq!(large.number("SELECT sum(n) FROM t").await.unwrap(), 30_005 + 6 - 2 + 10 * 14_998);
 
-    // Unchanged rows are not read a second time.
+    // Unchanged rows are not read a second time, except those of the first pages, which the replica filters. They have
+    // fewer than 1,024 + 4,096 rows.
     large.batch("BEGIN ISOLATION LEVEL READ COMMITTED").await.unwrap();
     let plan = large.value("EXPLAIN (ANALYZE, FORMAT JSON) DELETE FROM t WHERE n > 0").await.unwrap();
     let rows_read = serde_json::from_str::<serde_json::Value>(&plan).unwrap()[0]["Rows Read"].as_u64().unwrap();
-    assert!((29_999..35_000).contains(&rows_read), "{plan}");
+    assert!((29_999..29_999 + 1024 + 4096).contains(&rows_read), "{plan}");
     assert_eq!(large.number("SELECT count(*) FROM t").await.unwrap(), 1);
     large.batch("ROLLBACK").await.unwrap();
     grid.finish().await;

@@ -41,6 +41,11 @@ async fn filters_grouping_and_limits_are_pushed_down() {
         ("SELECT sum(n) FROM t WHERE v LIKE '%7'", (0..ROWS / 10).map(|i| i * 10 + 7).sum::<i64>().to_string()),
         ("SELECT max(c) FROM (SELECT n % 100, count(*) AS c FROM t GROUP BY 1) x", (ROWS / 100).to_string()),
         ("SELECT count(*) FROM (SELECT n, avg(n) FROM t GROUP BY n) x", ROWS.to_string()),
+        ("SELECT max(n) FROM (SELECT n FROM t ORDER BY id DESC) x", ROWS.to_string()),
+        (
+            "SELECT count(m) FROM (SELECT id, max(n) AS m FROM (SELECT * FROM t ORDER BY id) x GROUP BY id) y",
+            ROWS.to_string(),
+        ),
         (
             "SELECT string_agg(n::text, ' ' ORDER BY n) FROM (SELECT n FROM t WHERE n % 1000 = 1 ORDER BY id LIMIT 3) x",
             "1 1001 2001".to_owned(),
@@ -63,6 +68,9 @@ async fn filters_grouping_and_limits_are_pushed_down() {
         assert_eq!(session.value(query).await.unwrap(), *answer, "with own writes, {query}");
         session.batch("ROLLBACK").await.unwrap();
     }
+    session.batch("CREATE TABLE whole (id int PRIMARY KEY) DISTRIBUTE BY HOME (0)").await.unwrap();
+    session.batch("BEGIN; INSERT INTO whole VALUES (1), (2)").await.unwrap();
+    assert_eq!(session.number("SELECT sum(id) FROM (SELECT id FROM whole ORDER BY id DESC) x").await.unwrap(), 3);
     grid.finish().await;
 }
 

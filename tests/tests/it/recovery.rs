@@ -63,7 +63,7 @@ async fn between_flushes(element: &Path) {
 }
 
 /// The files in which an element keeps its rows.
-fn data_files(element: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn data_files(element: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let current = std::fs::read_to_string(element.join("CURRENT"))?;
     let files = std::fs::read_dir(element.join(current.trim()))?.map(|entry| Ok(entry?.path()));
     let files = files.collect::<anyhow::Result<Vec<_>>>()?;
@@ -115,61 +115,6 @@ async fn files_that_vanish_during_a_flush_fail_their_element_and_not_the_instanc
         assert_eq!(bystander.value("SHOW application_name").await.unwrap(), "still here");
         assert!(grid.instance(1).is_running());
     }
-}
-
-/// Changes a byte in the middle of an element's largest data file, and returns that file.
-fn damage(element: &Path) -> String {
-    let rows = data_files(element).unwrap().into_iter();
-    let largest = rows.max_by_key(|file| file.metadata().unwrap().len()).expect("rows were flushed");
-    let mut bytes = std::fs::read(&largest).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 0xff;
-    std::fs::write(&largest, bytes).unwrap();
-    largest.file_name().unwrap().to_str().unwrap().to_owned()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn corruption_found_by_a_read_is_repaired_after_one_restart() {
-    let mut grid = Grid::start().await;
-    let mut session = grid.session(1);
-    session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v text) DISTRIBUTE BY HASH (id)").await.unwrap();
-    // In small transactions: one that is still prepared when the instance stops is read at the next start, and must not
-    // be what is damaged.
-    for last in (500..=20_000).step_by(500) {
-        let rows =
-            format!("SELECT i, md5(i::text) || md5((-i)::text) FROM generate_series({last} - 499, {last}) AS g(i)");
-        session.batch(&format!("INSERT INTO t {rows}")).await.unwrap();
-    }
-    let status = grid.status().await.unwrap();
-    let damaged = status.elements.iter().find(|e| e.instance == "instance3" && e.replica_set == 2).unwrap().number;
-    // A clean stop writes all rows to files.
-    grid.instance(3).signal("TERM");
-    assert!(grid.instance(3).await_exit(Duration::from_secs(30)).await.success());
-    let file = damage(&grid.instance(3).data().join("elements").join(damaged.to_string()));
-    grid.expect_error("shutting down to protect the data");
-    grid.expect_error("files lost or damaged");
-    grid.restart(3);
-    // The first reader detects the damage: the element's background work, or the comparison of replicas.
-    let deadline = Instant::now() + SETTLE;
-    while grid.instance(3).is_running() && Instant::now() < deadline {
-        grid.admin().run(&["dbVerify", DATABASE]).await;
-    }
-    assert!(!grid.instance(3).await_exit(SETTLE).await.success());
-    grid.restart(3);
-    eventually("another element has taken its place", Duration::from_secs(60), async || {
-        let status = grid.status().await?;
-        let mut of_set = status.elements.iter().filter(|e| e.replica_set == 2 && e.instance == "instance3");
-        anyhow::ensure!(
-            of_set.any(|element| element.number != damaged && element.status == "opened"),
-            "{:?}",
-            status.elements.iter().map(|e| (&e.instance, e.number, &e.status, &e.message)).collect::<Vec<_>>()
-        );
-        Ok(())
-    })
-    .await;
-    assert!(grid.log_text(3).contains(&file), "the log names {file}");
-    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 20_000);
-    grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -381,9 +381,8 @@ async fn signals_for_reloading_end_neither_an_instance_nor_its_supervisor() {
     let (grid, supervisor) = single("").await;
     let before = supervisor.status().await.unwrap().process_id;
     let instance = quorate_supervisor::presence::of(&grid.folder().join("instance1/data")).unwrap().0.unwrap().pid;
-    let sent = [(instance, "HUP"), (instance, "USR2")]
-        .into_iter()
-        .chain(["HUP", "USR1", "USR2"].map(|name| (supervisor.pid(), name)));
+    assert!(signal(instance, "HUP"));
+    let sent = [(instance, "USR2")].into_iter().chain(["HUP", "USR1", "USR2"].map(|name| (supervisor.pid(), name)));
     for (count, (pid, name)) in (1..).zip(sent) {
         assert!(signal(pid, name));
         eventually(&format!("SIG{name} is logged"), SETTLE, async || {

@@ -49,6 +49,13 @@ fn histories_stay_serializable_while_instances_are_killed() {
 }
 
 #[test]
+fn histories_stay_serializable_while_bits_flip_in_the_stores() {
+    let workloads = "--workloads list-append,bank --clients 3";
+    let report = run(&format!("--time 25s --fault-time 2s --seed 1 --faults bit-rot {workloads}"), &[], &[0]);
+    assert!(report.starts_with("No anomaly found") && !report.contains(" 0 faults"), "{report}");
+}
+
+#[test]
 #[ignore = "needs libfaketime"]
 fn no_anomaly_is_found_in_quorate() {
     let report = run(

@@ -34,7 +34,7 @@ const TESTS_BY_FAILURE: &[(&str, Option<&str>)] = &[
     ("during COMMIT", Some("how_a_commit_ended_whose_gateway_died")),
     ("a commit's participants", None),
     ("files of an element", Some("is_replaced_without_an_operator")),
-    ("damaged block", Some("corruption_found_by_a_read_is_repaired_after_one_restart")),
+    ("damaged block", Some("two_damaged_followers_are_named_by_verify_and_repaired")),
     ("log (`log/`)", Some("an_instance_with_a_damaged_log_or_identity_is_replaced")),
     ("`identity`", Some("an_instance_with_a_damaged_log_or_identity_is_replaced")),
     ("whole data directory", Some("an_instance_that_lost_its_directory_is_repaired_by_the_advised_command")),
@@ -105,6 +105,7 @@ async fn an_instance_with_a_damaged_log_or_identity_is_replaced() {
     let data = grid.instance(3).data();
     fs::write(data.join("log/CURRENT"), "damaged").unwrap();
     assert_start_refused(&mut grid, &[], "open the log: Corruption").await;
+    assert_start_refused(&mut grid, &[], "instanceReplace").await;
     fs::remove_dir_all(data.join("log")).unwrap();
     assert_start_refused(&mut grid, &[], "instanceReplace").await;
     fs::write(data.join("identity"), "damaged").unwrap();

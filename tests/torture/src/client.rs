@@ -174,16 +174,22 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects, and sets the isolation level. A client that `is_slow` pauses between and within its operations.
+    /// The statements that choose an isolation level, as SQL spells it, and whether reads rely on the leader's lease.
+    pub fn settings(isolation: &str, leader_lease: bool) -> Vec<String> {
+        let lease = leader_lease.then(|| "SET quorate.leader_lease = on".to_owned());
+        [format!("SET default_transaction_isolation = '{isolation}'")].into_iter().chain(lease).collect()
+    }
+
+    /// Connects, and runs the `SET` statements. A client that `is_slow` pauses between and within its operations.
     pub async fn connect(
         gateway: &Config,
-        isolation: &str,
+        settings: &[String],
         protocol: Protocol,
         is_slow: bool,
         rng: StdRng,
     ) -> Result<Client, Failure> {
         let mut session = await_response(Session::open(gateway, protocol), false).await?;
-        await_response(session.run(&[format!("SET default_transaction_isolation = '{isolation}'")]), false).await?;
+        await_response(session.run(settings), false).await?;
         let (statements, paused) = (Vec::new(), Duration::ZERO);
         Ok(Client { session, in_block: false, unsent: None, statements, is_slow, protocol, paused, rng })
     }

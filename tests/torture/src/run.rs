@@ -31,7 +31,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The options of a run.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Workloads to run concurrently [default: all]
+    /// Workloads to run concurrently [default: all but bulk]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(workload::ALL.iter().map(|kind| kind.name)))]
     workloads: Vec<String>,
     /// Faults to inject in turn, or "none". Join names with + to inject them together [default: all]
@@ -57,6 +57,9 @@ pub struct Options {
     /// Isolation level of the sessions [default: the level of --model]
     #[arg(long, value_name = "LEVEL", value_parser = ["serializable", "repeatable-read", "read-committed"])]
     isolation: Option<String>,
+    /// Set quorate.leader_lease in all sessions
+    #[arg(long)]
+    leader_lease: bool,
     /// Ways to send statements; the clients are spread over them
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "simple,prepared,pipelined")]
     protocols: Vec<Protocol>,
@@ -93,7 +96,11 @@ impl Options {
     fn workloads(&self) -> anyhow::Result<Vec<&'static Kind>> {
         let fits = |kind: &Kind| !(kind.needs_indexes && self.is_old());
         let wanted = |kind: &&Kind| {
-            if self.workloads.is_empty() { fits(kind) } else { self.workloads.iter().any(|name| name == kind.name) }
+            if self.workloads.is_empty() {
+                fits(kind) && !kind.is_heavy
+            } else {
+                self.workloads.iter().any(|name| name == kind.name)
+            }
         };
         let kinds: Vec<&Kind> = workload::ALL.iter().filter(wanted).collect();
         match kinds.iter().find(|kind| !fits(kind)) {
@@ -154,14 +161,20 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     let seed = options.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let directory = options.make_directory(seed)?;
     let mut grid = match options.gateway[..] {
-        [] => Some(Grid::start(&options.grid, &directory, faults.iter().any(|faults| faults.has(Fault::Clock))).await?),
+        [] => {
+            let has = |fault| faults.iter().any(|faults| faults.has(fault));
+            Some(Grid::start(&options.grid, &directory, has(Fault::Clock), has(Fault::BitRot)).await?)
+        }
         _ => None,
     };
     let gateways = grid.as_ref().map_or_else(|| watch::channel(options.gateway.clone()).1, Grid::gateways);
     let count = gateways.borrow().len();
     let context = RunContext {
         gateways,
-        isolation: options.isolation.as_deref().unwrap_or(options.model.level()).replace('-', " "),
+        settings: crate::client::Client::settings(
+            &options.isolation.as_deref().unwrap_or(options.model.level()).replace('-', " "),
+            options.leader_lease,
+        ),
         model: options.model,
         protocols: options.protocols.clone(),
         has_indexes: !options.is_old(),

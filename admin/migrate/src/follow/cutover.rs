@@ -168,7 +168,7 @@ async fn verify(
     let snapshot = publisher::export_snapshot(from, SIDE, None).await?;
     let mut source = copy::open_source(&state.options(migration.args), from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
-    state.require_same_tables(&mut source.session).await?;
+    state.require_same_tables(&mut source.session, migration.args).await?;
     applier.run(Stop::At(snapshot.position)).await?;
     let mut target = staging.connect_to_write(database).await?;
     let comparison = Comparison::run(versions, source.tables, &mut source.session, &mut target).await?;

@@ -13,8 +13,9 @@ use crate::session::literal;
 use crate::terminal::print_line;
 
 /// The first words of the kinds of entries that `schema.sql` describes, with their comments.
-const COMPARABLE_KINDS: [&str; 21] = [
+const COMPARABLE_KINDS: [&str; 22] = [
     "ACL",
+    "CAST",
     "CHECK",
     "COLUMN",
     "CONSTRAINT",
@@ -56,6 +57,7 @@ fn is_comparable(label: &str) -> bool {
             commented.is_some_and(|kind| COMPARABLE_KINDS.contains(&kind))
         }
         "PUBLICATION" => name.starts_with("TABLE"),
+        "TEXT" => ["SEARCH CONFIGURATION ", "SEARCH DICTIONARY "].iter().any(|kind| name.starts_with(kind)),
         "RULE" => name.ends_with(" _RETURN"),
         kind => COMPARABLE_KINDS.contains(&kind),
     }
@@ -146,7 +148,8 @@ mod tests {
         {
             assert!(is_comparable(label), "{label}");
         }
-        for label in ["STATISTICS s.x", "CAST CAST (a AS b)", "COMMENT s.COLLATION c", "RULE s.t keep"] {
+        assert!(is_comparable("CAST CAST (a AS b)") && is_comparable("TEXT SEARCH CONFIGURATION s.c"));
+        for label in ["STATISTICS s.x", "TEXT SEARCH PARSER s.p", "COMMENT s.COLLATION c", "RULE s.t keep"] {
             assert!(!is_comparable(label), "{label}");
         }
     }

@@ -66,7 +66,7 @@ impl<'a> VerifiedSource<'a> {
         let VerifiedSource { state, options, comparison, schema } = self;
         publisher.close_database().await?;
         let changes = applier.finish(publisher.barrier_lsn().await?).await?;
-        state.require_same_tables(&mut publisher.session).await?;
+        state.require_same_tables(&mut publisher.session, options).await?;
         let (last_schema, versions, checksum) = read_catalog(state, options, publisher).await?;
         schema.require_same(&last_schema)?;
         versions.require_published_since(&comparison.versions)?;

@@ -178,7 +178,7 @@ async fn verify(
     let snapshot = publisher::export_snapshot(migration.staging.target(), SIDE, None).await?;
     let mut source = Source::join(migration.staging.target(), &snapshot.name).await?;
     snapshot.session.close().await;
-    state.require_same_tables(&mut source).await?;
+    state.require_same_tables(&mut source, migration.args).await?;
     applier.run(Stop::At(snapshot.position)).await?;
     let options = state.options(migration.args);
     let mut tables = read_tables(target).await?;

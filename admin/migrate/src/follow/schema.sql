@@ -33,6 +33,20 @@ WITH namespace AS (
     SELECT oid, pubname, pubowner, format('PUBLICATION %I', pubname) AS label,
         concat_ws(' ', puballtables, pubinsert, pubupdate, pubdelete, pubtruncate) AS actions
     FROM pg_publication WHERE NOT starts_with(pubname, 'quorate_migrate_')
+), user_cast AS (
+    SELECT oid, castfunc, castcontext, castmethod,
+        format('CAST (%s AS %s)', castsource::regtype, casttarget::regtype) AS label
+    FROM pg_cast
+    WHERE oid >= 16384
+        AND oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_cast'::regclass AND deptype IN ('e', 'i'))
+), configuration AS (
+    SELECT c.oid, cfgowner, format('TEXT SEARCH CONFIGURATION %I.%I', nspname, cfgname) AS label
+    FROM pg_ts_config c JOIN namespace n ON n.oid = cfgnamespace
+), dictionary AS (
+    SELECT d.oid, dictowner, tmplname, dictinitoption,
+        format('TEXT SEARCH DICTIONARY %I.%I', nspname, dictname) AS label
+    FROM pg_ts_dict d JOIN namespace n ON n.oid = dictnamespace JOIN pg_ts_template t ON t.oid = dicttemplate
+    WHERE d.oid NOT IN (SELECT objid FROM of_extension WHERE classid = 'pg_ts_dict'::regclass)
 ), owned (label, owner, acl, kind) AS (
     SELECT 'the database', datdba, datacl, 'd' FROM pg_database WHERE datname = current_database()
     UNION ALL SELECT format('SCHEMA %I', nspname), nspowner, nspacl, 'n' FROM namespace
@@ -69,6 +83,7 @@ WITH namespace AS (
         FROM pg_policy p JOIN relation r ON r.oid = polrelid
     UNION ALL SELECT label, obj_description(oid, 'pg_proc') FROM routine
     UNION ALL SELECT label, obj_description(oid, 'pg_type') FROM user_type
+    UNION ALL SELECT label, obj_description(oid, 'pg_cast') FROM user_cast
 ), object (label, exact, printed) AS (
     SELECT 'the database', '', ''
     UNION ALL SELECT format('SCHEMA %I', nspname), '', '' FROM namespace
@@ -118,8 +133,13 @@ WITH namespace AS (
         WHERE o.oid NOT IN (SELECT objid FROM of_extension WHERE classid = 'pg_operator'::regclass)
     UNION ALL SELECT format('COLLATION %I.%I', nspname, collname), collisdeterministic::text, ''
         FROM pg_collation JOIN namespace n ON n.oid = collnamespace
-    UNION ALL SELECT format('TEXT SEARCH CONFIGURATION %I.%I', nspname, cfgname), '', ''
-        FROM pg_ts_config JOIN namespace n ON n.oid = cfgnamespace
+    UNION ALL SELECT label, concat_ws(' ', castcontext, castmethod),
+            concat(nullif(castfunc, 0)::regprocedure)
+        FROM user_cast
+    UNION ALL SELECT label, '', '' FROM configuration
+    UNION ALL SELECT label, concat_ws(' ', maptokentype, mapseqno, dictnamespace::regnamespace, dictname), ''
+        FROM pg_ts_config_map JOIN configuration c ON c.oid = mapcfg JOIN pg_ts_dict d ON d.oid = mapdict
+    UNION ALL SELECT label, tmplname::text, coalesce(dictinitoption, '') FROM dictionary
     UNION ALL SELECT format('EVENT TRIGGER %I', evtname), evtenabled::text, '' FROM pg_event_trigger
     UNION ALL SELECT label, actions, '' FROM publication
     UNION ALL SELECT label, format('%I.%I', schemaname, tablename),
@@ -134,6 +154,8 @@ UNION ALL SELECT 'owning column', r.label, a.label || ' ' || attname::text
     FROM pg_depend JOIN relation r ON r.oid = objid JOIN attribute a ON attrelid = refobjid AND attnum = refobjsubid
     WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype = 'a' AND relkind = 'S'
 UNION ALL SELECT 'owner', label, pg_get_userbyid(owner)::text FROM owned
+UNION ALL SELECT 'owner', label, pg_get_userbyid(cfgowner)::text FROM configuration
+UNION ALL SELECT 'owner', label, pg_get_userbyid(dictowner)::text FROM dictionary
 UNION ALL SELECT CASE privilege_type WHEN 'MAINTAIN' THEN 'MAINTAIN privileges' ELSE 'privileges' END, label,
         format('%s %s %s %s', part, privilege_type, is_grantable,
             CASE grantee WHEN owner THEN '(owner)' WHEN 0 THEN '(public)' ELSE pg_get_userbyid(grantee) END)

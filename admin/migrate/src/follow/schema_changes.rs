@@ -30,7 +30,7 @@ impl SourceSchema {
         // A relation that is created in between is then adopted or a later difference, but never overlooked.
         let schema = Schema::read(source, &state.options(migration.args)).await?;
         let definitions = read_definitions(source).await?;
-        let large_objects = match state.require_no_large_objects(source).await {
+        let large_objects = match state.require_no_large_objects(source, migration.args).await {
             Err(Error::Invalid(message)) => Some(message),
             result => result.map(|()| None)?,
         };

@@ -160,7 +160,6 @@ impl State {
         let mut state = State { slot: grid.slot.clone(), ..State::default() };
         state.add("source", "slot", grid.slot.clone());
         state.add("target", "reopening", reopen_sql.to_owned());
-        state.add("option", "no_large_objects", String::new());
         self.all("option").into_iter().for_each(|(name, value)| state.add("option", &name, value));
         refreshes.iter().enumerate().for_each(|(n, sql)| state.add("refresh", &format!("{n:09}"), sql.clone()));
         for (oid, definition) in read_definitions(&mut grid.session).await? {
@@ -333,16 +332,26 @@ impl State {
     }
 
     /// Fails if the source has large objects that it may not leave behind.
-    pub(super) async fn require_no_large_objects(&self, source: &mut Session) -> Result<(), Error> {
-        if self.get("option", "no_large_objects").is_none()
-            && source.row("SELECT EXISTS (SELECT FROM pg_largeobject_metadata)").await? == ["t"]
-        {
-            return Err(Error::Invalid(format!(
+    pub(super) async fn require_no_large_objects(&self, source: &mut Session, args: &Args) -> Result<(), Error> {
+        // On the way back, `--skip` has covered only those of PostgreSQL, and not those that the grid has got since.
+        let is_reversed = self.get("target", "reopening").is_some();
+        let may_stay = match is_reversed {
+            true => !args.cutback || args.accept_difference.iter().any(|name| name == LARGE_OBJECTS),
+            false => self.get("option", "no_large_objects").is_some(),
+        };
+        if may_stay || source.row("SELECT EXISTS (SELECT FROM pg_largeobject_metadata)").await? != ["t"] {
+            return Ok(());
+        }
+        Err(Error::Invalid(match is_reversed {
+            true => format!(
+                "the grid has large objects, which are not copied to PostgreSQL; copy them with pg_dump, and add \
+                 --accept-difference '{LARGE_OBJECTS}'"
+            ),
+            false => format!(
                 "the source now has large objects, which are not copied; move them to bytea columns, or start over \
                  with --skip '{LARGE_OBJECTS}'"
-            )));
-        }
-        Ok(())
+            ),
+        }))
     }
 
     /// Fails unless the tables and sequences with these OIDs still have their recorded names and columns.
@@ -359,8 +368,8 @@ impl State {
     }
 
     /// Notices what a [`Schema`] does not show: large objects, and relations that were replaced by equal ones.
-    pub(super) async fn require_same_tables(&self, source: &mut Session) -> Result<(), Error> {
-        self.require_no_large_objects(source).await?;
+    pub(super) async fn require_same_tables(&self, source: &mut Session, args: &Args) -> Result<(), Error> {
+        self.require_no_large_objects(source, args).await?;
         self.require_same_relations(&self.copied(), source).await
     }
 }

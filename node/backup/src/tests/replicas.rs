@@ -92,7 +92,7 @@ impl Instances<'_> {
         };
         let chain = Chain::of(repository, taken.name()).await.unwrap();
         let restored = Restored(self.database, Mutex::default());
-        while chain.restore(&restored, &NoopMonitor).await.is_err_and(|error| error.is_transient()) {}
+        while chain.restore(&restored, None, &NoopMonitor).await.is_err_and(|error| error.is_transient()) {}
         assert_eq!(restored.1.into_inner().0, self.database.epochs.lock()[taken.epoch.number as usize].rows);
         taken
     }
@@ -133,6 +133,17 @@ async fn the_writer_uploads_for_instances_with_other_storage_another_key_or_no_r
     let taken = instances.take(&shared, 1).await;
     assert_eq!(instances.chunks.lock().map(|chunks| chunks > 0), [true, false, false, true]);
     assert_eq!([chunks_in(&folder), chunks_in(&other_folder)], [taken.chunks.len() + 1, 0]);
+}
+
+#[tokio::test]
+async fn the_writer_uploads_for_an_instance_with_another_current_key() {
+    let ((folder, _), database) = (repository().await, Database::new(3, 0));
+    let (current, other) = (with_keys(&folder, &[1]).await, with_keys(&folder, &[2, 1]).await);
+    let repositories = vec![current.clone(), other, with_keys(&folder, &[1, 2]).await, current.clone()];
+    database.write(2000);
+    let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unresponsive: None };
+    instances.take(&current, 1).await;
+    assert_eq!(instances.chunks.lock().map(|chunks| chunks > 0), [true, false, true, true]);
 }
 
 #[tokio::test]

@@ -22,6 +22,8 @@ const LONG_STATEMENT: Duration = Duration::from_millis(1);
 struct Counters {
     /// The number of the account in this slot; 0 if it is free.
     number: AtomicU32,
+    /// The number of its [`Quota`](crate::Quota); 0 without one.
+    group: AtomicU32,
     large: AtomicIsize,
     small: AtomicIsize,
     retained: AtomicIsize,
@@ -38,6 +40,7 @@ struct Counters {
 static ACCOUNTS: [Counters; ACCOUNTS_MAX] = [const {
     Counters {
         number: AtomicU32::new(0),
+        group: AtomicU32::new(0),
         large: AtomicIsize::new(0),
         small: AtomicIsize::new(0),
         retained: AtomicIsize::new(0),
@@ -128,6 +131,7 @@ impl Account {
                 [&counters.large, &counters.small, &counters.retained]
                     .into_iter()
                     .for_each(|bytes| bytes.store(0, Relaxed));
+                counters.group.store(0, Relaxed);
                 Charge(number).begin_statement();
                 return Account(Charge(number));
             }
@@ -174,6 +178,15 @@ impl Charge {
     fn counters(self) -> Option<&'static Counters> {
         Some(&ACCOUNTS[self.0 as usize % ACCOUNTS_MAX])
             .filter(|counters| self.0 != 0 && counters.number.load(Relaxed) == self.0)
+    }
+
+    pub(crate) fn group(self) -> Option<u32> {
+        Some(self.counters()?.group.load(Relaxed)).filter(|group| *group != 0)
+    }
+
+    /// Returns whether the account is open, and was not in this group before.
+    pub(crate) fn set_group(self, group: u32) -> bool {
+        self.counters().is_some_and(|counters| counters.group.swap(group, Relaxed) != group)
     }
 
     pub(crate) fn add_large(self, bytes: isize) {

@@ -27,7 +27,7 @@ fn runtime() -> Option<Handle> {
 }
 
 /// Must be called often by an account's work that cannot yield. Takes a few nanoseconds unless the step is long, in
-/// which case it also records the time so far.
+/// which case it also records the time so far, and may pause for other sessions' [shares](crate::CpuShares).
 pub fn offload_if_long() {
     let now = coarse_time();
     if LAST_CHECK.replace(now) != now
@@ -39,6 +39,7 @@ pub fn offload_if_long() {
             let (run, ran) = mpsc::channel();
             runtime.spawn(async move { run.send(()) });
             let _is_taken_over = ran.recv_timeout(OFFLOAD_WAIT_MAX);
+            crate::serving::pause_if_over_share();
         });
     }
 }

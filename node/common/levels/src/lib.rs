@@ -154,6 +154,14 @@ features! {
     ZstandardStores = 5,
     /// New databases spread their tables by size. Older binaries would drop that option from the model.
     SpreadBySize = 5,
+    /// A restored database groups its slots as its backup does. Older binaries would assume another first map.
+    RestoredSlots = 5,
+    /// Leaders' instances build parts of indexes and load parts of restores. Older binaries know neither request.
+    SharedBulkWork = 5,
+    /// Replicas run joins. Older binaries know neither the request nor its plan.
+    JoinPushdown = 5,
+    /// Reads that accept a leader's short lease. Older binaries cannot decode such a request.
+    ShortLeases = 5,
     /// A change of a row's key leaves a tombstone beside the old key. Older binaries ask the row's leader instead.
     MoveTombstones = 5,
     /// Every replica set keeps a bound on the values of each sequence. Older binaries would draw values beyond it.
@@ -176,10 +184,28 @@ features! {
     TableShares = 5,
     /// CREATE TYPE AS RANGE. Older binaries cannot decode the descriptors of the types and their constructors.
     UserRanges = 5,
+    /// The options of a grid. Older binaries would drop them from the model.
+    GridOptions = 5,
+    /// The CONNECTION LIMIT of a role. Older binaries would drop it, and cannot list a role's sessions.
+    RoleConnectionLimits = 5,
+    /// The elements of a dead instance are rebuilt automatically. Older binaries cannot decode the commands.
+    AutomaticRebuild = 5,
+    /// Sessions are listed and signalled across databases. Older binaries do not know the request.
+    GridActivity = 5,
+    /// Settings of a role that hold in all databases. Older binaries would drop them from the model.
+    RoleSettings = 5,
+    /// Schedules of grid backups. Older binaries would drop them from the model.
+    BackupSchedules = 5,
+    /// Scrubs, and the repair of a damaged store in place. Older binaries know neither their requests nor their files.
+    DamageRepair = 5,
     /// CREATE CAST. Older binaries cannot decode its descriptor.
     UserCasts = 5,
     /// User-defined text search configurations and dictionaries. Older binaries cannot decode their descriptors.
     UserTextSearch = 5,
     /// Tables of a composite type. Older binaries would let their columns differ from its attributes.
     TypedTables = 5,
+    /// Large objects. Older binaries would show and publish their tables, and cannot decode their comments.
+    LargeObjects = 5,
+    /// Restores of single tables. Older binaries would drop the tables from the job, and restore all.
+    TableRestores = 5,
 }

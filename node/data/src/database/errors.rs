@@ -7,6 +7,7 @@ use quorate_txn::protocol::SetId;
 
 use crate::replica_set::router::Router;
 use crate::store::catalog::{UNPLANNED_TABLES, table_of_key};
+use crate::store::disk_quota::Excess;
 
 /// Translates an error. `catalog` supplies table names, and `router` replica set numbers.
 pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Error {
@@ -89,8 +90,14 @@ pub fn lock_not_available(key: &[u8], catalog: &Catalog) -> Error {
     Error::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{table}\""))
 }
 
-/// Fails with 53100 if a set has no disk space for more rows.
+/// Fails with 53100 if a set has no disk space for more rows, or the database is beyond its quota.
 pub fn require_disk_space(set: SetId, router: &Router) -> Result<(), Error> {
+    if let Some(Excess { size, quota }) = router.disk_quota.check_write() {
+        let (size, quota) = (size.div_ceil(1 << 20), quota >> 20);
+        return Err(Error::new(SqlState::DISK_FULL, "could not write a row: the database exceeds its disk quota")
+            .with_detail(format!("The database has about {size} MB, and quorate.disk_quota is {quota} MB."))
+            .with_hint("Delete rows, drop tables or indexes, or have a superuser raise the quota."));
+    }
     let Some(whose) = router.full_disk_instance(set) else { return Ok(()) };
     Err(Error::new(SqlState::DISK_FULL, format!("could not write a row: the disk of {whose} is nearly full"))
         .with_detail(

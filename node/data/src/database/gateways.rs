@@ -3,16 +3,16 @@
 //!
 //! A message is the database number followed by the request. An instance that does not know the database rejects it,
 //! which the sender treats like a missing response. From feature level 4 on, a request may begin with a tag that no
-//! request to a session registry has, and then concerns table locks or sequences.
+//! request to a session registry has, and then concerns table locks, sequences or index builds.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_raft::FIRST_FREE_SERVICE;
-use quorate_raft::peers::CallError;
+use quorate_raft::peers::{CallError, Class};
 use quorate_sql::session_registry::SessionRegistry;
-use quorate_sql::storage::{Gateways, LockWait, TableLockInfo};
+use quorate_sql::storage::{Gateways, LockWait, ReplicaInfo, TableLockInfo};
 use quorate_txn::traits::SetRouter as _;
 
 use super::state::{CATALOG_LEASE, DatabaseState};
@@ -24,8 +24,12 @@ pub const SERVICE: u8 = FIRST_FREE_SERVICE + 5;
 pub(super) const TABLE_LOCKS_TAG: u8 = 0x70;
 /// The first byte of a request about an ordered sequence.
 pub(crate) const SEQUENCE_TAG: u8 = 0x71;
+/// The first byte of a request for a step of an index build. From feature level 5 on.
+pub(crate) const BUILD_TAG: u8 = 0x72;
 
-/// The timeout of a request.
+/// The timeout of such a step, whose writes may wait for an election.
+pub(crate) const BUILD_STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout of any other request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a catalog change waits for the gateways to acknowledge it.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -134,9 +138,26 @@ impl Gateways for DatabaseState {
         self.all_table_locks().await
     }
 
+    async fn replicas(&self) -> Vec<ReplicaInfo> {
+        self.router.probe_replicas(REQUEST_TIMEOUT).await
+    }
+
     async fn request_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
         let set = self.catalog_snapshot().map.owner(slot);
         let server = self.router.leader_instance(set).filter(|leader| *leader != self.own_number())?;
         self.call(server, &[&[SEQUENCE_TAG], request].concat()).await.ok()?
+    }
+
+    fn leader_of(&self, slot: u16) -> Option<u32> {
+        self.router.leader_instance(self.catalog_snapshot().map.owner(slot))
+    }
+
+    async fn request_build_step(&self, gateway: u32, request: &[u8]) -> Option<Bytes> {
+        if gateway == self.own_number() {
+            return self.build_steps.serve(Bytes::copy_from_slice(request)).await;
+        }
+        let message = [&self.number.to_be_bytes()[..], &[BUILD_TAG], request].concat();
+        let response = self.router.peers().call(gateway, Class::Bulk, SERVICE, message.into());
+        tokio::time::timeout(BUILD_STEP_TIMEOUT, response).await.ok()?.ok()
     }
 }

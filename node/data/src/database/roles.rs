@@ -32,8 +32,9 @@ impl RoleCache {
     }
 
     /// Adopts the roles of a newer desired state.
-    pub fn take(&self, roles: &recorded::Roles) {
-        if roles.version == self.get().version {
+    pub fn take(&self, roles: &recorded::Roles, enforces_settings: bool) {
+        let known = self.get();
+        if (roles.version, enforces_settings) == (known.version, known.enforces_settings) {
             return;
         }
         let to_grid_role = |role: &recorded::Role| GridRole {
@@ -44,14 +45,16 @@ impl RoleCache {
             bypasses_row_security: role.bypasses_row_security,
             replicates: role.replicates,
             login: role.login,
+            connection_limit: role.connection_limit,
             inherits: role.inherits,
             verifier: role.verifier.as_ref().and_then(|text| Verifier::read(&text.0)),
             valid_until: role.valid_until,
             member_of: role.member_of.clone(),
+            settings: role.settings.clone(),
         };
         let all = roles.all.iter().map(|(name, role)| (name.clone(), to_grid_role(role))).collect();
         let seed = roles.seed.as_ref().map(|seed| seed.0.clone().into_bytes());
-        self.newest.send_replace(Arc::new(Roles { version: roles.version, all, seed }));
+        self.newest.send_replace(Arc::new(Roles { version: roles.version, all, seed, enforces_settings }));
     }
 
     /// Completes once the roles have at least this version.
@@ -71,10 +74,12 @@ impl RoleCache {
             bypasses_row_security: role.bypasses_row_security,
             replicates: role.replicates,
             login: role.login,
+            connection_limit: role.connection_limit,
             inherits: role.inherits,
             verifier: role.verifier.map(|verifier| recorded::Secret(verifier.text())),
             valid_until: role.valid_until,
             member_of: role.member_of,
+            settings: role.settings,
         };
         let roles = roles.into_iter().map(|(name, role)| (name, role.map(to_record))).collect();
         let propose = self.propose.get().ok_or_else(|| Error::serialization_failure("the instance is starting"))?;

@@ -12,6 +12,7 @@ use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_management::service::SlotReport;
 use quorate_platform::Tasks;
+use quorate_sql::audit::{AuditEntry, AuditEvent, AuditLog, AuditOutcome};
 use quorate_sql::catalog::ObjectDescriptor;
 use quorate_sql::databases::{Ctype, Stemmers, default_collation};
 use quorate_sql::error::{Error, SqlState};
@@ -23,6 +24,7 @@ use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{Epoch, GatewayId, SetId};
 
 use super::blocked_tables::BlockedTables;
+use super::build_steps::BuildSteps;
 use super::confirmed_catalogs::ConfirmedCatalogs;
 use super::durability::Durability;
 use super::errors::session_error;
@@ -67,6 +69,7 @@ pub(crate) struct DatabaseState {
     level: AtomicU32,
     loaded: AtomicBool,
     pub(crate) blocked_tables: BlockedTables,
+    pub(crate) build_steps: BuildSteps,
     pub(crate) table_locks: TableLocks,
     pub(crate) reserved_ids: ReservedIds,
     pub(crate) optimistic_policy: OptimisticPolicy,
@@ -76,6 +79,7 @@ pub(crate) struct DatabaseState {
     pub(crate) roles: Arc<RoleCache>,
     pub(crate) databases: SharedDatabases,
     pub(crate) scratch: SharedScratch,
+    audit: SharedAudit,
     pub(crate) ctype: Ctype,
     pub(crate) stemmers: Stemmers,
     /// The default collation; `None` for byte order.
@@ -108,8 +112,21 @@ pub struct SharedState {
     pub databases: SharedDatabases,
     /// The instance's space for temporary files, which index builds without a client use too.
     pub scratch: SharedScratch,
+    /// The instance's audit log.
+    pub audit: SharedAudit,
 }
 
+impl DatabaseState {
+    /// Records an action that this instance takes by itself. `detail` must hold no values of rows.
+    pub(crate) fn audit(&self, outcome: AuditOutcome, statement: Option<&str>, detail: &str) {
+        if let Some(log) = self.audit.get() {
+            let (event, database, detail) = (AuditEvent::Grid, Some(&*self.name), Some(detail));
+            log.record(&AuditEntry { event, outcome, database, statement, detail, ..AuditEntry::default() });
+        }
+    }
+}
+
+type SharedAudit = Arc<std::sync::OnceLock<Arc<dyn AuditLog>>>;
 type SharedScratch = Arc<std::sync::OnceLock<Arc<quorate_sql::scratch::Scratch>>>;
 type SharedDatabases = Arc<std::sync::OnceLock<Arc<dyn storage::databases::Databases>>>;
 
@@ -140,7 +157,7 @@ impl DatabaseState {
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        SharedState { all_databases: all, roles, databases, scratch }: SharedState,
+        SharedState { all_databases: all, roles, databases, scratch, audit }: SharedState,
         clock: Arc<Clock>,
         config: Config,
     ) -> Self {
@@ -148,7 +165,7 @@ impl DatabaseState {
         let table_locks = TableLocks::new(config.deadlock_timeout);
         let coordinator = Coordinator::new(gateway, 1, router.clone(), clock, config);
         coordinator.register_sets(&sets_of(directory));
-        let first = directory.first_sets.map(|sets| DistributionMap::first(&(1..=sets).collect::<Vec<_>>()));
+        let first = directory.first_sets.map(|sets| DistributionMap::first_of(sets, directory.first_slots.as_deref()));
         let first_map = Map::initial(first.unwrap_or_else(|| directory.map.clone()).slots);
         let catalog_snapshot =
             CatalogSnapshot::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
@@ -160,6 +177,7 @@ impl DatabaseState {
             roles,
             databases,
             scratch,
+            audit,
             collation: default_collation(
                 directory.options.locale.collate.as_deref(),
                 directory.options.locale.icu.as_deref(),
@@ -182,6 +200,7 @@ impl DatabaseState {
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
             blocked_tables: BlockedTables::default(),
+            build_steps: BuildSteps::default(),
             table_locks,
             reserved_ids: ReservedIds::default(),
             optimistic_policy: OptimisticPolicy::default(),

@@ -8,7 +8,7 @@ mod lifecycle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -16,6 +16,7 @@ use quorate_files::bytes_of;
 use quorate_management::model::durability::RecoveryState;
 use quorate_management::model::moves::Outcome;
 use quorate_management::planning::desired_state::{DesiredElement, Goal};
+use quorate_management::planning::repair::LOST_FILES;
 use quorate_management::service::messages::{SurvivingCopy, TransactionLocks};
 use quorate_management::{ElementNumber, ElementReport, Status};
 use quorate_platform::{OnPanic, Tasks};
@@ -44,6 +45,7 @@ pub struct Elements {
     /// When management last confirmed that the desired state here is current.
     confirmed: Mutex<Option<Instant>>,
     changed: watch::Sender<u64>,
+    repairs: AtomicU64,
     stop: CancellationToken,
     tasks: Tasks,
 }
@@ -82,6 +84,11 @@ impl State {
         self.contents_for_seed.as_deref().filter(|_| self.status == Status::WaitingForSeed)
     }
 
+    /// Damage outranks the message of the last step.
+    fn message(&self) -> String {
+        self.element.as_ref().and_then(|element| element.damage.message()).unwrap_or_else(|| self.message.clone())
+    }
+
     fn loading_for(&self) -> Duration {
         self.started.map_or(Duration::ZERO, |started| started.elapsed())
     }
@@ -97,6 +104,7 @@ impl Elements {
             serving: RwLock::default(),
             confirmed: Mutex::default(),
             changed: watch::channel(0).0,
+            repairs: AtomicU64::new(0),
             stop: CancellationToken::new(),
             tasks: Tasks::default(),
         })
@@ -109,9 +117,32 @@ impl Elements {
         assert!(first, "elements are connected once");
     }
 
-    /// The element of a set that runs here, unless it is a witness.
+    /// The element of a set that runs here, unless it is a witness or damaged.
     pub fn serving(&self, database: u32, set: SetId) -> Option<Arc<Element>> {
-        self.serving.read().get(&(database, set)).cloned()
+        self.serving.read().get(&(database, set)).filter(|element| !element.is_damaged()).cloned()
+    }
+
+    /// The description of the damage, if the element of a set here has any.
+    pub fn damage(&self, database: u32, set: SetId) -> Option<String> {
+        self.entries.lock().values().find_map(|entry| {
+            let is_of_set = {
+                let desired = entry.desired.lock();
+                (desired.database, desired.set) == (database, set)
+            };
+            let state = is_of_set.then(|| entry.state.lock())?;
+            let is_lost = state.status == Status::LoadFailed && state.message.starts_with(LOST_FILES);
+            is_lost.then(|| state.message.clone()).or_else(|| state.element.as_ref()?.damage.message())
+        })
+    }
+
+    /// The number of damaged stores that this process has replaced by a sound copy.
+    pub fn repairs(&self) -> u64 {
+        self.repairs.load(Ordering::Relaxed)
+    }
+
+    /// The limit on the scrubs of this instance.
+    pub fn scrub_pace(&self) -> &quorate_txn::store::Pace {
+        self.context.memory.scrub_pace()
     }
 
     /// The file system that holds the elements.
@@ -214,7 +245,7 @@ impl Elements {
             .iter()
             .map(|(element, entry)| {
                 let state = entry.state.lock();
-                let (message, failed_at) = (state.message.clone(), state.failed_at);
+                let (message, failed_at) = (state.message(), state.failed_at);
                 let recovery_state = state.seed_contents().map(|(recovery_state, _)| recovery_state.clone());
                 ElementReport { element: *element, status: state.status, message, failed_at, recovery_state }
             })
@@ -254,7 +285,7 @@ impl Elements {
         let mut details = ElementDetails {
             number,
             reported: state.status.as_str().to_owned(),
-            message: state.message.clone(),
+            message: state.message(),
             bytes: bytes_of(&self.context.directory.element(number)),
             ..ElementDetails::default()
         };
@@ -264,6 +295,7 @@ impl Elements {
         };
         let replica = element.replica().status();
         let role = match (group.term(), group.is_voter()) {
+            _ if element.is_damaged() => "damaged",
             (_, true) if group.is_witness() => "witness",
             (Some(_), _) => "leader",
             (None, true) => "follower",
@@ -286,7 +318,7 @@ impl Elements {
         serving
             .iter()
             .filter_map(|((database, set), element)| {
-                let group = element.group()?;
+                let group = element.group().filter(|_| !element.is_damaged())?;
                 group.term().map(|_| (*database, *set, group.element()))
             })
             .collect()
@@ -318,7 +350,7 @@ impl Elements {
     /// sets, unapplied log entries are included. Reads files.
     pub fn surviving_copies(&self, database: u32, lost: &[SetId]) -> Result<Vec<SurvivingCopy>, String> {
         let serving = self.serving.read().clone();
-        let copies = serving.iter().filter(|((of, _), _)| *of == database);
+        let copies = serving.iter().filter(|((of, _), element)| *of == database && !element.is_damaged());
         let reported = copies
             .map(|((_, set), element)| survivor_bootstrap::surviving_copy(&self.context, element, lost.contains(set)));
         let entries = Vec::from_iter(self.entries.lock().values().cloned());
@@ -372,9 +404,23 @@ impl Elements {
         }
         let (database, element, set) = (&desired.database_name, desired.element, desired.set);
         if status.is_failed() {
-            tracing::error!(database, set, element, status = status.as_str(), message, "element status changed");
+            tracing::error!(
+                database,
+                set,
+                element,
+                status = status.as_str(),
+                detail = message,
+                "element status changed"
+            );
         } else {
-            tracing::info!(database, set, element, status = status.as_str(), message, "element status changed");
+            tracing::info!(
+                database,
+                set,
+                element,
+                status = status.as_str(),
+                detail = message,
+                "element status changed"
+            );
         }
         self.changed.send_modify(|version| *version += 1);
     }

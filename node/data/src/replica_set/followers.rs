@@ -51,8 +51,13 @@ mod tests {
     fn a_reader_that_advances_its_snapshot_gets_an_immediate_commit_update() {
         let (snapshot, raise_to) = (Timestamp::ZERO, Some(Timestamp::ZERO.next()));
         for (txn, need) in [(None, FollowerUpdate::CommitIndex(7)), (Some(TxnId(1)), FollowerUpdate::EveryCommit)] {
-            let validate =
-                Operation::Validate { txn, snapshot, spans: Vec::new(), advance_to: raise_to, quorum_check: false };
+            let validate = Operation::Validate {
+                txn,
+                snapshot,
+                spans: Vec::new(),
+                advance_to: raise_to,
+                leader_check: quorate_txn::protocol::LeaderCheck::Skip,
+            };
             assert_eq!(
                 FollowerUpdate::after(&Ok(Reply::Valid { index: 7 }), advances_reader_snapshot(&validate)),
                 need

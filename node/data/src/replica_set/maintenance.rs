@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::context::ElementContext;
 use super::leadership::{self, LeadershipTransfer, STAGED_WAIT_MAX};
 use super::membership::MembershipChanges;
+use super::repair::{self, Repair};
 use crate::store::compaction::Compaction;
 use crate::store::disk::SpaceLevel;
 use crate::store::element::Element;
@@ -48,6 +49,7 @@ pub(crate) struct Maintenance {
     flushed_at: Option<Instant>,
     flushing: Option<AbortOnDropHandle<()>>,
     pub(crate) compaction: Compaction,
+    pub(crate) repair: Repair,
     warned_at: Option<Instant>,
     /// Set only on a witness.
     positions: Option<ReplicaPositions>,
@@ -93,6 +95,21 @@ impl Maintenance {
         if desired.level >= Feature::SharedHeartbeats.level() {
             group.allow_quiescence();
         }
+        if repair::is_repaired_in_place(desired) {
+            element.damage.allow_saving_position();
+        }
+        let is_disk_tight = context.disk.space_level() != SpaceLevel::Ample;
+        context.memory.scrub_pace().set_suspended(is_disk_tight);
+        if element.is_damaged() {
+            self.membership.stop();
+            self.compaction.unloaded();
+            element.replica().lost_leadership();
+            // With its whole log, even the damaged store could be brought up to date if no other were left.
+            if is_disk_tight && !self.repair.is_fetching() {
+                self.flush(group, &element.replica(), desired, context);
+            }
+            return;
+        }
         if group.is_witness() {
             self.maintain_witness(&group, context).await;
         } else {
@@ -104,15 +121,19 @@ impl Maintenance {
             self.maintain_replica(element, &group, desired, confirmed, context).await;
         }
         self.flush(group, &element.replica(), desired, context);
-        self.compaction.start_if_due(element, &context.disk).await;
+        // A compaction that meets the bad block would fail the store, which may be the last one.
+        match element.damage.suspicion() {
+            None => self.compaction.start_if_due(element, &context.disk).await,
+            Some(_) => self.compaction.unloaded(),
+        }
     }
 
-    /// The copies that this element, if it is a witness, cannot bring up to date.
+    /// The copies that this element, if it is a witness or damaged, cannot bring up to date.
     pub(crate) fn lagging_replicas(&self, element: &Element) -> Vec<ElementNumber> {
         self.positions
             .as_ref()
             .and_then(|positions| Some(positions.lagging_replicas(element.group()?.purged_index())))
-            .unwrap_or_default()
+            .unwrap_or_else(|| self.repair.outrun_copies())
     }
 
     /// A witness tracks the replicas' logs, and leads only until one of them can take over.

@@ -23,7 +23,7 @@ use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, abort_on_panic};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{
-    Failure, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SenderVote, SetId,
+    Failure, LeaderCheck, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SenderVote, SetId,
     SetReplacement, Span, Term, any_ended, is_system_key,
 };
 use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, SetRouter};
@@ -35,10 +35,12 @@ use super::followers::{self, FollowerUpdate};
 use super::run_to_completion::RunToCompletion;
 use crate::store::activity::is_periodic;
 use crate::store::disk::{Disk, SpaceLevel};
+use crate::store::disk_quota::DiskQuota;
 use crate::store::element::Element;
 
 mod batch;
 pub(crate) mod remote_scan;
+mod replicas;
 
 /// The peer service for requests to leaders.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE;
@@ -77,14 +79,18 @@ pub struct Router {
     disk: Arc<Disk>,
     /// Management has reported a set with a nearly full disk.
     has_any_full_disk: AtomicBool,
+    pub(crate) disk_quota: DiskQuota,
     /// Instances that were deleted from the grid.
     departed: RwLock<Vec<InstanceId>>,
+    instance_names: RwLock<BTreeMap<InstanceId, String>>,
 }
 
 struct Members {
     /// The set's number for operators.
     number: u32,
     instances: Vec<InstanceId>,
+    /// The instances whose member of the set stores no rows.
+    witnesses: Vec<InstanceId>,
     preferred: Option<InstanceId>,
     /// The instance that last responded as leader.
     leader: Option<InstanceId>,
@@ -111,7 +117,9 @@ impl Router {
             recovering: AtomicBool::new(false),
             disk: elements.disk().clone(),
             has_any_full_disk: AtomicBool::new(false),
+            disk_quota: DiskQuota::default(),
             departed: RwLock::default(),
+            instance_names: RwLock::default(),
         }
     }
 
@@ -127,6 +135,7 @@ impl Router {
         sets.retain(|id, _| directory.sets.iter().any(|set| set.id == *id));
         for ((set, scanner), number) in directory.sets.iter().zip(remote_scan::assign(&directory.sets)).zip(1..) {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
+            let witnesses = set.members.iter().filter(|member| set.witnesses.contains(&member.element));
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|old| old.leader).filter(|leader| instances.contains(leader));
             let (full_disk_instance, tolerated_full_disks) =
@@ -137,6 +146,7 @@ impl Router {
                 Members {
                     number,
                     instances,
+                    witnesses: witnesses.map(|member| member.instance).collect(),
                     preferred,
                     leader,
                     next_leader_search: search,
@@ -228,7 +238,7 @@ impl Router {
         let probe = async |set: SetId| loop {
             // A leader that is cut off answers heartbeats, so one of this instance is no sign of life.
             let operation = match self.leads(set) {
-                true => Operation::Snapshot { at: None, quorum_check: true },
+                true => Operation::Snapshot { at: None, leader_check: LeaderCheck::Quorum },
                 false => Operation::Heartbeat,
             };
             let call = self.call(set, Request::new(Sender::Set(set), Timestamp::ZERO, operation));
@@ -347,7 +357,7 @@ impl Router {
             if runs_inline(&request.operation) {
                 return Ok(RunToCompletion::new(serving).await);
             }
-            return tokio::spawn(serving).await.map_err(|_| SendError::Lost);
+            return quorate_budget::spawn_serving(serving).await.map_err(|_| SendError::Lost);
         }
         let message = encode(self.database, set, request);
         match Box::pin(self.peers.call_with_relay(to, SERVICE, message)).await {
@@ -608,8 +618,13 @@ mod tests {
         };
         let with = |spans: Vec<Span>| {
             let commit = Operation::Commit { term: 1, txn, snapshot, reads: spans.clone(), writes: Vec::new() };
-            let validate =
-                Operation::Validate { txn: None, snapshot, spans: spans.clone(), advance_to: None, quorum_check: true };
+            let validate = Operation::Validate {
+                txn: None,
+                snapshot,
+                spans: spans.clone(),
+                advance_to: None,
+                leader_check: LeaderCheck::Quorum,
+            };
             [commit, validate, prepare(spans, 0)].each_ref().map(runs_inline)
         };
         assert_eq!(with(vec![key.clone()]), [true; 3]);
@@ -618,8 +633,9 @@ mod tests {
         assert!(!runs_inline(&prepare(Vec::new(), 1)), "its staged writes are a range");
 
         let wait_policy = WaitPolicy { txn: None, age: 0, holds_locks: false, limit_ms: 1 };
-        let read =
-            |reads: Vec<ReadOp>| runs_inline(&Operation::Read { at: None, quorum_check: true, wait_policy, reads });
+        let read = |reads: Vec<ReadOp>| {
+            runs_inline(&Operation::Read { at: None, leader_check: LeaderCheck::Quorum, wait_policy, reads })
+        };
         let (row, catalog_row) = (ReadOp::Get { key: Bytes::from_static(b"a") }, ReadOp::Get { key: table_key(1) });
         assert!(read([vec![catalog_row; 4], vec![row.clone(); INLINE_ROWS_MAX]].concat()));
         assert!(!read(vec![row; INLINE_ROWS_MAX + 1]));
@@ -643,7 +659,11 @@ mod tests {
 
     #[test]
     fn a_sender_vote_round_trips_and_older_binaries_ignore_it() {
-        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, quorum_check: true });
+        let plain = Request::new(
+            Sender::Set(2),
+            Timestamp::ZERO,
+            Operation::Snapshot { at: None, leader_check: LeaderCheck::Quorum },
+        );
         let with_vote =
             Request { sender_vote: Some(SenderVote { voter: u64::MAX, leader: 4, term: 7 }), ..plain.clone() };
         for request in [&plain, &with_vote] {

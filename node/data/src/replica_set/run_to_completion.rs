@@ -9,7 +9,6 @@ use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::runtime::Handle;
 
 /// A future that continues as a task if it is dropped before completion.
 pub(crate) struct RunToCompletion<T: Send + 'static>(Option<BoxFuture<'static, T>>);
@@ -33,7 +32,7 @@ impl<T: Send> Future for RunToCompletion<T> {
 impl<T: Send> Drop for RunToCompletion<T> {
     fn drop(&mut self) {
         if let Some(work) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
+            && let Some(runtime) = quorate_budget::serving_runtime()
         {
             runtime.spawn(work);
         }

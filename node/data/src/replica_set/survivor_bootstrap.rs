@@ -10,11 +10,12 @@ use std::path::Path;
 
 use quorate_management::model::durability::{self, RecoveryState};
 use quorate_management::planning::desired_state::DesiredElement;
-use quorate_management::service::messages::{StoredTable, SurvivingCopy};
+use quorate_management::service::messages::{StoredTable, SurvivingCopy, TablePlacement};
 use quorate_management::{ElementNumber, Millis};
 use quorate_raft::log::GroupLog;
 use quorate_raft::{CommittedEntry, GroupId, UnappliedEntries, bootstrap_raft_state};
-use quorate_sql::catalog::ObjectDescriptor;
+use quorate_sql::catalog::{Distribution, ObjectDescriptor, Table};
+use quorate_sql::replication::{slot_rows, valid_slot_names};
 use quorate_txn::AppliedEntry;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::distribution::Map;
@@ -52,6 +53,22 @@ pub(crate) fn surviving_copy(
     surviving_copy_of(context.raft.log().group(group.id())?, (group.element(), &element.replica()), is_lost)
 }
 
+fn stored_table(table: &Table) -> StoredTable {
+    let placement = match table.home {
+        _ if !table.has_storage() || table.is_partitioned() => TablePlacement::NoRows,
+        _ if table.distribution == Distribution::Duplicate => TablePlacement::Duplicate,
+        Some(slot) => TablePlacement::Home(slot),
+        None => TablePlacement::Hashed,
+    };
+    StoredTable {
+        name: table.display_name(),
+        version: table.version,
+        storage_id: table.storage_id,
+        placement: Some(placement),
+        shadow_storage_id: table.shadow_table.as_ref().map(|shadow| shadow.storage_id),
+    }
+}
+
 fn surviving_copy_of(
     log: GroupLog,
     (element, replica): (ElementNumber, &ReplicaSet),
@@ -59,9 +76,11 @@ fn surviving_copy_of(
 ) -> anyhow::Result<SurvivingCopy> {
     let (start, end) = table_range();
     let (last, mut contents) = (log.last_id().unwrap_or_default(), replica.survivor_state(start..end)?);
+    let mut feed = replica.survivor_state(slot_rows())?;
     if is_lost {
         for_unapplied(log, replica, |chunk| {
             chunk.iter().for_each(|entry| contents.add(entry));
+            chunk.iter().for_each(|entry| feed.add(entry));
             Ok(())
         })?;
     }
@@ -70,10 +89,7 @@ fn surviving_copy_of(
     let (mut tables, mut sequences) = (BTreeMap::new(), Vec::new());
     for row in contents.rows.values() {
         match ObjectDescriptor::decode(row)? {
-            ObjectDescriptor::Table(table) => {
-                let (name, version, storage_id) = (table.display_name(), table.version, table.storage_id);
-                tables.insert(table.id, StoredTable { name, version, storage_id });
-            }
+            ObjectDescriptor::Table(table) => drop(tables.insert(table.id, stored_table(&table))),
             ObjectDescriptor::Sequence(sequence) => sequences.push(sequence.qualified_name()),
             _ => {}
         }
@@ -81,6 +97,8 @@ fn surviving_copy_of(
     Ok(SurvivingCopy {
         tables,
         sequences,
+        replication_slots: valid_slot_names(feed.rows)?,
+        has_moving_slots: map.as_ref().is_some_and(|map| map.slots().any(|(slot, _)| map.target(slot).is_some())),
         map: map.map(|map| (map.routing_version, map.slots().map(|(_, owner)| owner).collect())),
         element,
         last,

@@ -22,7 +22,7 @@ use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::TxnId;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::database::gateways::SEQUENCE_TAG;
+use crate::database::gateways::{BUILD_STEP_TIMEOUT, BUILD_TAG, SEQUENCE_TAG};
 use crate::database::state::{Access, DatabaseState};
 use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
@@ -34,8 +34,8 @@ const INTERNAL_WORK_MEMORY: usize = 64 << 20;
 pub struct Database {
     pub(crate) inner: Arc<DatabaseState>,
     access: Access,
-    /// Background tasks: epochs, stalled index builds, removal of dropped rows, sampling, automatic table moves, and
-    /// the maintenance of replication slots and sequence bounds.
+    /// Background tasks: epochs, stalled and divided index builds, removal of dropped rows, sampling, automatic table
+    /// moves, and the maintenance of replication slots and sequence bounds.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -90,6 +90,10 @@ impl Database {
     pub fn handle_session_request<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
         match message.split_first() {
             Some((&SEQUENCE_TAG, request)) => Box::pin(quorate_sql::sequences::serve(self, request)),
+            Some((&BUILD_TAG, request)) => {
+                let step = self.inner.build_steps.serve(Bytes::copy_from_slice(request));
+                Box::pin(async { tokio::time::timeout(BUILD_STEP_TIMEOUT, step).await.ok()? })
+            }
             _ => Box::pin(self.inner.handle_request(message)),
         }
     }

@@ -57,7 +57,7 @@ impl Sweeps {
         if self.running.is_some() || Some(Instant::now()) < self.paused_until {
             return;
         }
-        let (replica, disk) = (element.replica(), disk.clone());
+        let (replica, disk, damage) = (element.replica(), disk.clone(), element.damage.clone());
         let flushed = replica.flushed_state();
         let Some(permit) = (self.is_in_round || flushed != self.swept).then(|| disk.compaction_permit()).flatten()
         else {
@@ -68,8 +68,8 @@ impl Sweeps {
         }
         self.running = Some(quorate_platform::spawn_blocking(move || {
             let (_permit, began) = (permit, Instant::now());
-            let is_complete = replica.sweep(&|bytes| disk.space_level() != SpaceLevel::Short && disk.fits(bytes));
-            (began.elapsed(), is_complete)
+            let swept = replica.sweep(&|bytes| disk.space_level() != SpaceLevel::Short && disk.fits(bytes));
+            (began.elapsed(), swept.inspect_err(|error| damage.suspect(error)).unwrap_or(true))
         }));
     }
 }

@@ -56,7 +56,7 @@ pub struct Disk {
     /// The effective reserve.
     reserve: AtomicU64,
     /// `spill_limit`.
-    spill_limit: u64,
+    spill_limit: AtomicU64,
     spare: AtomicU64,
     space_level: AtomicU8,
     /// See [`Disk::pending_writes`].
@@ -72,13 +72,18 @@ impl Disk {
             path,
             configured: reserve,
             reserve: AtomicU64::new(0),
-            spill_limit,
+            spill_limit: spill_limit.into(),
             spare: AtomicU64::new(0),
             space_level: AtomicU8::new(SpaceLevel::Ample as u8),
             all_pending_writes: parking_lot::Mutex::default(),
             compacting: Arc::default(),
             deferred_until: parking_lot::Mutex::default(),
         }
+    }
+
+    /// Changes `spill_limit`, from the next [`Disk::refresh`] on.
+    pub fn set_spill_limit(&self, bytes: u64) {
+        self.spill_limit.store(bytes, Ordering::Relaxed);
     }
 
     /// The level at the last refresh.
@@ -179,7 +184,7 @@ impl Disk {
         } else if before == SpaceLevel::Short && now != SpaceLevel::Short {
             tracing::info!(free_mib, reserve_mib, "the disk has enough free space again");
         }
-        Some(spare.min(self.spill_limit))
+        Some(spare.min(self.spill_limit.load(Ordering::Relaxed)))
     }
 }
 

@@ -5,12 +5,13 @@
 //! the leader becomes the next folder. The old one stays intact until `CURRENT` is replaced, so a crash leaves one or
 //! the other.
 //!
-//! Corruption found in an open store ends the process, since earlier reads cannot be trusted. The marker file `DAMAGED`
-//! records the cause, so that the element is replaced after the restart. Files that vanish during a write or a flush do
-//! not discredit earlier reads: then only the element is abandoned.
+//! A corrupt or missing file fails the store ([`Damage`]). Earlier reads were right, because every block has a
+//! checksum. From then on the element serves nothing, and skips all commands like a witness. The failure is visible
+//! before the first skipped entry counts as applied, so no reader takes the store for current. Any other error of the
+//! store ends the process.
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -24,16 +25,16 @@ use quorate_txn::clock::{Clock, Timestamp};
 use quorate_txn::element::{FatalError, Options, ReplicaSet};
 use quorate_txn::failpoint;
 use quorate_txn::protocol::{LogIndex, ReadOp, ReadResponse, Request, Response, SenderVote, SetId, Term};
-use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
+use quorate_txn::store::{StoreError, StoreLocation, StoreMemory, verify_files};
 use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, SetRouter};
 use tokio::sync::watch;
 
 use super::activity::Activity;
+use super::damage::{Damage, MARKER};
 use super::offload::Offload;
 use super::pushdown::SqlPushdownExecutor;
 
 const CURRENT: &str = "CURRENT";
-const DAMAGED: &str = "DAMAGED";
 
 /// How long requests may hold a store that is being closed, and the polling interval.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,9 +43,12 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Why an element's store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The files are missing or corrupt. Only a snapshot from another element can restore them.
+    /// The files are missing. Only a new element can replace this one.
     #[error("{0}")]
     Lost(String),
+    /// The store is corrupt. Only a copy from another element can repair it.
+    #[error("{0}")]
+    Damaged(String),
     /// Any other failure. A retry may succeed.
     #[error("{0}")]
     Failed(String),
@@ -79,8 +83,7 @@ pub struct Element {
     /// Recent requests that may depend on its timers.
     pub(crate) activity: Activity,
     offload: Offload,
-    /// The store accepts no more writes, because some of its files are gone.
-    is_abandoned: AtomicBool,
+    pub(crate) damage: Arc<Damage>,
 }
 
 impl Element {
@@ -94,11 +97,13 @@ impl Element {
         existed: bool,
         witness: bool,
     ) -> Result<Arc<Self>, OpenError> {
-        match std::fs::read_to_string(directory.join(DAMAGED)) {
-            Ok(found) => return Err(OpenError::Lost(found.trim().to_owned())),
+        match std::fs::read_to_string(directory.join(MARKER)) {
+            Ok(cause) if missing_files(directory).is_some() => return Err(OpenError::Lost(cause.trim().to_owned())),
+            Ok(cause) => return Err(OpenError::Damaged(cause.trim().to_owned())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => return Err(unreadable(&directory.join(DAMAGED), error)),
+            Err(error) => return Err(unreadable(&directory.join(MARKER), error)),
         }
+        let damage = Arc::new(Damage::new(directory));
         let generation = match std::fs::read_to_string(directory.join(CURRENT)) {
             Ok(text) => text.trim().parse::<u64>().map_err(|_| {
                 OpenError::Lost(format!("{}: does not name a store", directory.join(CURRENT).display()))
@@ -108,21 +113,47 @@ impl Element {
                 std::fs::create_dir_all(directory).map_err(|e| describe(&e))?;
                 // The remains of an interrupted creation were never used.
                 drop(std::fs::remove_dir_all(directory.join("1")));
-                let replica = open_replica(&directory.join("1"), set, &clock, &memory, transaction_settings, true)?;
+                let replica =
+                    open_replica(&directory.join("1"), set, &clock, &memory, transaction_settings, &damage, true)?;
                 replica.flush().map_err(|e| describe(&e))?;
                 failpoint::hit("element.while_creating");
                 replace_file(&directory.join(CURRENT), b"1\n").map_err(|e| describe(&format!("{e:#}")))?;
-                return Ok(Self::with(directory, set, clock, memory, transaction_settings, witness, replica));
+                return Ok(Self::with(directory, set, clock, memory, transaction_settings, witness, (replica, damage)));
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Err(OpenError::Lost(format!("{} is missing", directory.join(CURRENT).display())));
             }
             Err(error) => return Err(unreadable(&directory.join(CURRENT), error)),
         };
-        let replica =
-            open_replica(&directory.join(generation.to_string()), set, &clock, &memory, transaction_settings, false)?;
+        let replica = open_replica(
+            &directory.join(generation.to_string()),
+            set,
+            &clock,
+            &memory,
+            transaction_settings,
+            &damage,
+            false,
+        )?;
         remove_others(directory, generation);
-        Ok(Self::with(directory, set, clock, memory, transaction_settings, witness, replica))
+        Ok(Self::with(directory, set, clock, memory, transaction_settings, witness, (replica, damage)))
+    }
+
+    /// An element whose store is [damaged](OpenError::Damaged), and which only keeps the log.
+    pub(crate) fn without_store(
+        directory: &Path,
+        set: SetId,
+        clock: Arc<Clock>,
+        memory: StoreMemory,
+        transaction_settings: TransactionSettings,
+        cause: &str,
+    ) -> Result<Arc<Self>, OpenError> {
+        let damage = Arc::new(Damage::new(directory));
+        damage.load_position();
+        damage.fail(&cause);
+        let empty =
+            ReplicaSet::open(set, &StoreLocation::Memory(Default::default()), clock.clone(), Options::default());
+        let empty = empty.map_err(|error| OpenError::Failed(error.to_string()))?;
+        Ok(Self::with(directory, set, clock, memory, transaction_settings, false, (empty, damage)))
     }
 
     fn with(
@@ -132,7 +163,7 @@ impl Element {
         memory: StoreMemory,
         transaction_settings: TransactionSettings,
         witness: bool,
-        replica: Arc<ReplicaSet>,
+        (replica, damage): (Arc<ReplicaSet>, Arc<Damage>),
     ) -> Arc<Self> {
         let applied = watch::channel(replica.applied()).0;
         Arc::new_cyclic(|me| Self {
@@ -149,7 +180,7 @@ impl Element {
             applied,
             activity: Activity::default(),
             offload: Offload::default(),
-            is_abandoned: AtomicBool::new(false),
+            damage,
         })
     }
 
@@ -162,7 +193,7 @@ impl Element {
 
     fn attach_replica(&self, replica: &Arc<ReplicaSet>) {
         // With access to the log, the empty store of a leading witness would propose maintenance commands.
-        if !self.witness
+        if !self.is_witness()
             && let Some(sets) = self.sets.get().and_then(Weak::upgrade)
         {
             replica.attach(Arc::new(Log { element: self.me.clone() }), sets);
@@ -199,19 +230,49 @@ impl Element {
 
     /// The missing path, if the store's files were removed while it is open. RocksDB notices only when it opens a file.
     pub fn missing_files(&self) -> Option<PathBuf> {
-        // Other errors do not prove that a file is gone.
-        let gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
-        let current = self.directory.join(CURRENT);
-        let generation = || std::fs::read_to_string(&current);
-        let named = match generation() {
-            Ok(named) => named,
-            // The file is replaced by renaming, so it always exists.
-            Err(error) => return gone(&error).then_some(current),
-        };
-        let store = self.directory.join(named.trim());
-        let missing = std::fs::metadata(&store).is_err_and(|error| gone(&error));
-        // An old store is removed when a snapshot replaces it.
-        (missing && generation().is_ok_and(|again| again == named)).then_some(store)
+        missing_files(&self.directory)
+    }
+
+    /// Whether the store has failed, so that the element only keeps the log.
+    pub fn is_damaged(&self) -> bool {
+        self.damage.failure().is_some()
+    }
+
+    /// Takes the store out of use, so that it is repaired from another element. Blocks briefly.
+    pub fn mark_damaged(&self, cause: &str) {
+        self.damage.fail(&cause);
+    }
+
+    /// Reads from the store, to see whether it responds. Damage is no error, because it needs no restart.
+    pub fn probe(&self) -> Result<(), StateMachineError> {
+        let replica = self.replica();
+        // The key is after all rows, so the cost does not depend on them.
+        replica.first_key(&[0xff; 4]).map(drop).or_else(|error| self.absorb_damage(&replica, &error.into()))
+    }
+
+    /// Verifies all files at the pace of scrubs, through a checkpoint in the directory `scratch`. Returns whether all
+    /// were read and are sound. Blocks, without keeping the element from being closed.
+    pub fn scrub_files(self: Arc<Self>, scratch: &Path) -> Result<bool, StateMachineError> {
+        let directory = scratch.join("scrub");
+        let remove = || [&directory, &directory.with_extension("tmp")].map(|left| drop(std::fs::remove_dir_all(left)));
+        remove();
+        std::fs::create_dir_all(scratch).map_err(|e| StateMachineError(format!("{}: {e}", scratch.display())))?;
+        StateMachine::checkpoint(&*self, &directory)?;
+        let (damage, store, me) = (self.damage.clone(), Arc::downgrade(&self.replica()), self.me.clone());
+        let is_obsolete =
+            || store.strong_count() == 0 || me.upgrade().is_none_or(|me| me.group.read().is_none() || me.is_damaged());
+        let mut step = self.memory.scrub_pace().stepper(is_obsolete);
+        drop(self);
+        let verified = verify_files(&directory, &mut step);
+        remove();
+        match verified {
+            Err(_) if is_obsolete() => Ok(false),
+            Err(error) if error.is_corruption() => {
+                damage.suspect(&error);
+                Ok(false)
+            }
+            verified => verified.map_err(|error| StateMachineError(error.to_string())),
+        }
     }
 
     /// Stops the group and closes the store; the element serves nothing any more.
@@ -221,8 +282,11 @@ impl Element {
             group.shut_down().await;
         }
         let (store, in_use) = (Arc::downgrade(&self.replica()), self.replica().in_use());
-        let closed = quorate_platform::spawn_blocking(move || self.replica().close()).await;
-        closed.map_err(|e| StateMachineError(e.to_string()))?.map_err(|e| StateMachineError(e.to_string()))?;
+        let close = move || {
+            let replica = self.replica();
+            replica.close().or_else(|error| self.absorb_damage(&replica, &error.into()))
+        };
+        quorate_platform::spawn_blocking(close).await.map_err(|e| StateMachineError(e.to_string()))??;
         // Requests in progress still hold the store, which cannot be reopened until they end.
         let released = async {
             while store.strong_count() > 0 || in_use() {
@@ -243,7 +307,9 @@ impl Element {
             drop(std::fs::remove_dir_all(left));
         }
         self.replica().checkpoint(&store)?;
-        let replica = open_replica(&store, self.set, &self.clock, &self.memory, self.transaction_settings, false)?;
+        let damage = Arc::new(Damage::new(directory));
+        let replica =
+            open_replica(&store, self.set, &self.clock, &self.memory, self.transaction_settings, &damage, false)?;
         change(&replica)?;
         replica.close()?;
         drop(replica);
@@ -251,18 +317,21 @@ impl Element {
         replace_file(&directory.join(CURRENT), b"1\n")
     }
 
-    /// The error for the Raft group, which then ends the process or this element.
-    fn failed(&self, fatal: &FatalError) -> StateMachineError {
-        note_damage(&self.directory, fatal);
-        if matches!(fatal, FatalError::Store(StoreError::Damaged { cause, .. }) if cause.contains("No such file")) {
-            self.is_abandoned.store(true, Ordering::Release);
+    /// Fails the store if `fatal` is a loss of its files. Any other error is returned, and ends the process.
+    fn absorb_damage(&self, replica: &Arc<ReplicaSet>, fatal: &FatalError) -> Result<(), StateMachineError> {
+        match fatal {
+            // A snapshot has replaced that store, and removed its files.
+            _ if !Arc::ptr_eq(replica, &self.replica()) => {}
+            FatalError::Store(error) if error.is_loss() => self.damage.fail(error),
+            _ if self.is_damaged() => {}
+            _ => return Err(StateMachineError(fatal.to_string())),
         }
-        StateMachineError(fatal.to_string())
+        Ok(())
     }
 
     fn open_generation(&self, generation: u64) -> Result<Arc<ReplicaSet>, OpenError> {
         let path = self.directory.join(generation.to_string());
-        open_replica(&path, self.set, &self.clock, &self.memory, self.transaction_settings, false)
+        open_replica(&path, self.set, &self.clock, &self.memory, self.transaction_settings, &self.damage, false)
     }
 }
 
@@ -272,6 +341,7 @@ fn open_replica(
     clock: &Arc<Clock>,
     memory: &StoreMemory,
     transaction_settings: TransactionSettings,
+    damage: &Arc<Damage>,
     create: bool,
 ) -> Result<Arc<ReplicaSet>, OpenError> {
     match std::fs::read_dir(path) {
@@ -287,21 +357,26 @@ fn open_replica(
         in_doubt_timeout: transaction_settings.in_doubt,
         retention: transaction_settings.history,
         pushdown: Arc::new(SqlPushdownExecutor),
+        on_suspicion: {
+            let damage = damage.clone();
+            Arc::new(move |error| damage.suspect(error))
+        },
         on_fatal: {
-            let directory = path.parent().map(Path::to_owned);
-            Arc::new(move |fatal| {
-                if let Some(directory) = &directory {
-                    note_damage(directory, fatal);
-                }
-                quorate_raft::fatal(&fatal.to_string());
+            let damage = damage.clone();
+            Arc::new(move |fatal| match fatal {
+                FatalError::Store(error) if error.is_loss() => damage.fail(error),
+                _ => quorate_raft::fatal(&fatal.to_string()),
             })
         },
+        scrub_pace: memory.scrub_pace().clone(),
         checks_invariants: failpoint::should_check_invariants(),
         ..Options::default()
     };
     let location = StoreLocation::Directory { path: path.to_owned(), memory: memory.clone(), create };
     ReplicaSet::open(set, &location, clock.clone(), options).map_err(|error| {
-        if !create && is_lost(&error) {
+        if !create && error.is_corruption() {
+            OpenError::Damaged(error.to_string())
+        } else if !create && error.is_loss() {
             OpenError::Lost(error.to_string())
         } else {
             OpenError::Failed(error.to_string())
@@ -314,31 +389,39 @@ fn unreadable(path: &Path, error: std::io::Error) -> OpenError {
     OpenError::Failed(format!("{:#}", file_context("read", path)(error)))
 }
 
-/// Whether the files are missing or corrupt, so that only a snapshot from another element can restore them. Other
-/// failures, such as permissions, a full disk or another process, must not lead to their deletion.
-fn is_lost(error: &StoreError) -> bool {
-    match error {
-        StoreError::Missing(_) | StoreError::Foreign { .. } | StoreError::Record { .. } => true,
-        // Matches RocksDB's messages. It also reports any system error while opening a table as corruption; of these,
-        // only EIO says anything about the file.
-        StoreError::Damaged { cause, .. } => {
-            let was_kept_out = cause.contains("IO error") && !cause.contains("Input/output error");
-            cause.contains("No such file") || (cause.contains("Corruption") && !was_kept_out)
+/// Makes the store in `copy` the current one of the closed element in `directory`, and clears the damage. The next
+/// opening removes the damaged files.
+pub(crate) fn replace_store(directory: &Path, copy: &Path) -> anyhow::Result<()> {
+    let current = directory.join(CURRENT);
+    let named = std::fs::read_to_string(&current).map_err(file_context("read", &current))?;
+    let generation = named.trim().parse::<u64>()? + 1;
+    let path = directory.join(generation.to_string());
+    // The remains of an interrupted attempt were never used.
+    drop(std::fs::remove_dir_all(&path));
+    std::fs::rename(copy, &path).map_err(file_context("move", copy))?;
+    replace_file(&current, format!("{generation}\n").as_bytes())?;
+    match std::fs::remove_file(directory.join(MARKER)) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(file_context("remove", &directory.join(MARKER))(error))
         }
-        StoreError::Version { .. } | StoreError::Unsupported(_) => false,
+        _ => Ok(()),
     }
 }
 
-/// Writes the `DAMAGED` marker for the next start.
-fn note_damage(directory: &Path, fatal: &FatalError) {
-    let FatalError::Store(error) = fatal else { return };
-    if !is_lost(error) {
-        return;
-    }
-    // If this fails too, the next start runs into the same corruption.
-    if let Err(error) = replace_file(&directory.join(DAMAGED), format!("{error}\n").as_bytes()) {
-        tracing::warn!(error = format!("{error:#}"), "cannot write the marker file for the damage");
-    }
+fn missing_files(directory: &Path) -> Option<PathBuf> {
+    // Other errors do not prove that a file is gone.
+    let gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+    let current = directory.join(CURRENT);
+    let generation = || std::fs::read_to_string(&current);
+    let named = match generation() {
+        Ok(named) => named,
+        // The file is replaced by renaming, so it always exists.
+        Err(error) => return gone(&error).then_some(current),
+    };
+    let store = directory.join(named.trim());
+    let missing = std::fs::metadata(&store).is_err_and(|error| gone(&error));
+    // An old store is removed when a snapshot replaces it.
+    (missing && generation().is_ok_and(|again| again == named)).then_some(store)
 }
 
 /// Whether an element was completely created in this directory. An unreadable directory counts as created, so that
@@ -362,10 +445,17 @@ fn remove_others(directory: &Path, generation: u64) {
 
 impl StateMachine for Element {
     fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError> {
-        Ok(self.replica().raft_state())
+        Ok(self.damage.skipped().or_else(|| self.replica().raft_state()))
     }
 
     fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError> {
+        let skip = |raft_state| {
+            self.damage.skip_to(raft_state);
+            vec![Vec::new(); entries.len()]
+        };
+        if self.is_damaged() {
+            return Ok(skip(raft_state));
+        }
         let entries: Vec<_> = entries
             .iter()
             .map(|entry| quorate_txn::element::AppliedEntry {
@@ -375,13 +465,16 @@ impl StateMachine for Element {
             })
             .collect();
         let replica = self.replica();
-        let apply = || replica.apply(&entries, raft_state).map_err(|fatal| self.failed(&fatal));
+        let apply = || replica.apply(&entries, raft_state.clone());
         // A short command may install many rows of a large transaction, or wait for a checkpoint. Heartbeats must not
         // queue behind it.
         let status = replica.status();
         let long = status.staged + status.backlog > 0 || replica.is_apply_blocked();
         let bytes = entries.iter().flat_map(|entry| &entry.commands).map(Bytes::len).sum();
-        let replies = self.offload.run(bytes, long, apply)?;
+        let replies = match self.offload.run(bytes, long, apply) {
+            Ok(replies) => replies,
+            Err(fatal) => return self.absorb_damage(&replica, &fatal).map(|()| skip(raft_state)),
+        };
         if let Some(last) = entries.last() {
             self.applied.send_replace(last.index);
         }
@@ -389,19 +482,49 @@ impl StateMachine for Element {
     }
 
     fn flush(&self) -> Result<Option<Bytes>, StateMachineError> {
-        self.replica().flush().map_err(|error| self.failed(&FatalError::Store(error)))
+        let replica = self.replica();
+        if self.is_damaged() {
+            return Ok(self.raft_state()?.filter(|state| self.damage.save_position(state)));
+        }
+        let flushed = replica.flush().or_else(|error| self.absorb_damage(&replica, &error.into()).map(|()| None))?;
+        // Without the position, a damaged element is replaced instead of repaired.
+        Ok(flushed.inspect(|state| _ = self.damage.save_position(state)))
     }
 
     fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError> {
-        let state = self.replica().checkpoint(directory).map_err(|error| match error {
+        let replica = self.replica();
+        let state = replica.checkpoint(directory).map_err(|error| match error {
             // The checkpoint's directory is at fault, not the store.
             StoreError::Damaged { ref path, .. } if path.starts_with(directory) => StateMachineError(error.to_string()),
-            error => match self.failed(&FatalError::Store(error)) {
-                failed if self.is_abandoned() => failed,
-                StateMachineError(why) => quorate_raft::fatal(&why),
-            },
+            error => {
+                let fatal = FatalError::Store(error);
+                self.absorb_damage(&replica, &fatal).unwrap_or_else(|why| quorate_raft::fatal(&why.0));
+                StateMachineError(fatal.to_string())
+            }
         })?;
+        // A failed apply may have left half of a command in the store.
+        if let Some(cause) = self.damage.failure() {
+            drop(std::fs::remove_dir_all(directory));
+            return Err(StateMachineError(cause.to_owned()));
+        }
         state.ok_or_else(|| StateMachineError("nothing was applied yet".into()))
+    }
+
+    fn verify_checkpoint(&self, directory: &Path) -> Result<(), StateMachineError> {
+        if let Some(cause) = self.damage.suspicion() {
+            return Err(StateMachineError(cause.to_owned()));
+        }
+        let mut step = || if self.group.read().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+        match verify_files(directory, &mut step) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(StateMachineError("the element is being unloaded".into())),
+            Err(error) => {
+                if error.is_corruption() {
+                    self.damage.suspect(&error);
+                }
+                Err(StateMachineError(error.to_string()))
+            }
+        }
     }
 
     fn install(&self, directory: &Path) -> Result<(), StateMachineError> {
@@ -410,7 +533,13 @@ impl StateMachine for Element {
         let generation = current.trim().parse::<u64>().map_err(|e| failed(&e))? + 1;
         let path = self.directory.join(generation.to_string());
         std::fs::rename(directory, &path).map_err(|e| failed(&e))?;
-        let replica = self.open_generation(generation).map_err(|e| failed(&e))?;
+        let replica = self.open_generation(generation).map_err(|error| {
+            // The leader's files were damaged. Raft has given up the entries that the old store lacks.
+            if let OpenError::Damaged(cause) = &error {
+                self.damage.fail(cause);
+            }
+            failed(&error)
+        })?;
         replace_file(&self.directory.join(CURRENT), format!("{generation}\n").as_bytes())
             .map_err(|e| failed(&format!("{e:#}")))?;
         self.attach_replica(&replica);
@@ -419,33 +548,30 @@ impl StateMachine for Element {
         let _ = old.close();
         drop(old);
         remove_others(&self.directory, generation);
+        replica.raft_state().inspect(|state| _ = self.damage.save_position(state));
         self.applied.send_replace(replica.applied());
         Ok(())
     }
 
     fn became_leader(&self, term: u64) {
-        if !self.witness {
+        if !self.is_witness() {
             self.replica().became_leader(term);
         }
     }
 
     fn export_leader_state(&self) -> BoxFuture<'static, Option<Bytes>> {
-        let replica = (!self.witness).then(|| self.replica());
+        let replica = (!self.is_witness()).then(|| self.replica());
         Box::pin(async move { replica?.export_locks().await })
     }
 
     fn import_leader_state(&self, state: &[u8]) {
-        if !self.witness {
+        if !self.is_witness() {
             self.replica().receive_locks(state);
         }
     }
 
     fn is_witness(&self) -> bool {
-        self.witness
-    }
-
-    fn is_abandoned(&self) -> bool {
-        self.is_abandoned.load(Ordering::Acquire)
+        self.witness || self.is_damaged()
     }
 
     fn may_lag(&self) -> bool {
@@ -457,14 +583,14 @@ impl StateMachine for Element {
     }
 }
 
-/// The log as transactions see it.
+/// The log as transactions see it. To them, an element with a damaged store never leads.
 struct Log {
     element: Weak<Element>,
 }
 
 impl Log {
     fn group(&self) -> Option<Group> {
-        self.element.upgrade()?.group()
+        self.element.upgrade().filter(|element| !element.is_damaged())?.group()
     }
 }
 
@@ -497,6 +623,10 @@ impl ReplicaLog for Log {
         })
     }
 
+    fn leads_by_short_lease(&self, term: Term) -> bool {
+        self.group().is_some_and(|group| group.leads_by_short_lease(term))
+    }
+
     fn leads_by_lease(&self, term: Term) -> bool {
         self.group().is_some_and(|group| group.leads_by_lease(term))
     }
@@ -513,7 +643,7 @@ impl LocalReads for Element {
     }
 
     fn is_current(&self) -> bool {
-        self.group.read().as_ref().is_some_and(Group::is_current)
+        self.group.read().as_ref().is_some_and(Group::is_current) && !self.is_damaged()
     }
 
     async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool {
@@ -526,7 +656,7 @@ impl LocalReads for Element {
     }
 
     fn read(&self, at: Timestamp, is_global_snapshot: bool, reads: &[ReadOp]) -> Option<ReadResponse> {
-        LocalReads::read(self.replica().as_ref(), at, is_global_snapshot, reads)
+        LocalReads::read(self.replica().as_ref(), at, is_global_snapshot, reads).filter(|_| !self.is_damaged())
     }
 }
 
@@ -553,7 +683,7 @@ mod tests {
         let mut names = files.map(|file| format!("1/{}", file.expect("a file").file_name().display()));
         let table = names.find(|name| name.ends_with(".sst")).expect("it was flushed");
         // Root can read any file, but cannot follow a symlink loop.
-        for name in [DAMAGED, CURRENT, "1", "1/CURRENT", &table] {
+        for name in [MARKER, CURRENT, "1", "1/CURRENT", &table] {
             let path = directory.join(name);
             let was_there = std::fs::rename(&path, &aside).is_ok();
             std::os::unix::fs::symlink(&path, &path).expect("linked");
@@ -561,7 +691,7 @@ mod tests {
             for existed in [true, false] {
                 match open(&directory, existed) {
                     Err(OpenError::Failed(why)) => assert!(why.contains("Too many levels"), "{name}: {why}"),
-                    Err(OpenError::Lost(why)) => panic!("{name} is given up: {why}"),
+                    Err(OpenError::Lost(why) | OpenError::Damaged(why)) => panic!("{name} is given up: {why}"),
                     Ok(_) => panic!("{name} is not looked at"),
                 }
             }

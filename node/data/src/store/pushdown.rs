@@ -2,12 +2,13 @@
 //!
 //! The transaction layer treats the plans and their errors as opaque bytes.
 
+use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use quorate_sql::error::Error;
 use quorate_sql::pushdown_plan::{self, Runner};
-use quorate_txn::traits::{PushdownEngine, PushdownRunner};
+use quorate_txn::traits::{JoinedRows, PushdownEngine, PushdownRunner};
 
 /// Runs the SQL engine's pushdown plans.
 #[derive(Clone, Copy, Debug)]
@@ -36,16 +37,35 @@ impl PushdownEngine for SqlPushdownExecutor {
     }
 }
 
-impl PushdownRunner for RunningPlan {
-    fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
+impl RunningPlan {
+    #[inline]
+    fn push(&mut self, push: impl FnOnce(&mut Runner) -> Result<bool, Error>) -> Result<bool, Bytes> {
         let runner = self.runner.as_mut().ok_or_else(panicked)?;
-        catch_unwind(AssertUnwindSafe(|| runner.push_row(key, value))).map_or_else(
+        catch_unwind(AssertUnwindSafe(|| push(runner))).map_or_else(
             |_| {
                 self.runner = None;
                 Err(panicked())
             },
             |full| full.map_err(encode_error),
         )
+    }
+}
+
+struct ElementRows<'a>(&'a mut dyn JoinedRows);
+
+impl pushdown_plan::JoinedRows for ElementRows<'_> {
+    fn look_up(&mut self, range: usize, prefix: &[u8], visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) -> bool {
+        self.0.look_up(range, prefix, visit)
+    }
+}
+
+impl PushdownRunner for RunningPlan {
+    fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
+        self.push(|runner| runner.push_row(key, value))
+    }
+
+    fn push_driving_row(&mut self, _: &[u8], value: &[u8], joined: &mut dyn JoinedRows) -> Result<bool, Bytes> {
+        self.push(|runner| runner.push_driving_row(value, &mut ElementRows(joined)))
     }
 
     fn matches(&mut self, value: &[u8]) -> bool {

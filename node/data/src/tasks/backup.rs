@@ -45,7 +45,7 @@ const SORTED_ROWS: Range<usize> = 256..16 << 10;
 /// The position of a set whose restore is complete.
 const RESTORED: u64 = u64::MAX;
 
-fn failed(error: quorate_sql::error::Error) -> Error {
+pub(super) fn failed(error: quorate_sql::error::Error) -> Error {
     if error.code == SqlState::SNAPSHOT_TOO_OLD { Error::EpochGone } else { Error::Database(error.message.clone()) }
 }
 
@@ -134,6 +134,11 @@ impl Database {
             shares.entry(leader).or_default().push((set, key));
         }
         Ok(shares.iter().map(|(instance, share)| (*instance, encode_cursor(share))).collect())
+    }
+
+    /// The instances that lead the replica sets of a database that is being restored.
+    pub fn restore_leaders(&self) -> BTreeSet<u32> {
+        self.inner.first_map.complete_sets().filter_map(|set| self.inner.router.leader_instance(set)).collect()
     }
 
     /// See [`backup::Replicas::merge_cursors`].
@@ -259,8 +264,9 @@ impl<'a> RestoreDestination<'a> {
         Self { full_records: chain.full_records(), ..Self::at(database, &chain.newest().epoch, chain.newest().layout) }
     }
 
-    /// The same for rows that are read from another database at `epoch`.
-    pub(crate) fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
+    /// The same for rows that are all new, such as those of another database at `epoch`. Only
+    /// [`Destination::finish`] needs the `layout`.
+    pub fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
         database.inner.coordinator.advance_clock(Timestamp(epoch.at));
         RestoreDestination { inner: &database.inner, layout, full_records: u64::MAX }
     }
@@ -295,8 +301,11 @@ impl<'a> RestoreDestination<'a> {
         let mut txn = begin();
         if txn.get(set, &[restored_key()]).await?.pop().flatten().is_none() {
             txn.put(set, restored_key(), Some(progress_row(0)), false).await?;
-            txn.commit().await?;
-            txn = begin();
+            match txn.commit().await {
+                // Another loader may have created the row first.
+                Ok(_) | Err(TxnError::Retry { .. }) => txn = begin(),
+                Err(error) => return Err(error),
+            }
         }
         let position = Self::position_of(set, &mut txn).await?;
         Ok((txn, position))
@@ -329,19 +338,46 @@ impl<'a> RestoreDestination<'a> {
         Ok(done.into_iter().collect())
     }
 
-    async fn write_to(&self, set: SetId, records: &[NumberedRecord], end: u64) -> Result<(), TxnError> {
+    /// Writes rows of the full backup that the set's position has not passed. The commit validates that position.
+    async fn write_ahead(&self, set: SetId, records: &[&NumberedRecord]) -> Result<(), TxnError> {
+        let mut txn = self.inner.coordinator.begin(Options::default());
+        let position = Self::position_of(set, &mut txn).await?;
+        for (_, Record { key, value, .. }) in records.iter().filter(|(number, _)| *number >= position) {
+            txn.put(set, key.clone(), value.clone(), false).await?;
+        }
+        txn.commit().await.map(drop)
+    }
+
+    /// With an `end`, also moves the set's position there.
+    async fn write_to(&self, set: SetId, records: &[NumberedRecord], end: Option<u64>) -> Result<(), TxnError> {
         let (map, mut batch, mut bytes) = (&self.inner.first_map, Vec::new(), 0);
         let own = Vec::from_iter(records.iter().filter(|(_, it)| it.slot.is_none_or(|slot| map.owner(slot) == set)));
         let done = self.load_sorted(set, &own).await?;
-        for (number, record) in own.into_iter().filter(|(number, _)| !done.contains(number)) {
+        let write = async |batch: Vec<&NumberedRecord>, next: Option<u64>| match next {
+            Some(next) => self.advance(&[set], &Vec::from_iter(batch.iter().map(|(_, record)| record)), next).await,
+            None if batch.is_empty() => Ok(()),
+            None => self.write_ahead(set, &batch).await,
+        };
+        for numbered in own.into_iter().filter(|(number, _)| !done.contains(number)) {
             if bytes >= BATCH_BYTES {
-                self.advance(&[set], &std::mem::take(&mut batch), *number).await?;
+                write(std::mem::take(&mut batch), end.and(Some(numbered.0))).await?;
                 bytes = 0;
             }
-            bytes += record.size() + ROW_BYTES;
-            batch.push(record);
+            bytes += numbered.1.size() + ROW_BYTES;
+            batch.push(numbered);
         }
-        self.advance(&[set], &batch, end).await
+        write(batch, end).await
+    }
+
+    async fn write_to_all(&self, records: &[NumberedRecord], end: Option<u64>) -> Result<(), Error> {
+        let map = &self.inner.first_map;
+        let slots = map.slots().count();
+        if records.iter().any(|(_, record)| record.slot.is_some_and(|slot| usize::from(slot) >= slots)) {
+            return Err(Error::Damaged("the slot of a row".to_owned()));
+        }
+        map.complete_sets().try_for_each(|set| require_disk_space(set, &self.inner.router)).map_err(failed)?;
+        let written = try_join_all(map.complete_sets().map(|set| self.write_to(set, records, end))).await;
+        written.map(drop).map_err(|error| self.inner.backup_error(error))
     }
 }
 
@@ -366,18 +402,11 @@ impl Destination for RestoreDestination<'_> {
     }
 
     async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error> {
-        let slots = self.inner.first_map.slots().count();
-        if records.iter().any(|(_, record)| record.slot.is_some_and(|slot| usize::from(slot) >= slots)) {
-            return Err(Error::Damaged("the slot of a row".to_owned()));
-        }
-        self.inner
-            .first_map
-            .complete_sets()
-            .try_for_each(|set| require_disk_space(set, &self.inner.router))
-            .map_err(failed)?;
-        let written =
-            try_join_all(self.inner.first_map.complete_sets().map(|set| self.write_to(set, &records, end))).await;
-        written.map(drop).map_err(|error| self.inner.backup_error(error))
+        self.write_to_all(&records, Some(end)).await
+    }
+
+    async fn load(&self, records: Vec<(u64, Record)>) -> Result<(), Error> {
+        self.write_to_all(&records, None).await
     }
 
     async fn finish(&self, mut catalog: Vec<Record>) -> Result<(), Error> {

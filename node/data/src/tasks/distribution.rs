@@ -1,7 +1,8 @@
 //! Changes to a database's replica sets: the SQL schema as the slot mover sees it, and operators' queries before and
 //! after a loss.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Distribution, ObjectDescriptor, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
+use quorate_sql::replication::{slot_rows, valid_slot_names};
 use quorate_sql::sequences::{has_counter_in, is_usable_bound};
 use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
@@ -128,6 +130,10 @@ impl Schema for Database {
         }
     }
 
+    fn can_backfill(&self) -> bool {
+        self.inner.feature_level() >= Feature::Ingestion.level()
+    }
+
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
         let catalog_snapshot =
             CatalogSnapshot::new(version_of(catalog)?, catalog.clone(), &self.inner.first_map).map_err(failed)?;
@@ -194,13 +200,19 @@ impl Database {
         )
     }
 
-    /// The tables and sequences that depend on the sets which `scope` does not keep. Reads no table.
+    /// The tables, sequences and replication slots that depend on the sets which `scope` does not keep. Reads no table.
     pub fn contents_at_risk<'a>(&'a self, scope: &'a LossScope) -> BoxFuture<'a, Result<SetContents, Error>> {
         Box::pin(async move {
             let catalog_snapshot = self.inner.refresh_catalog(scope.source).await?;
             let is_lost = |slot| !scope.kept.contains(&catalog_snapshot.map.owner(slot));
             let loses_slots = catalog_snapshot.map.slots().any(|(slot, _)| is_lost(slot));
             let mut contents = SetContents::default();
+            for table in catalog_snapshot.catalog.tables() {
+                let target = table.shadow_table.as_ref().map(|shadow| shadow.table(table));
+                let is_blocked = target.is_some_and(|target| target.home.map_or(loses_slots, is_lost));
+                contents.moving_tables.extend(is_blocked.then(|| table.display_name()));
+            }
+            contents.moving_tables.sort_unstable();
             for table in tables_in_slots(&catalog_snapshot) {
                 match table.home {
                     Some(slot) if is_lost(slot) => contents.whole_tables.push(table.display_name()),
@@ -216,6 +228,10 @@ impl Database {
             let unbounded = unbounded.filter(|(it, bound)| bound.is_none_or(|at| !is_usable_bound(at, it.params)));
             contents.unbounded_sequences = unbounded.map(|(sequence, _)| sequence.qualified_name()).collect();
             contents.unbounded_sequences.sort_unstable();
+            let mut rows = BTreeMap::new();
+            let read = self.scan_despite_doubt(scope.source, slot_rows(), None, |page| rows.extend(page));
+            read.await.map_err(|error| self.inner.error(error))?;
+            contents.replication_slots = valid_slot_names(rows)?;
             Ok(contents)
         })
     }
@@ -252,6 +268,19 @@ impl Database {
             map.has_moved_rows(set)
                 && matches!(Placement::of_key(table, key), Ok(Placement::Slot(slot)) if map.owner(slot) != set)
         };
+        let count = |page: Vec<(Bytes, Bytes)>| rows += page.iter().filter(|(key, _)| !is_stray(key)).count() as u64;
+        let is_complete = self.scan_despite_doubt(set, start..end, Some(until), count).await?;
+        Ok((rows, !is_complete))
+    }
+
+    /// Passes one set's rows in `keys` to `take`, until the deadline. Returns whether it has reached the end.
+    async fn scan_despite_doubt(
+        &self,
+        set: SetId,
+        Range { start, end }: Range<Bytes>,
+        until: Option<Instant>,
+        mut take: impl FnMut(Vec<(Bytes, Bytes)>) + Send,
+    ) -> Result<bool, TxnError> {
         let mut range = ScanRange {
             start,
             end,
@@ -267,16 +296,16 @@ impl Database {
             let mut reader = self.inner.coordinator.begin(Options::default());
             let page = match reader.read_batch_omitting(None, &batch, &mut in_doubt).await? {
                 PartialRead::Done(results) => results.into_iter().flat_map(|it| it.pages).next().unwrap_or_default(),
-                // The count is an estimate, and is mostly needed when a set is down.
+                // The rows are mostly needed when a set is down, whose transactions may stay in doubt.
                 PartialRead::BlockedBy(transaction) => {
                     in_doubt.omit(transaction);
                     continue;
                 }
             };
-            rows += page.rows.iter().filter(|(key, _)| !is_stray(key)).count() as u64;
+            take(page.rows);
             match page.resume {
-                Some(resume) if Instant::now() < until => range.start = resume,
-                more => return Ok((rows, more.is_some())),
+                Some(resume) if until.is_none_or(|until| Instant::now() < until) => range.start = resume,
+                more => return Ok(more.is_none()),
             }
         }
     }

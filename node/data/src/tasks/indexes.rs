@@ -1,18 +1,24 @@
-//! Index work without a client: resumes backfills whose sessions have ended, and verifies indexes against their tables.
+//! Index work without a client: builds parts of indexes for other sessions, resumes builds whose sessions have ended,
+//! and verifies indexes against their tables.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_platform::OnPanic;
+use quorate_sql::audit::AuditOutcome;
 use quorate_sql::error::Error;
 use quorate_sql::exec::{Build, IndexReport};
+use quorate_sql::session::BuildWorker;
+use quorate_sql::session::CancelHandle;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::outdated_objects::OutdatedObjects;
 use super::placement_advisor::leads_home;
+use crate::database::build_steps::BuildStep;
 use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, internal_session};
 
@@ -23,21 +29,68 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 const VERIFY_ATTEMPTS: usize = 3;
 
 impl Database {
-    /// Compares all indexes with their tables.
-    pub fn verify_indexes(&self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
-        Box::pin(async move { verify(&self.inner).await })
+    /// Compares all indexes with their tables, and reports the estimated fraction that is done.
+    pub fn verify_indexes<'a>(
+        &'a self,
+        report: &'a (dyn Fn(f64) + Sync),
+    ) -> BoxFuture<'a, Result<Vec<IndexReport>, Error>> {
+        Box::pin(async move { verify(&self.inner, report).await })
     }
 }
 
-async fn verify(database: &Arc<DatabaseState>) -> Result<Vec<IndexReport>, Error> {
+async fn verify(database: &Arc<DatabaseState>, report: &(dyn Fn(f64) + Sync)) -> Result<Vec<IndexReport>, Error> {
     // After rows have moved, the first attempt may only find out that this gateway's map is outdated.
     for _ in 1..VERIFY_ATTEMPTS {
-        match internal_session(database, Access::Open)?.verify_indexes().await {
+        match internal_session(database, Access::Open)?.verify_indexes(report).await {
             Err(error) if error.is_retryable() => database.refresh_from_any_set().await?,
             result => return result,
         }
     }
-    internal_session(database, Access::Open)?.verify_indexes().await
+    internal_session(database, Access::Open)?.verify_indexes(report).await
+}
+
+/// Starts the task that serves the steps of divided builds, each on a core of its own.
+pub(super) fn spawn_worker(database: &Arc<DatabaseState>) -> JoinHandle<()> {
+    let (requests, own) = (database.build_steps.take_receiver(), database.clone());
+    database.tasks.spawn("index_build_parts", OnPanic::EndTask, async move {
+        let Some(mut requests) = requests else { return };
+        let (worker, mut steps) = (Arc::new(BuildWorker::default()), JoinSet::new());
+        loop {
+            // An idle instance must not wake for this task.
+            let is_in_use = !steps.is_empty() || !worker.is_empty();
+            tokio::select! {
+                biased;
+                request = requests.recv() => {
+                    let Some(step) = request else { return };
+                    steps.spawn(serve_step(step, worker.clone(), own.clone()));
+                }
+                // A step that has panicked sends no response, so its build tries again.
+                Some(_) = steps.join_next() => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if is_in_use => {}
+            }
+            worker.drop_idle_passes();
+        }
+    })
+}
+
+/// Serves a request for as long as its sender waits. An index expression may never yield, so it runs in another task.
+async fn serve_step((request, mut respond): BuildStep, worker: Arc<BuildWorker>, database: Arc<DatabaseState>) {
+    let cancel = CancelOnDrop(CancelHandle::default());
+    let work = async move { worker.serve(&request, &|| internal_session(&database, Access::Open)).await };
+    let work = AbortOnDropHandle::new(tokio::spawn(cancel.0.clone().run_cancellable(work)));
+    tokio::select! {
+        biased;
+        response = work => drop(respond.send(response.ok().flatten())),
+        () = respond.closed() => {}
+    }
+}
+
+struct CancelOnDrop(CancelHandle);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
 }
 
 /// The findings of the last check for stalled builds.
@@ -103,7 +156,10 @@ async fn check_builds(
     for build in before.into_iter().filter(is_due) {
         match session.resume_build(build).await {
             Ok(false) => {}
-            Ok(true) => tracing::info!(database = database.name, "completed a stalled index build"),
+            Ok(true) => {
+                database.audit(AuditOutcome::Accepted, None, "completed a stalled index build or table move");
+                tracing::info!(database = database.name, "completed a stalled index build");
+            }
             Err(error) => {
                 tracing::info!(database = database.name, error = ?error.message, "could not complete a stalled index build")
             }

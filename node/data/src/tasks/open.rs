@@ -12,7 +12,7 @@ use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{change_feed, dropped_rows, indexes, placement_advisor, sequence_bounds, statistics};
+use super::{change_feed, disk_quota, dropped_rows, indexes, placement_advisor, sequence_bounds, statistics};
 use crate::database::epochs;
 use crate::database::state::{DatabaseState, SharedState};
 use crate::replica_set::router::Router;
@@ -33,11 +33,13 @@ impl Database {
         let creating_epochs = epochs::create_epochs_periodically(inner.clone(), epoch_interval);
         let tasks = [
             indexes::spawn(&inner),
+            indexes::spawn_worker(&inner),
             inner.tasks.spawn(epochs::TASK, OnPanic::EndTask, creating_epochs),
             dropped_rows::spawn(&inner, !epoch_interval.is_zero()),
             inner.tasks.spawn(statistics::TASK, OnPanic::EndTask, statistics::run_sampler(inner.clone())),
             placement_advisor::spawn(&inner),
             change_feed::spawn(&inner),
+            disk_quota::spawn(&inner),
             inner.tasks.spawn(
                 sequence_bounds::WRITER_TASK,
                 OnPanic::EndTask,

@@ -4,6 +4,7 @@
 //! Every instance does this. The catalog admits one rebuild of an index at a time, and any instance continues a rebuild
 //! that has stalled, like any other index build.
 
+use quorate_sql::audit::AuditOutcome;
 use quorate_sql::catalog::{OutdatedKind, OutdatedObject};
 use quorate_sql::corrections::Semantics;
 use quorate_sql::error::Error;
@@ -59,6 +60,7 @@ impl OutdatedObjects {
             match session.resume_build(build).await {
                 Ok(false) => {}
                 Ok(true) => {
+                    database.audit(AuditOutcome::Accepted, None, &format!("rebuilt the outdated index {name}"));
                     tracing::info!(database = database.name, table, name, correction, "an outdated index was rebuilt");
                 }
                 // These concern the grid's state, not the rows, so the next review retries.

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use quorate_platform::OnPanic;
 use quorate_proto::admin as pb;
+use quorate_sql::audit::AuditOutcome;
 use quorate_sql::catalog::HOME_SLOT;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::PlacementReviews;
@@ -55,6 +56,13 @@ impl Database {
     /// Whether this instance leads the replica set of the home slot.
     pub fn leads_home(&self) -> bool {
         leads_home(&self.inner)
+    }
+
+    /// Whether another instance is a better gateway for the home. While its replica set has no leader, that is false
+    /// for all its members, so that one of them accepts a client.
+    pub fn is_led_elsewhere(&self) -> bool {
+        let (router, home) = (&self.inner.router, self.inner.catalog_snapshot().map.owner(HOME_SLOT));
+        !router.leads(home) && (!router.has_element(home) || router.has_recent_contact(home))
     }
 
     /// The proposed changes of placement, for the database's replica sets or for this number of them. Slot moves are
@@ -117,7 +125,12 @@ async fn review(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -
             if tokio::time::timeout(RESPONSE_TIMEOUT, database.all_table_locks()).await.is_err() {
                 return result;
             }
-            match session.apply_advice(advice, reviews).await {
+            let PlacementAdvice { statement, reason, .. } = advice;
+            database.audit(AuditOutcome::Asked, Some(statement), reason);
+            let applied = session.apply_advice(advice, reviews).await;
+            let outcome = if matches!(applied, Ok(true)) { AuditOutcome::Accepted } else { AuditOutcome::Failed };
+            database.audit(outcome, Some(statement), reason);
+            match applied {
                 Ok(true) => {}
                 Ok(false) => return result,
                 // A table that is never free must not hold up the other groups.
@@ -127,7 +140,6 @@ async fn review(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -
                 }
                 Err(error) => return Err(error),
             }
-            let PlacementAdvice { statement, reason, .. } = advice;
             tracing::info!(database = database.name, statement, reason, "the placement advisor has moved a table");
         }
     }

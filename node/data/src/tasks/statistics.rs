@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_sql::catalog::Table;
+use quorate_sql::error::Error;
 use quorate_sql::sampling::{self, Budget, SampleKind, Schedule};
 use quorate_sql::table_statistics::{Origin, Stored};
 use quorate_txn::clock::Timestamp;
@@ -99,6 +100,19 @@ async fn sample_due(database: &DatabaseState, schedule: &mut Schedule, due: &[(u
         BUDGET.lock().charge(kind, stored, charge, Instant::now());
         schedule.sampled(storage_id, stored, rows, write_mark, Instant::now());
     }
+}
+
+/// The size of all tables and indexes by the measure of `pg_database_size`, from new samples.
+pub(super) async fn database_bytes(database: &DatabaseState) -> Result<u64, Error> {
+    let (last_writes, catalog) = (last_writes(database).await, database.catalog_snapshot().catalog.clone());
+    let mut bytes = 0_u64;
+    for table in catalog.tables() {
+        let mut source = ReplicaSource::new(database, table, last_writes.as_ref());
+        let estimates = sampling::table_statistics(table, &mut source).await?;
+        let parts = table.indexes.iter().map(|index| estimates.index_bytes(index)).chain([estimates.table_bytes()]);
+        bytes = parts.map(i64::unsigned_abs).fold(bytes, u64::saturating_add);
+    }
+    Ok(bytes)
 }
 
 /// When each replica set was last written, through any gateway; `None` unless all of them report it soon.

@@ -6,14 +6,17 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_sql::catalog::Table;
-use quorate_sql::error::Error;
-use quorate_sql::key::storage_id;
-use quorate_sql::storage::{Backfill, Placement, StoredRow};
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::key::{SLOTS, storage_id};
+use quorate_sql::storage::{Backfill, BuildSize, Placement, SetLayout, StoredRow};
 use quorate_txn::protocol::{SetId, Write};
 
 use super::SessionTransaction;
 use crate::database::errors::require_disk_space;
-use crate::store::catalog::{CatalogSnapshot, table_key};
+use crate::store::catalog::{CatalogSnapshot, range_of, table_key};
+
+/// A build is refused only if this share of its estimated size does not fit, since the estimate is rough.
+const CERTAIN_SHARE: f64 = 0.5;
 
 /// The table's catalog row in `newest`, unless slots have moved since `routing` or the index or shadow table with
 /// this storage id is no longer being built. The row changes in either case, so it guards against both.
@@ -44,6 +47,53 @@ impl Backfill for SessionTransaction {
 
     fn can_backfill(&mut self, table: &Table) -> bool {
         self.has_plain_routing(table)
+    }
+
+    fn set_layout(&mut self) -> Option<SetLayout> {
+        let (map, sets) = (&self.catalog_snapshot.map, &self.catalog_snapshot.sets);
+        let is_settled = map.closed.is_empty() && map.slots().all(|(slot, _)| map.target(slot).is_none());
+        let slots = sets.iter().filter_map(|(_, slots)| slots.first().copied()).collect();
+        (is_settled && self.database.feature_level() >= Feature::SharedBulkWork.level())
+            .then_some(SetLayout { routing: map.routing_version, slots })
+    }
+
+    fn slots_by_set(&mut self) -> Vec<Vec<u16>> {
+        self.catalog_snapshot.sets.iter().map(|(_, slots)| slots.clone()).collect()
+    }
+
+    fn require_space(&mut self, source: &Table, destination: &Table, size: BuildSize) -> Result<(), Error> {
+        // Neither estimate knows of this transaction's deletions.
+        if self.locks.deleted_from.contains(source.storage_id) {
+            return Ok(());
+        }
+        let stored = |set| self.database.router.local_size(set, [range_of(source.storage_id)].into_iter());
+        let local =
+            Vec::from_iter(self.catalog_snapshot.sets.iter().filter_map(|(set, slots)| Some((slots, stored(*set)?))));
+        // How many times this instance holds the whole table.
+        let share = |table: &Table| match Placement::of_all(table) {
+            Placement::Slot(slot) => f64::from(local.iter().any(|(slots, _)| slots.contains(&slot))),
+            Placement::AllSlots => local.iter().map(|(slots, _)| slots.len() as f64).sum::<f64>() / f64::from(SLOTS),
+            Placement::Duplicate => local.len() as f64,
+        };
+        let stored = local.iter().map(|(_, (stored, _))| *stored as f64).sum::<f64>();
+        // No free space means a full disk, whose writes are refused anyway, or one that has not been measured yet.
+        let Some((_, (_, free))) = local.first().filter(|(_, (_, free))| *free > 0 && share(source) > 0.0) else {
+            return Ok(());
+        };
+        let needed = (stored * size.ratio / share(source)).min(size.bytes) * share(destination);
+        if needed * CERTAIN_SHARE <= *free as f64 {
+            return Ok(());
+        }
+        let message = format!("there is not enough disk space to index or rewrite table \"{}\"", source.name);
+        let (instance, needed, free) =
+            (self.database.gateway.instance(), (needed as u64).div_ceil(1 << 20), free >> 20);
+        Err(Error::new(SqlState::DISK_FULL, message)
+            .with_detail(format!(
+                "Instance {instance} would need about {needed} MiB, and has {free} MiB beyond disk_reserve."
+            ))
+            .with_hint(
+                "Free disk space there, or add hosts and replica sets. If the table has shrunk, run ANALYZE first.",
+            ))
     }
 
     async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {

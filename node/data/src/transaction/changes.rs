@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
 use quorate_sql::storage::changes::{HISTORY_PLACEMENT, history_rows};
-use quorate_sql::storage::{Placement, Transaction as _};
+use quorate_sql::storage::{Placement, RowKind, Transaction as _};
 use quorate_sql::value::timestamp_from_system;
 
 use super::SessionTransaction;
@@ -17,7 +17,7 @@ impl SessionTransaction {
         if !self.txn.has_written() && self.altered.is_none() {
             self.relies_on_map().await?;
         }
-        let (id, now) = (self.new_row_id(), timestamp_from_system(SystemTime::now()));
+        let (id, now) = (self.new_row_id(RowKind::ChangeRecord), timestamp_from_system(SystemTime::now()));
         for (placement, key, value) in std::mem::take(&mut self.changes).into_rows(id, now) {
             self.put_placed(placement, key, value).await?;
         }

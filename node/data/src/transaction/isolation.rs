@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{DetachedReadView, Isolation, StatementOptions};
@@ -68,7 +69,7 @@ pub(super) struct StatementView {
 
 impl StatementView {
     fn new(txn: &mut coordinator::Transaction, snapshot_at: GlobalSnapshotAt) -> StatementView {
-        StatementView::of(txn.read_view(), snapshot_at)
+        StatementView::of(txn.client_read_view(), snapshot_at)
     }
 
     fn of(view: ReadView, snapshot_at: GlobalSnapshotAt) -> StatementView {
@@ -98,6 +99,9 @@ impl SessionTransaction {
     pub(super) fn begin_view(&mut self, options: StatementOptions) {
         let StatementOptions { isolation, single_statement: alone, is_retry: repeated, locks_tables, .. } = options;
         let is_first = !std::mem::replace(&mut self.statement.has_begun, true);
+        let accepts_leases = options.accepts_leases && isolation != Isolation::Serializable;
+        self.txn
+            .accept_leases_in_views(accepts_leases && self.database.feature_level() >= Feature::ShortLeases.level());
         // A retried statement must not conflict again.
         let snapshot_at = if repeated || isolation == Isolation::RepeatableRead {
             GlobalSnapshotAt::Any

@@ -35,6 +35,10 @@ impl WriteMarks for SessionTransaction {
         self.txn.are_marks_costly()
     }
 
+    fn are_nearly_lost(&mut self) -> bool {
+        self.txn.are_marks_nearly_lost()
+    }
+
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
         self.txn.written_since(mark.0, key).map_err(self.fail())
     }

@@ -8,15 +8,19 @@ mod progress;
 mod ranges;
 mod splits;
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_levels::Feature;
 use quorate_sql::error::Error;
 use quorate_sql::pushdown_plan;
-use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
+use quorate_sql::storage::{JoinedRange, Placement, Scan, ScanCursor, ScanPage, StoredRow};
 use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanPushdown, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
 use quorate_txn::traits::SetRouter;
 
 use super::SessionTransaction;
+use crate::database::errors::map_changed_error;
 use merged::SetPage;
 pub(super) use progress::OpenScans;
 use progress::ScanProgress;
@@ -49,6 +53,7 @@ impl SessionTransaction {
                 plan: code,
                 rows_max: if is_first { FIRST_PUSHDOWN_ROWS } else { PUSHDOWN_ROWS },
                 bytes_max: PUSHDOWN_BYTES,
+                joined: scan.joined.as_ref().map(|joined| joined.iter().map(joined_range).collect()),
             }),
             predicate: scan.condition.clone(),
         };
@@ -110,6 +115,14 @@ impl SessionTransaction {
         placement != Placement::Duplicate && self.may_hold_unowned_rows(set)
     }
 
+    /// See [`quorate_sql::storage::Transaction::can_join`].
+    pub(super) fn can_join_at_replicas(&self, ranges: &[Range<Bytes>]) -> bool {
+        self.database.feature_level() >= Feature::JoinPushdown.level()
+            && !self.statement.partial.allowed
+            && !self.catalog_snapshot.sets_from(0).any(|set| self.may_hold_unowned_rows(set))
+            && !ranges.iter().any(|range| self.txn.has_written_in(&range.start, &range.end))
+    }
+
     /// An unordered scan: one set after the other, unless it is short.
     ///
     /// The cursor names the map's routing (8 bytes), the set (4) and the position in it. A cursor from a transaction
@@ -120,6 +133,10 @@ impl SessionTransaction {
         scan: &Scan,
         from: Option<ScanCursor>,
     ) -> Result<ScanPage, Error> {
+        if scan.joined.is_some() && sets.iter().any(|set| self.filters_slots(*set, scan.placement)) {
+            // The transaction has adopted a newer map since the join began.
+            return Err(map_changed_error());
+        }
         if scan.short && sets.len() > 1 {
             // The outputs of an unordered pushdown plan cannot be merged, and a few rows are cheap to send as they are.
             return self.scan_merged(sets, &Scan { pushdown: None, ..scan.clone() }, from).await;
@@ -183,6 +200,10 @@ impl SessionTransaction {
         };
         Ok(ScanPage { rows: rows(page.rows), output, next: next.map(|next| self.scans.suspend(next, progress)) })
     }
+}
+
+fn joined_range(JoinedRange { range, condition }: &JoinedRange) -> coordinator::JoinedRange {
+    coordinator::JoinedRange { start: range.start.clone(), end: range.end.clone(), predicate: condition.clone() }
 }
 
 fn bounds(scan: &Scan, position: Option<Bytes>) -> (Bytes, Bytes) {

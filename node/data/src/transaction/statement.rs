@@ -103,6 +103,10 @@ impl StatementControl for SessionTransaction {
         std::mem::swap(&mut weak.read_view, view.downcast_mut().expect("it was detached here"));
     }
 
+    fn refuse_leases_in_view(&mut self) {
+        self.weak.iter_mut().for_each(|weak| weak.read_view.view.refuse_leases());
+    }
+
     fn renew_read_view(&mut self) -> Option<DetachedReadView> {
         self.begin_nested_view()
     }

@@ -4,12 +4,14 @@
 //! changes nothing, not even the sequence number.
 
 mod backup;
+mod backup_schedule;
 mod common;
 mod databases;
 mod disconnect;
 mod distribution;
 mod durability;
 mod generation;
+mod grid_options;
 mod grid_restore;
 mod instances;
 mod keys;
@@ -88,11 +90,15 @@ impl Model {
                 let word = if *is_auto { "auto" } else { "hash" };
                 Ok(self.changed(at, format!("new databases get PLACEMENT {word}")))
             }
+            Command::GridOptions { enforces_settings, rebuild_after, .. } => {
+                self.change_options(*enforces_settings, *rebuild_after, at)
+            }
             Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
             Command::Topology { change, .. } => self.change_topology(change, at),
             Command::Distribute { name, change, .. } => self.distribute(name, change, at),
             Command::Backup { name, change, .. } => self.change_backups(name, change, at),
             Command::GridBackup { location, request, .. } => self.change_grid_backup(location, request.as_ref(), at),
+            Command::BackupSchedule { location, change, .. } => self.change_schedule(location, change, at),
             Command::Durability { name, change, .. } => self.change_durability(name, *change, at),
             Command::Databases { change, .. } => self.change_databases(change, at),
             Command::Keys { change, .. } => self.change_keys(change, at),

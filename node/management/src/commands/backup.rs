@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::model::backup::{BackupRequest, CompletedBackup};
+use crate::model::backup_schedule::ScheduleDefinition;
 use crate::model::options::Locale;
-use crate::model::{Database, Isolation};
+use crate::model::{Database, DatabaseNumber, Isolation, SetId};
 
 /// A change of backup jobs. The last three come from the active manager, the others from an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +41,9 @@ pub enum Change {
         /// See [`Options::spreads_by_size`](crate::model::options::Options::spreads_by_size).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         spreads_by_size: bool,
+        /// The [`first_slots`](crate::model::distribution::Distribution::first_slots), if they fit the sets.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        slots: Option<Vec<SetId>>,
     },
     /// Controls the jobs of one location, or all jobs.
     #[serde(rename = "steer")]
@@ -65,6 +69,23 @@ pub enum Change {
         run: u64,
         /// The result. The error is empty for a cancelled job.
         result: Result<CompletedBackup, String>,
+    },
+}
+
+/// A change of a location's schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ScheduleChange {
+    /// Creates or replaces it.
+    Set(ScheduleDefinition),
+    /// Ends it.
+    Remove,
+    /// The active manager has tried to start a job.
+    Started {
+        /// The job's database.
+        database: DatabaseNumber,
+        /// Why the job did not start.
+        error: Option<String>,
     },
 }
 
@@ -120,8 +141,11 @@ pub enum BackupError {
     #[error("The backups in folder {0} cannot be read, and may belong to another database")]
     Unidentified(String),
     /// The limit.
-    #[error("The grid already has continuous backups to {0} locations")]
+    #[error("The grid already has continuous or scheduled backups to {0} locations")]
     TooManyGridBackups(usize),
+    /// Why the tables of a restore cannot be selected.
+    #[error("The tables cannot be restored: {0}")]
+    NoTables(String),
 }
 
 impl BackupError {
@@ -130,7 +154,7 @@ impl BackupError {
             Self::Running(..) => 57,
             Self::Incomplete(_) => 58,
             Self::Unusable(_) => 59,
-            Self::NoBackup(..) => 60,
+            Self::NoBackup(..) | Self::NoTables(_) => 60,
             Self::NoJob(_) => 61,
             Self::BeingCreated(_) => 64,
             Self::GridInUse(_) => 65,
@@ -167,6 +191,11 @@ impl BackupError {
             }
             Self::Unidentified(_) => "Give their key with -keyFile".to_owned(),
             Self::TooManyGridBackups(_) => "End one: quorate-admin gridBackup -to LOCATION -cancel".to_owned(),
+            Self::NoTables(_) => {
+                "Name each table as SCHEMA.TABLE, without quotes. For a dropped table, select an earlier backup with \
+                 -time"
+                    .to_owned()
+            }
             Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
         }
     }

@@ -222,6 +222,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// Changes the options of the grid that are given.
+    GridOptions {
+        /// See [`GridOptions`](crate::model::grid_options::GridOptions).
+        enforces_settings: Option<bool>,
+        /// See there too.
+        rebuild_after: Option<u32>,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// Adds or removes instances, or moves an element.
     Topology {
         /// The requested operation.
@@ -253,6 +262,15 @@ pub enum Command {
         location: String,
         /// The job that each gets; `None` ends it.
         request: Option<crate::model::backup::BackupRequest>,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
+    /// Changes the schedule of the grid's backups to a location.
+    BackupSchedule {
+        /// The backup location.
+        location: String,
+        /// The requested operation.
+        change: backup::ScheduleChange,
         /// Proposer's time.
         at_ms: Millis,
     },
@@ -357,6 +375,7 @@ impl Command {
             | Self::Distribute { at_ms, .. }
             | Self::Backup { at_ms, .. }
             | Self::GridBackup { at_ms, .. }
+            | Self::BackupSchedule { at_ms, .. }
             | Self::Durability { at_ms, .. }
             | Self::Databases { at_ms, .. }
             | Self::Roles { at_ms, .. }
@@ -366,6 +385,7 @@ impl Command {
             | Self::ConfirmMemberships { at_ms, .. }
             | Self::BeginGeneration { at_ms, .. }
             | Self::DefaultPlacement { at_ms, .. }
+            | Self::GridOptions { at_ms, .. }
             | Self::FinalizeUpgrade { at_ms, .. } => *at_ms,
         }
     }
@@ -376,10 +396,15 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
+            Self::BackupSchedule { .. } => Feature::BackupSchedules.level(),
             Self::GridBackup { .. } => Feature::ContinuousGridBackups.level(),
             Self::CreateDatabase { auto_placement: true, .. } | Self::DefaultPlacement { .. } => {
                 Feature::HomePlacement.level()
             }
+            Self::Topology { change: Change::Rebuild(_) | Change::Stopping { .. }, .. } => {
+                Feature::AutomaticRebuild.level()
+            }
+            Self::GridOptions { .. } => Feature::GridOptions.level(),
             Self::Databases { .. } => Feature::SqlDatabases.level(),
             Self::Topology { .. }
             | Self::Distribute { .. }

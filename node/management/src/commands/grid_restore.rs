@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::Millis;
 use crate::model::backup::{BackupRequest, Origin};
 use crate::model::descriptor::DatabaseSettings;
+use crate::model::grid_options::GridOptions;
 use crate::model::roles::{Role, Secret};
 
 /// The backup that is selected in one folder of a location.
@@ -32,4 +33,7 @@ pub struct GridRestore {
     pub revoked: BTreeSet<String>,
     /// The databases to create and fill.
     pub databases: Vec<(DatabaseSettings, Source)>,
+    /// Replaces the options of the grid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub options: Option<GridOptions>,
 }

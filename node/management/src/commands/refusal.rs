@@ -317,7 +317,11 @@ impl Refused {
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
-            Self::NoGrid => "Create one: quorate-admin gridCreate NAME -k 3".to_owned(),
+            Self::NoGrid => {
+                "Instances with bootstrap_k form one as soon as all their management_peers run. Otherwise create one: \
+                 quorate-admin gridCreate NAME -k 3"
+                    .to_owned()
+            }
             Self::EmptyDirectory => {
                 "If its disk is not mounted, mount it and restart the instance. If other instances \
                  still run the grid, replace this one there with quorate-admin instanceReplace, and list them in its \

@@ -21,6 +21,15 @@ pub enum Change {
     Cancel,
     /// A move begins.
     Move(moves::Step),
+    /// A move begins that replaces an element of a dead instance.
+    Rebuild(moves::Step),
+    /// An instance is being stopped on purpose, so its elements are not rebuilt until it has started again.
+    Stopping {
+        /// The instance.
+        instance: InstanceNumber,
+        /// The start that ends.
+        incarnation: u64,
+    },
     /// Abandons a move.
     Abandon(moves::MoveId),
     /// The leader of a set reports the outcome of its move.

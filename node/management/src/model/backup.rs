@@ -125,6 +125,9 @@ pub struct BackupRequest {
     /// Password verifiers are saved even without encryption.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_passwords: bool,
+    /// A restore keeps only the tables with these names, in order. Empty for all tables.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<String>,
 }
 
 impl BackupRequest {
@@ -139,6 +142,7 @@ impl BackupRequest {
             bandwidth: 0,
             warn_after: None,
             with_passwords: false,
+            tables: Vec::new(),
         }
     }
 }
@@ -245,6 +249,8 @@ pub struct Progress {
     pub rows: Option<u64>,
     /// The bytes at the location that this manager has processed.
     pub bytes_done: u64,
+    /// An estimate of the remaining time, if the total is known.
+    pub seconds_left: Option<u64>,
     /// A good backup that is newer than the recorded one.
     pub last_good: Option<CompletedBackup>,
 }

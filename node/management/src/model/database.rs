@@ -33,6 +33,28 @@ impl DistributionMap {
         let slots = sets.iter().copied().cycle().take(SLOTS).collect();
         Self { version: 1, slots }
     }
+
+    /// The first map of a database that began with the sets from 1 to `sets`, and perhaps with [given
+    /// slots](super::distribution::Distribution::first_slots).
+    #[must_use]
+    pub fn first_of(sets: u32, slots: Option<&[SetId]>) -> Self {
+        slots.map_or_else(|| Self::first(&Vec::from_iter(1..=sets)), |slots| Self { version: 1, slots: slots.to_vec() })
+    }
+
+    /// The same grouping of slots for a new database, whose sets are numbered from 1. `None` if the shares are uneven,
+    /// or a new database has that grouping anyway.
+    #[must_use]
+    pub(crate) fn renumbered(&self) -> Option<Vec<SetId>> {
+        let (mut sets, mut slots) = (std::collections::BTreeMap::<SetId, (SetId, usize)>::new(), Vec::new());
+        for set in &self.slots {
+            let next = SetId::try_from(sets.len() + 1).ok()?;
+            let (number, share) = sets.entry(*set).or_insert((next, 0));
+            *share += 1;
+            slots.push(*number);
+        }
+        let is_even = sets.values().all(|(_, share)| share.abs_diff(SLOTS / sets.len()) <= 1);
+        (is_even && slots != Self::first_of(*slots.iter().max()?, None).slots).then_some(slots)
+    }
 }
 
 /// Elements that hold the same rows: one Raft group.
@@ -153,7 +175,31 @@ pub struct Element {
     pub recovery_state: Option<RecoveryState>,
 }
 
+/// The prefix of a loaded element's message while its store is out of use. The element still votes, and fetches a new
+/// store from its leader.
+pub const DAMAGED: &str = "damaged: ";
+
+/// The prefix of a loaded element's message if it keeps using a damaged store, because no other copy could replace it.
+pub const PARTLY_UNREADABLE: &str = "partly unreadable: ";
+
+/// Whether the message of an element reports damage.
+pub(crate) fn reports_damage(message: &str) -> bool {
+    message.starts_with(DAMAGED) || message.starts_with(PARTLY_UNREADABLE)
+}
+
 impl Element {
+    /// Whether it runs with a damaged store.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        reports_damage(&self.message)
+    }
+
+    /// Whether it is loaded, and not known to be damaged.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        self.status.is_loaded() && !self.is_damaged()
+    }
+
     /// Whether it can count towards a majority while its instance runs.
     pub(crate) fn can_vote(&self) -> bool {
         !(self.status.is_failed() || self.is_joining || self.may_have_lost_writes())

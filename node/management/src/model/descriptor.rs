@@ -1,4 +1,4 @@
-//! The description of the grid that is stored with each database's backups: roles, revocations and database settings.
+//! The description of the grid that is stored with each database's backups: roles, revocations and settings.
 //!
 //! Every description covers the whole grid, so the latest one at a location is enough for `gridRestore`.
 
@@ -8,9 +8,11 @@ use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::backup_schedule::ScheduleDefinition;
 use super::database::Database;
 use super::encoding::{self, DecodeError};
-use super::ids::{DatabaseNumber, Millis};
+use super::grid_options::GridOptions;
+use super::ids::{DatabaseNumber, Millis, SetId};
 use super::lifecycle::Target;
 use super::options::{Isolation, Options};
 use super::roles::Role;
@@ -48,6 +50,12 @@ pub struct GridState {
     pub revoked: BTreeSet<String>,
     /// All databases, also those without backups.
     pub databases: BTreeMap<DatabaseNumber, DatabaseSettings>,
+    /// `None` below the feature level of grid options.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub options: Option<GridOptions>,
+    /// The backup schedules, by location.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub schedules: BTreeMap<String, ScheduleDefinition>,
 }
 
 /// The settings of a database that its catalog does not contain.
@@ -64,16 +72,21 @@ pub struct DatabaseSettings {
     pub is_relaxed: bool,
     /// The database was not open.
     pub is_closed: bool,
+    /// The [`first_slots`](super::distribution::Distribution::first_slots) for a restore. Only the description in the
+    /// database's own folder has them, because they are large.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slots: Option<Vec<SetId>>,
 }
 
 impl DatabaseSettings {
-    fn of(database: &Database) -> Self {
+    fn of(database: &Database, with_slots: bool) -> Self {
         Self {
             name: database.name.clone(),
             isolation: database.isolation,
             options: database.options.clone(),
             is_relaxed: database.durability.is_zero,
             is_closed: database.target != Target::Open,
+            slots: with_slots.then(|| database.map.renumbered()).flatten(),
         }
     }
 }
@@ -87,6 +100,7 @@ impl GridDescriptor {
         if !has_passwords {
             roles.values_mut().for_each(|role| role.verifier = None);
         }
+        let has_slots = model.level >= Feature::RestoredSlots.level();
         let visible = model.databases.values().filter(|database| !database.is_hidden());
         let grid = GridState {
             uuid: grid.uuid,
@@ -95,9 +109,18 @@ impl GridDescriptor {
             has_passwords,
             roles,
             revoked: model.refused_keys(),
-            databases: visible.map(|database| (database.number, DatabaseSettings::of(database))).collect(),
+            databases: visible
+                .map(|it| (it.number, DatabaseSettings::of(it, has_slots && it.number == database)))
+                .collect(),
+            options: (model.level >= Feature::GridOptions.level()).then_some(model.options),
+            schedules: model.backup_schedules.iter().map(|(to, it)| (to.clone(), it.definition.clone())).collect(),
         };
         Some(Self { saved_ms: now, sequence: model.sequence, database, grid })
+    }
+
+    /// The grouping of slots for a restore from the folder of this description.
+    pub(crate) fn slots(&self) -> Option<Vec<SetId>> {
+        self.grid.databases.get(&self.database)?.slots.clone()
     }
 
     /// The on-disk format.

@@ -128,6 +128,10 @@ pub struct Distribution {
     pub set_replacements: Vec<SetReplacement>,
     /// The database's initial number of sets, recorded with the first goal. It determines the map until one is stored.
     pub first_sets: Option<u32>,
+    /// The first map of a restored database, if it groups the slots as its backup does. The sorted rows of each set of
+    /// the backup then go to one set, where their files do not overlap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_slots: Option<Vec<SetId>>,
     /// No rows are moved.
     pub paused: bool,
     /// The limit on moved rows, in bytes per second; 0 is unlimited.

@@ -48,6 +48,12 @@ pub struct Role {
     pub replicates: bool,
     /// LOGIN.
     pub login: bool,
+    /// CONNECTION LIMIT; recorded from feature level 5 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connection_limit: Option<u32>,
+    /// The settings of ALTER ROLE … SET for all databases; recorded from feature level 5 on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
     /// INHERIT.
     pub inherits: bool,
     /// The password verifier: `SCRAM-SHA-256$…`.

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::backup::BackupRequest;
+use super::backup_schedule::BackupSchedule;
 use super::database::{Database, Element, K_WITH_WITNESS, ReplicaSet};
 use super::generation::{Generation, Position};
+use super::grid_options::GridOptions;
 use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
 use super::instance::Instance;
 use super::level::{first_level, is_first_level};
@@ -219,6 +221,9 @@ pub struct Model {
     /// Whether new databases get `PLACEMENT auto`, unless their command names a placement or a number of replica sets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_auto_placement: bool,
+    /// The grid's options.
+    #[serde(default, skip_serializing_if = "GridOptions::is_default")]
+    pub options: GridOptions,
     /// Which management group this is the state of.
     #[serde(default, skip_serializing_if = "Generation::is_first")]
     #[serde(rename = "era")]
@@ -252,6 +257,9 @@ pub struct Model {
     /// The continuous grid backups by location: the job that each new database gets, without its folder.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) grid_backups: BTreeMap<String, BackupRequest>,
+    /// The schedules of grid backups, by location.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) backup_schedules: BTreeMap<String, BackupSchedule>,
     /// Element records by number.
     pub elements: BTreeMap<ElementNumber, Element>,
     /// The newest events, oldest first; at most [`EVENTS_MAX`].
@@ -266,6 +274,7 @@ impl Default for Model {
             grid: None,
             level: FIRST_LEVEL,
             has_auto_placement: false,
+            options: GridOptions::default(),
             generation: Generation::default(),
             memberships: None,
             topology: Topology::default(),
@@ -278,6 +287,7 @@ impl Default for Model {
             databases: BTreeMap::new(),
             failed_creations: Failures::new(),
             grid_backups: BTreeMap::new(),
+            backup_schedules: BTreeMap::new(),
             elements: BTreeMap::new(),
             events: VecDeque::new(),
             next: NextNumbers { instance: 1, database: 1, element: 1 },

@@ -33,6 +33,9 @@ pub struct Topology {
     pub wanted: DesiredTopology,
     /// Leaving instances that must now stop.
     pub released: BTreeSet<InstanceNumber>,
+    /// The last incarnation of each instance that was stopped on purpose. Recorded from feature level 5 on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stopped: BTreeMap<InstanceNumber, u64>,
     /// Deleted instances, with their names.
     pub departed: BTreeMap<InstanceNumber, String>,
     /// How many managers there were before some began to leave; 0 when none did.

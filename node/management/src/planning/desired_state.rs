@@ -101,6 +101,9 @@ pub struct DatabaseDirectory {
     /// Its initial number of sets, if those differ from `sets`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_sets: Option<u32>,
+    /// See [`first_slots`](crate::model::distribution::Distribution::first_slots).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_slots: Option<Vec<SetId>>,
     /// The sets that have ended permanently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "successions")]
@@ -356,6 +359,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 .collect(),
             map: database.map.clone(),
             first_sets: database.distribution.first_sets,
+            first_slots: database.distribution.first_slots.clone(),
             lineage: database.backups.lineage,
             isolation: database.isolation,
             options: database.options.clone(),

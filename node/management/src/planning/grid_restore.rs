@@ -1,9 +1,12 @@
 //! Plans `gridRestore`: selects a backup for each database, and the latest roles and revocations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_levels::Feature;
 
 use super::backup_names::{Owner, choose_owner};
 use crate::commands::grid_restore::{GridRestore, Source};
+use crate::model::backup_schedule::ScheduleDefinition;
 use crate::model::descriptor::{DatabaseSettings, GridDescriptor, GridState};
 use crate::model::roles::{Role, Secret};
 use crate::model::{DatabaseNumber, Model};
@@ -23,6 +26,8 @@ pub(crate) struct Plan {
     /// Databases of the lost grid that have no backup here.
     pub(crate) missing: Vec<String>,
     pub(crate) notes: Vec<String>,
+    /// The backup schedules of the lost grid, by location.
+    pub(crate) schedules: BTreeMap<String, ScheduleDefinition>,
 }
 
 /// The latest state of the latest grid. Its roles take the verifiers that they lack from other descriptions.
@@ -91,14 +96,19 @@ impl Plan {
                 plan.notes.push(format!("Database {name} is restored from {label}, an earlier database of that name"));
             }
             unused.remove(owner);
-            plan.restore.databases.push((settings.clone(), source.clone()));
+            let mut descriptions = folders.iter().filter_map(|folder| folder.description.as_ref());
+            let own = descriptions.find(|it| (it.grid.uuid, it.database) == (state.uuid, *number));
+            let slots = own.and_then(GridDescriptor::slots);
+            plan.restore.databases.push((DatabaseSettings { slots, ..settings.clone() }, source.clone()));
         }
         plan.notes.extend(unused.into_iter().map(Owner::label).map(|label| {
             format!("The backups of {label} are left out, because it was dropped; dbRestore can restore them")
         }));
         plan.add_notes(model, &state);
-        let GridState { roles, revoked, is_secured, .. } = state;
-        plan.restore = GridRestore { roles, revoked, seed: is_secured.then_some(seed), ..plan.restore };
+        let GridState { roles, revoked, is_secured, options, schedules, .. } = state;
+        let options = options.filter(|_| model.level >= Feature::GridOptions.level());
+        plan.restore = GridRestore { roles, revoked, seed: is_secured.then_some(seed), options, ..plan.restore };
+        plan.schedules = schedules;
         plan
     }
 

@@ -5,6 +5,7 @@
 //!
 //! Balancing terminates: each move makes a database more even, or keeps it as even and makes the grid more even.
 
+pub mod rebuild;
 mod reshaping;
 pub mod simulation;
 
@@ -144,6 +145,9 @@ impl Planner<'_> {
             _ if self.loaded(set) * 2 <= set.members.len() => {
                 format!("{} has no majority", self.model.set_name(element))
             }
+            _ if !self.model.copies(set).any(Element::is_sound) => {
+                format!("{} has no sound copy running", self.model.set_name(element))
+            }
             _ => return None,
         }))
     }
@@ -153,8 +157,14 @@ impl Planner<'_> {
         let model = self.model;
         let lost =
             |to: &Element| !model.instances[&to.instance].up || model.is_leaving(to.instance) || to.has_lost_files();
+        // No operator watches a rebuild, and it would block all others.
+        let is_failed_rebuild = |moving: &Move| {
+            moving.from.iter().any(|from| model.may_rebuild(&model.elements[from]))
+                && moving.to.iter().any(|to| model.elements[&to.element].status.is_failed())
+        };
         let stuck = |set, moving: &Move| {
             moving.to.iter().any(|to| lost(&model.elements[&to.element]))
+                || is_failed_rebuild(moving)
                 || (moving.to.iter().all(|to| model.elements[&to.element].witness)
                     && !self.others_are_loaded(set, &moving.from))
         };
@@ -163,7 +173,7 @@ impl Planner<'_> {
     }
 
     fn others_are_loaded(&self, set: &ReplicaSet, leaving: &[ElementNumber]) -> bool {
-        self.model.members(set).all(|member| leaving.contains(&member.number) || member.status.is_loaded())
+        self.model.members(set).all(|member| leaving.contains(&member.number) || member.is_sound())
     }
 
     fn name(&self, set: &ReplicaSet) -> String {
@@ -227,7 +237,7 @@ impl Planner<'_> {
         let model = self.model;
         let all = model.databases.values().flat_map(|database| self.members(database));
         let mut leaving: Vec<_> = all.filter(|(_, element)| model.is_leaving(element.instance)).collect();
-        leaving.sort_by_key(|(_, element)| element.status.is_loaded());
+        leaving.sort_by_key(|(_, element)| element.is_sound());
         first_possible(
             leaving.into_iter().map(|(set, element)| self.blocker(set).unwrap_or_else(|| self.place(set, element))),
         )

@@ -63,7 +63,7 @@ fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> 
     let wanted = database.target >= Target::Loaded && database.durability.phase != Phase::RollingBack;
     let Some(set) = model.set_of(element) else { return false };
     let helpers = model.members(set).filter(|member| helps(member)).count();
-    wanted && helpers * 2 > set.members.len()
+    wanted && helpers * 2 > set.members.len() && model.copies(set).any(|copy| helps(copy) && !copy.is_damaged())
 }
 
 impl Model {
@@ -102,6 +102,16 @@ mod tests {
         testing::instance_down(&mut model, 3);
         assert!(!will_be_replaced(&model, &model.elements[&5]));
         assert_eq!(due(&model, 9, |_| true), [], "one of three cannot let a new element in");
+    }
+
+    #[test]
+    fn lost_files_are_kept_while_all_other_copies_are_damaged() {
+        let mut model = Model { level: 5, ..testing::a1_open() };
+        report(&mut model, 1, &[(4, Status::Opened, "damaged: Corruption")]);
+        report(&mut model, 2, &[(5, Status::LoadFailed, "files lost or damaged: Corruption")]);
+        assert!(will_be_replaced(&model, &model.elements[&5]));
+        report(&mut model, 3, &[(6, Status::Opened, "damaged: Corruption")]);
+        assert!(!will_be_replaced(&model, &model.elements[&5]));
     }
 
     #[test]

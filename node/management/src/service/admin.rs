@@ -20,6 +20,7 @@ use super::caller::on_behalf_of;
 use super::live::LiveView;
 use super::port::{Port, PortError};
 use super::refusal::refusal;
+use super::verify_progress::Verifications;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Millis, Model};
@@ -48,12 +49,13 @@ pub struct AdminService {
     pub(super) port: Arc<dyn Port>,
     /// Held from the check that instances are dispensable until the action that depends on it.
     pub(super) stop_lock: tokio::sync::Mutex<()>,
+    pub(super) verifications: Verifications,
 }
 
 impl AdminService {
     /// The service of one instance.
     pub fn new(port: Arc<dyn Port>) -> Self {
-        Self { port, stop_lock: tokio::sync::Mutex::default() }
+        Self { port, stop_lock: tokio::sync::Mutex::default(), verifications: Verifications::default() }
     }
 
     /// Runs a request locally or forwards it to the active manager, retrying until it gets a response or times out.

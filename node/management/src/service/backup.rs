@@ -11,8 +11,9 @@ use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
 use super::backup_lookup::{RestorePoint, SearchResult, unusable};
+use super::backup_schedule::{definition, describe_schedules};
 use super::port::{Depth, PortError};
-use crate::commands::backup::{BackupError, Change, JobControl};
+use crate::commands::backup::{BackupError, Change, JobControl, ScheduleChange};
 use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::backup::{BackupLocation, BackupRequest, CompletedBackup, Job, JobKind, Progress, State};
@@ -67,6 +68,7 @@ fn job_request(args: &pb::DbBackupRequest, place: BackupLocation, work: JobKind)
         bandwidth: bytes_per_second(args.bandwidth),
         warn_after: args.warn_after_seconds,
         with_passwords: args.with_passwords,
+        tables: Vec::new(),
     }
 }
 
@@ -112,10 +114,13 @@ impl AdminService {
             let location = args.location.as_deref().map(|location| normalize_location(location).to_owned());
             self.record(name, Change::Control { location, control }).await?;
         }
-        self.jobs(name, None).await
+        Ok(pb::DbBackupReply {
+            schedules: describe_schedules(&model, self.port.now_ms()),
+            ..self.jobs(name, None).await?
+        })
     }
 
-    /// Starts the continuous backup of later databases, or cancels that of all.
+    /// Starts the continuous backup of later databases or a schedule, or cancels both for all databases.
     async fn grid_backup(&self, model: &Model, args: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
         let root = location_root(args.location.as_deref().unwrap_or_default(), args.key_file.as_ref())?;
         let location = root.location.clone();
@@ -127,9 +132,19 @@ impl AdminService {
                 self.probe(args, &root.with_folder(PROBE_FOLDER)).await?;
                 self.propose_checked(command).await?
             }
+            "schedule" => {
+                let request = job_request(args, root.clone(), JobKind::Full);
+                let command = self.schedule_command(&location, ScheduleChange::Set(definition(args, request)?));
+                model.clone().apply(&command)?;
+                self.probe(args, &root.with_folder(PROBE_FOLDER)).await?;
+                self.propose_checked(command).await?
+            }
             "cancel" => {
                 let mut already =
                     !model.grid_backups.contains_key(&location) || self.propose_checked(command(None)).await?;
+                if model.backup_schedules.contains_key(&location) {
+                    already &= self.propose_checked(self.schedule_command(&location, ScheduleChange::Remove)).await?;
+                }
                 let model = self.port.read().await?;
                 for (database, _) in
                     Vec::from_iter(model.backup_writers(&location).filter(|(_, job)| job.is_continuous()))
@@ -141,7 +156,8 @@ impl AdminService {
             }
             other => return Err(PortError::Failed(format!("unknown gridBackup action {other:?}"))),
         };
-        Ok(pb::DbBackupReply { already, ..Default::default() })
+        let schedules = describe_schedules(&*self.port.read().await?, self.port.now_ms());
+        Ok(pb::DbBackupReply { already, schedules, ..Default::default() })
     }
 
     async fn probe(&self, args: &pb::DbBackupRequest, place: &BackupLocation) -> Result<(), Refused> {
@@ -201,7 +217,11 @@ impl AdminService {
         Err(not_found)
     }
 
-    async fn start(&self, model: &Model, args: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
+    pub(super) async fn start(
+        &self,
+        model: &Model,
+        args: &pb::DbBackupRequest,
+    ) -> Result<pb::DbBackupReply, PortError> {
         require_level("A backup", Feature::Backups.level(), model.level)?;
         if args.with_passwords {
             require_level("Saving passwords in a backup", Feature::GridBackups.level(), model.level)?;
@@ -343,7 +363,7 @@ impl AdminService {
         self.propose_checked(Command::Backup { name: name.to_owned(), change, at_ms: self.port.now_ms() }).await
     }
 
-    async fn propose_checked(&self, command: Command) -> Result<bool, PortError> {
+    pub(super) async fn propose_checked(&self, command: Command) -> Result<bool, PortError> {
         // The command must not reach the log if it is refused, because another manager may run an older binary.
         Model::clone(&*self.port.read().await?).apply(&command)?;
         Ok(matches!(self.port.propose(command).await??, Reply::Already { .. }))
@@ -403,6 +423,7 @@ fn job_row(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob 
         rows_done: progress.rows_done,
         rows: progress.rows,
         bytes_done: progress.bytes_done,
+        seconds_left: progress.seconds_left.filter(|_| state == "running"),
         bandwidth: job.request.bandwidth >> 20,
         last_good: progress.last_good.or_else(|| job.last_good.clone()).map(good),
     }

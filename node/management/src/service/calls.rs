@@ -88,6 +88,35 @@ impl pb::Admin for AdminService {
         self.read_or_stale(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
+    async fn grid_options(
+        &self,
+        request: Request<pb::GridOptionsRequest>,
+    ) -> Result<Response<pb::GridOptionsReply>, GrpcStatus> {
+        let wanted = *request.get_ref();
+        let here = || async {
+            self.port.read().await?.grid.as_ref().ok_or(Refused::NoGrid)?;
+            if wanted != pb::GridOptionsRequest::default() {
+                // Older members could not decode the command, so it must not reach their logs.
+                require_level("A grid option", Feature::GridOptions.level(), self.port.read().await?.level)?;
+                let (enforces_settings, at_ms) = (wanted.enforce_settings, self.port.now_ms());
+                let rebuild_after = wanted.rebuild_after_seconds;
+                self.propose_and_propagate(Command::GridOptions { enforces_settings, rebuild_after, at_ms }).await?;
+            }
+            let options = self.port.read().await?.options;
+            Ok(pb::GridOptionsReply {
+                enforce_settings: options.enforces_settings,
+                rebuild_after_seconds: options.rebuild_after,
+            })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move {
+            client.grid_options(request).await.map_err(|status| match status.code() {
+                Code::Unimplemented => refusal(PortError::Failed(OLD_MANAGER.to_owned())),
+                _ => status,
+            })
+        };
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
+    }
+
     async fn grid_upgrade(
         &self,
         request: Request<pb::GridUpgradeRequest>,
@@ -106,7 +135,7 @@ impl pb::Admin for AdminService {
             let model = self.port.read().await?;
             if let Some(level) = upgrade::next_level(&model, &self.port.live()).map_err(PortError::Refused)? {
                 self.propose_and_propagate(Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() }).await?;
-                info!(level, "upgrade finalized");
+                info!(feature_level = level, "upgrade finalized");
             }
             if let Some(is_auto) = request.get_ref().auto_placement {
                 require_level("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
@@ -502,8 +531,15 @@ impl pb::Admin for AdminService {
         let sets = replica_sets.and_then(|sets| std::num::NonZeroU16::new(sets.try_into().ok()?));
         let here = || async {
             let model = self.port.read().await?;
-            let advice = self.port.advise(loaded(&model, &name)?, sets).await.map_err(PortError::Failed)?;
-            Ok(pb::DbAdviseReply { database: name.clone(), as_of_ms: self.port.now_ms(), ..advice })
+            let database = loaded(&model, &name)?;
+            let advice = self.port.advise(database, sets).await.map_err(PortError::Failed)?;
+            let obstacle = match sets.map_or(database.sets.len(), |sets| sets.get().into()) {
+                _ if model.level < quorate_levels::Feature::HomePlacement.level() => "Advice needs feature level 4",
+                1 => "Advice needs several replica sets",
+                _ => "",
+            };
+            let (obstacle, as_of_ms) = (obstacle.to_owned(), self.port.now_ms());
+            Ok(pb::DbAdviseReply { database: name.clone(), as_of_ms, obstacle, ..advice })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_advise(request).await };
         self.on_active(&request, here, there).await
@@ -517,10 +553,12 @@ impl pb::Admin for AdminService {
         let here = || async {
             let model = self.port.read().await?;
             let database = loaded(&model, &name)?;
-            let hashes = self.port.verify(&model, database).await?;
+            let replicas = self.verifications.begin_phase(&name, "replicas");
+            let hashes = self.port.verify(&model, database, &|fraction| replicas.report(fraction)).await?;
             let mut reply = verification::verification(&model, database, &hashes, self.port.now_ms());
             if reply.identical {
-                match self.port.verify_indexes(database).await {
+                let indexes = self.verifications.begin_phase(&name, "indexes");
+                match self.port.verify_indexes(database, &|fraction| indexes.report(fraction)).await {
                     Ok(indexes) => reply.indexes = indexes,
                     Err(why) => reply.indexes_message = why,
                 }
@@ -528,6 +566,17 @@ impl pb::Admin for AdminService {
             Ok(reply)
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_verify(request).await };
+        self.on_active(&request, here, there).await
+    }
+
+    async fn db_verify_progress(
+        &self,
+        request: Request<pb::DbVerifyRequest>,
+    ) -> Result<Response<pb::DbVerifyProgressReply>, GrpcStatus> {
+        // The read succeeds only at the active manager, which is where verifications run.
+        let here =
+            || async { self.port.read().await.map(|_| self.verifications.progress(&request.get_ref().database)) };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_verify_progress(request).await };
         self.on_active(&request, here, there).await
     }
 }

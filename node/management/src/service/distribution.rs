@@ -9,9 +9,9 @@ use quorate_proto::admin as pb;
 use tokio::time::Instant;
 
 use super::admin::{AdminService, POLL_INTERVAL};
-use super::instance_query;
 use super::map_summary::{plan, slots_of};
 use super::port::PortError;
+use super::{disk_space, instance_query};
 use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::{Command, Refused};
 use crate::model::distribution::{Departures, Distribution, PendingChanges, Purpose, SetRemoval};
@@ -98,12 +98,34 @@ impl AdminService {
             let loss = self.loss_by_eviction(&before, database, &evicted).await;
             return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.distribution_reply(&before, name)? });
         }
+        // A recovery must not wait for a look at instances that may be down.
+        let is_planned = !plan.is_empty() && evicted.is_empty();
+        let warning = if is_planned { self.check_disk_space(&before, &after, name).await? } else { None };
+        let warnings = Vec::from_iter(warning);
         if request.action == "dry-run" {
-            return Ok(pb::DbDistributeReply { plan, ..self.distribution_reply(&before, name)? });
+            return Ok(pb::DbDistributeReply { plan, warnings, ..self.distribution_reply(&before, name)? });
         }
         self.control_distribution(name, change).await?;
         let messages = if applies { describe_applied(&before, request, &pending_changes) } else { Vec::new() };
-        Ok(pb::DbDistributeReply { messages, plan, ..self.distribution_reply(&*self.port.read().await?, name)? })
+        Ok(pb::DbDistributeReply {
+            messages,
+            plan,
+            warnings,
+            ..self.distribution_reply(&*self.port.read().await?, name)?
+        })
+    }
+
+    /// Refuses moves of elements that do not fit. Returns a warning if the moving slots may not fit.
+    async fn check_disk_space(&self, before: &Model, after: &Model, name: &str) -> Result<Option<String>, PortError> {
+        let (sizes, free) = futures::try_join!(self.element_sizes(before, name), self.free_space())?;
+        let database = after.existing_database(name)?;
+        let copies = after.replacements(database).map(|(_, element, to)| (element.number, to.number));
+        if let Some(why) = free.shortage(after, &disk_space::for_copies(copies, &sizes)) {
+            let hint = "Free disk space or choose another instance, then repeat the command".to_owned();
+            return Err(Refused::NoPlace { name: name.to_owned(), why, hint }.into());
+        }
+        let shortage = free.shortage(after, &disk_space::for_slot_moves(after, database, &sizes));
+        Ok(shortage.map(|shortage| format!("Warning: if the slots are equally large, {shortage}")))
     }
 
     /// Any active manager continues a distribution, so the only thing to repair is one that was left paused.

@@ -187,7 +187,7 @@ impl<'a> Advice<'a> {
     fn advise_restarts(&mut self) -> bool {
         for down in self.poll.managers().filter(|manager| manager.is_unreachable()) {
             self.commands.push(format!(
-                "# Start {} if you can, on {}: quorate start --config FILE",
+                "# Start {} if you can, on {}: its service or pod, or quorate start --config FILE",
                 down.name,
                 down.names().0
             ));

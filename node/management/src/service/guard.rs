@@ -70,22 +70,22 @@ impl AuthorizedService {
         if said.to_string().len() > AUDITED_BYTES_MAX {
             said = json!("too long");
         }
-        let audit = |outcome: &str| {
+        let entry = |outcome: &str| {
             let time_ms = self.0.port.now_ms();
-            let entry = json!({ "time_ms": time_ms, "caller": caller.name, "via": via, "command": command, "request": said, "outcome": outcome });
-            self.0.port.audit(&entry.to_string());
+            json!({ "time_ms": time_ms, "caller": caller.name, "via": via, "command": command, "request": said, "outcome": outcome }).to_string()
         };
         if !is_allowed {
-            audit("denied");
+            self.0.port.audit(&entry("denied")).await;
             let text = format!("This command is not permitted for {}", caller.name);
             let hint = "Use an operator certificate: quorate-admin --certificates DIRECTORY".to_owned();
             return Err(proto::Refused { number: NOT_PERMITTED, text, hint }.into_status(Code::PermissionDenied));
         }
         // Log before executing, because the caller may disconnect or the instance may stop.
-        audit("asked");
+        self.0.port.audit(&entry("asked")).await;
         request.extensions_mut().insert(caller.clone());
         let response = serve(request).await;
-        audit(response.as_ref().map_or_else(GrpcStatus::message, |_| "accepted"));
+        let outcome = entry(response.as_ref().map_or_else(GrpcStatus::message, |_| "accepted"));
+        self.0.port.audit(&outcome).await;
         response
     }
 }
@@ -111,6 +111,7 @@ guarded! {
     grid_display(GridDisplayRequest) -> GridDisplayReply, |_| true;
     grid_identity(GridIdentityRequest) -> GridIdentityReply, |_| true;
     grid_events(GridEventsRequest) -> GridEventsReply, |_| true;
+    grid_options(GridOptionsRequest) -> GridOptionsReply, |request| *request == pb::GridOptionsRequest::default();
     grid_upgrade(GridUpgradeRequest) -> GridUpgradeReply, |request| !request.finalize;
     grid_balance(GridBalanceRequest) -> TopologyReply, |request| {
         *request == pb::GridBalanceRequest { plan: request.plan, ..Default::default() }
@@ -135,6 +136,7 @@ guarded! {
     db_destroy(DbDestroyRequest) -> DbChangeReply, |_| false;
     db_status(DbStatusRequest) -> DbStatusReply, |_| true;
     db_verify(DbVerifyRequest) -> DbVerifyReply, |_| false;
+    db_verify_progress(DbVerifyRequest) -> DbVerifyProgressReply, |_| true;
     db_advise(DbAdviseRequest) -> DbAdviseReply, |_| true;
     db_orphans(DbOrphansRequest) -> DbOrphansReply, |_| false;
     db_distribute(DbDistributeRequest) -> DbDistributeReply, |request| {

@@ -42,8 +42,8 @@ pub struct LiveView {
     pub bootstrap_alone: BTreeSet<InstanceNumber>,
     /// The warnings of instances that cannot write their bootstrap mark.
     pub mark_warnings: BTreeMap<InstanceNumber, String>,
-    /// Copies that lack entries which their witness has not kept.
-    pub behind_witness: BTreeSet<ElementNumber>,
+    /// Copies that lack entries which a witness or a damaged copy has not kept, each with the instance of that element.
+    pub behind_logs: BTreeSet<(ElementNumber, InstanceNumber)>,
     /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.
     pub failed_epochs: BTreeSet<(DatabaseNumber, InstanceNumber)>,
     /// When each instance's certificates expire, and its warnings about them.

@@ -9,15 +9,15 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::{AdminService, loaded};
-use super::instance_query;
 use super::map_summary::{hosts, plan, slots_of};
 use super::messages::{InstanceRequest, InstanceResponse, SurvivingCopy};
 use super::port::{LossScope, PortError};
+use super::{gaps, instance_query};
 use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, durability};
 use crate::model::durability::Phase;
-use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
+use crate::model::{Database, ElementNumber, Model, ReplicaSet, SetId};
 
 /// The number of polls, and the interval between them, while waiting for the copies during an epoch rollback.
 const POLLS_MAX: u32 = 150;
@@ -70,7 +70,8 @@ impl AdminService {
         loss
     }
 
-    /// Says whether any table has rows in the lost sets, and names the sequences that may repeat values.
+    /// Says whether any table has rows in the lost sets, and names the sequences that may repeat values and the
+    /// replication slots that end.
     async fn add_contents(
         &self,
         model: &Model,
@@ -81,7 +82,7 @@ impl AdminService {
         let scope = LossScope::of(model, database, lost).ok_or("no replica set is available")?;
         let contents = self.port.contents(database, &scope).await?;
         loss.no_table_has_rows = contents.has_no_tables();
-        loss.unbounded_sequences = contents.unbounded_sequences;
+        (loss.unbounded_sequences, loss.replication_slots) = (contents.unbounded_sequences, contents.replication_slots);
         Ok(())
     }
 
@@ -171,13 +172,16 @@ impl AdminService {
         for (set, copy) in loss.replica_sets.iter_mut().zip(&survivors) {
             set.survivor = model.instances[&model.elements[&copy.element].instance].full_name();
             set.complete_ms = copy.undecided_ms.unwrap_or(copy.until_ms);
-            set.gaps = gaps(database, model.elements[&copy.element].set, copy, &surviving);
+            let gaps = gaps::find(database, model.elements[&copy.element].set, copy, &surviving);
+            (set.gaps, set.table_gaps) = (gaps.texts, gaps.tables);
         }
         if !is_confirmed(database, &lost, &request.confirmed) {
             if self.add_contents(&model, database, &lost, &mut loss).await.is_err() {
                 // No bound can be read, so all sequences that the copies know are at risk.
                 let names = BTreeSet::from_iter(survivors.iter().flat_map(|copy| &copy.sequences));
                 loss.unbounded_sequences = names.into_iter().cloned().collect();
+                let names = BTreeSet::from_iter(survivors.iter().flat_map(|copy| &copy.replication_slots));
+                loss.replication_slots = names.into_iter().cloned().collect();
             }
             return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.distribution_reply(&model, name)? });
         }
@@ -285,32 +289,6 @@ fn survivor(
     Ok(best.clone())
 }
 
-/// The rows of any age that the survivor of a set lacks, because it missed their relocation.
-fn gaps(
-    database: &Database,
-    set: SetId,
-    survivor: &SurvivingCopy,
-    all: &BTreeMap<ElementNumber, SurvivingCopy>,
-) -> Vec<String> {
-    let mut gaps = Vec::new();
-    for (id, own) in &survivor.tables {
-        let newest = all.values().filter_map(|copy| copy.tables.get(id)).max_by_key(|table| table.version);
-        if let Some(newest) = newest.filter(|new| new.version > own.version && new.storage_id != own.storage_id) {
-            gaps.push(format!(
-                "all its rows of table {:?}, which was rewritten, moved or truncated later",
-                newest.name
-            ));
-        }
-    }
-    if let Some((_, newest)) = all.values().filter_map(|copy| copy.map.as_ref()).max() {
-        let first = || DistributionMap::first(&Vec::from_iter(1..=database.distribution.first_sets.unwrap_or(1))).slots;
-        let own = survivor.map.as_ref().map_or_else(first, |(_, owners)| owners.clone());
-        let missed = newest.iter().zip(own).filter(|(is, was)| **is == set && id_of(*was) != id_of(set)).count();
-        gaps.extend((missed > 0).then(|| format!("rows of {missed} slots, which moved to it later")));
-    }
-    gaps
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -336,28 +314,5 @@ mod tests {
         assert_eq!(choose(&behind(49), false), Ok(1));
         assert!(choose(&behind(50), false).unwrap_err().contains("outcome_retention"));
         assert_eq!(choose(&behind(50), true), Ok(1));
-    }
-
-    #[test]
-    fn a_table_that_moved_after_the_survivor_fell_behind_is_named() {
-        let model = loaded(3, 3, Some(2));
-        let copy = |version, storage_id| {
-            let table = crate::service::messages::StoredTable { name: "sale".to_owned(), version, storage_id };
-            SurvivingCopy { tables: [(1000, table)].into(), ..SurvivingCopy::default() }
-        };
-        let gaps_beside = |other| gaps(&model.databases[&1], 1, &copy(1, 1000), &[(4, other)].into());
-        assert!(gaps_beside(copy(2, 1000)).is_empty(), "its move has only begun");
-        assert!(gaps_beside(copy(3, 1001))[0].starts_with("all its rows of table \"sale\""));
-    }
-
-    #[test]
-    fn slots_that_came_to_a_set_after_its_survivor_fell_behind_are_named() {
-        let mut model = loaded(3, 3, Some(2));
-        model.database_mut(1).distribution.first_sets = Some(2);
-        let (behind, ahead) =
-            (SurvivingCopy::default(), SurvivingCopy { map: Some((2, vec![1; 4096])), ..SurvivingCopy::default() });
-        let all = [(1, behind.clone()), (4, ahead.clone())].into();
-        assert_eq!(gaps(&model.databases[&1], 1, &behind, &all), ["rows of 2048 slots, which moved to it later"]);
-        assert!(gaps(&model.databases[&1], 1, &ahead, &all).is_empty());
     }
 }

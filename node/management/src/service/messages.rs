@@ -16,6 +16,16 @@ pub enum InstanceRequest {
         /// Name of the database.
         database: String,
     },
+    /// The sessions of a role in all databases. From feature level 5 on.
+    SessionsOfRole {
+        /// Name of the role.
+        role: String,
+    },
+    /// A request of a SQL session to the session registries of all its databases. From feature level 5 on.
+    Registries {
+        /// As the SQL layer has encoded it.
+        request: Vec<u8>,
+    },
     /// Its elements of a database.
     Elements {
         /// Number of the database.
@@ -61,6 +71,8 @@ pub enum InstanceRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InstanceResponse {
+    /// The number and name of each registry's database, and its response.
+    Registries(Vec<(DatabaseNumber, String, Vec<u8>)>),
     /// Its sessions.
     Sessions(Vec<pb::Connection>),
     /// Its elements.
@@ -99,6 +111,12 @@ pub struct SurvivingCopy {
     /// The names of its sequences, with their schemas. Release 0.4 sends none.
     #[serde(default)]
     pub sequences: Vec<String>,
+    /// The names of its valid replication slots. Release 0.4 sends none.
+    #[serde(default)]
+    pub replication_slots: Vec<String>,
+    /// Its distribution map has slots that are being moved.
+    #[serde(default)]
+    pub has_moving_slots: bool,
     /// Its distribution map, unless that is the first: a number that rises with every change, and the set of each slot.
     pub map: Option<(u64, Vec<SetId>)>,
 }
@@ -112,6 +130,25 @@ pub struct StoredTable {
     pub version: u32,
     /// The id under which its rows are stored. It changes when the table is rewritten.
     pub storage_id: u32,
+    /// Where its rows are. Release 0.4 sends none.
+    #[serde(default)]
+    pub placement: Option<TablePlacement>,
+    /// The storage id that a rewrite in progress will give it.
+    #[serde(default)]
+    pub shadow_storage_id: Option<u32>,
+}
+
+/// The slots of a table's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TablePlacement {
+    /// Any slot.
+    Hashed,
+    /// Only this slot.
+    Home(u16),
+    /// Every replica set has all rows.
+    Duplicate,
+    /// A view, or a partitioned table.
+    NoRows,
 }
 
 /// The locks and waits of one transaction in one replica set, as the set's leader knows it.

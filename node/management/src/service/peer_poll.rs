@@ -24,6 +24,8 @@ pub struct ManagementState {
     /// The disk space available for copies, in bytes, if known.
     #[serde(rename = "room")]
     pub disk_space: Option<u64>,
+    /// Its `disk_reserve` in bytes, if one is configured. Release 0.4 sends none.
+    pub disk_reserve: Option<u64>,
     /// The instance is about to stop.
     pub stopping: bool,
     /// The manager that accepted its last report.

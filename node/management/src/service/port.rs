@@ -20,6 +20,9 @@ use crate::model::distribution;
 use crate::model::generation::Position;
 use crate::model::{Database, ElementNumber, InstanceNumber, Millis, Model, SetId};
 
+/// Receives the estimated fraction of some work that is done.
+pub type ReportProgress<'a> = &'a (dyn Fn(f64) + Sync);
+
 /// Why a request to the management group failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PortError {
@@ -75,8 +78,12 @@ pub struct SetContents {
     pub whole_tables: Vec<String>,
     /// The tables that have a share of their rows in the lost sets.
     pub hashed_tables: Vec<String>,
+    /// The tables that are being moved or rewritten into a lost set. Their writers write there too.
+    pub moving_tables: Vec<String>,
     /// The sequences whose counters are in a lost set, and for which no bound was found.
     pub unbounded_sequences: Vec<String>,
+    /// The valid replication slots. The loss of any set ends them all.
+    pub replication_slots: Vec<String>,
 }
 
 impl SetContents {
@@ -137,10 +144,19 @@ pub trait Port: BackupPort + 'static {
     async fn sessions(&self, database: &str) -> Result<u32, PortError>;
 
     /// Compares all replicas of a database.
-    async fn verify(&self, model: &Model, database: &Database) -> Result<Vec<SetHashes>, PortError>;
+    async fn verify(
+        &self,
+        model: &Model,
+        database: &Database,
+        report: ReportProgress<'_>,
+    ) -> Result<Vec<SetHashes>, PortError>;
 
     /// Compares the indexes of a database with their tables, or says why it cannot.
-    async fn verify_indexes(&self, database: &Database) -> Result<Vec<pb::IndexVerification>, String>;
+    async fn verify_indexes(
+        &self,
+        database: &Database,
+        report: ReportProgress<'_>,
+    ) -> Result<Vec<pb::IndexVerification>, String>;
 
     /// The placement advisor's proposals, for the database's replica sets or for this number of them. The reply lacks
     /// its name and time.
@@ -167,8 +183,8 @@ pub trait Port: BackupPort + 'static {
     /// [`Model::accepts_credential`], using the newest local model.
     fn accepts_credential(&self, credential: &crate::model::keys::Credential) -> bool;
 
-    /// Adds a line to the audit log.
-    fn audit(&self, entry: &str);
+    /// Adds a line to the audit log, and waits a limited time for the disk.
+    async fn audit(&self, entry: &str);
 }
 
 /// Which backups of a folder are listed.
@@ -203,6 +219,18 @@ pub trait BackupPort: Send + Sync {
 
     /// Reads the manifest of a backup.
     async fn origin(&self, place: &BackupLocation, backup: &str) -> Result<Origin, String>;
+
+    /// The compressed size of the full backup with which the chain of a backup begins.
+    async fn full_backup_bytes(&self, place: &BackupLocation, backup: &str) -> Result<u64, String>;
+
+    /// The tables that a restore of those with these names from a backup includes, and the partial ones among them.
+    /// Fails if one does not exist.
+    async fn restored_tables(
+        &self,
+        place: &BackupLocation,
+        backup: &str,
+        names: &[String],
+    ) -> Result<(Vec<String>, Vec<String>), String>;
 
     /// The description of the grid that is stored at a place.
     async fn description(&self, place: &BackupLocation) -> Result<Option<GridDescriptor>, String>;

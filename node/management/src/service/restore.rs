@@ -1,6 +1,6 @@
 //! `dbRestore` and `gridRestore`: selects backups, and starts the jobs that restore them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_levels::Feature;
@@ -10,7 +10,7 @@ use super::admin::AdminService;
 use super::backup::{bytes_per_second, location_root, selector};
 use super::backup_lookup::{FOLDERS_AT_ONCE, RestorePoint, SelectedBackup, Series, unusable};
 use super::port::{Depth, PortError};
-use crate::commands::backup::Change;
+use crate::commands::backup::{BackupError, Change, ScheduleChange};
 use crate::commands::grid_restore::{GridRestore, Source};
 use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, databases};
@@ -26,11 +26,8 @@ use crate::planning::grid_restore::{Folder, Plan};
 const ROLES_NAMED_MAX: usize = 20;
 
 /// Refuses a restore whose new databases would wait for instances that are down.
-fn check_placement(model: &Model, command: &Command) -> Result<(), Refused> {
-    let mut after = model.clone();
-    after.apply(command)?;
-    let mut new = after.databases.values().filter(|database| !model.databases.contains_key(&database.number));
-    let Some(stuck) = new.find(|database| after.has_lost_set(database)) else { return Ok(()) };
+fn check_majorities(model: &Model, new: &[&Database]) -> Result<(), Refused> {
+    let Some(stuck) = new.iter().find(|database| model.has_lost_set(database)) else { return Ok(()) };
     let down = Vec::from_iter(model.instances.values().filter(|it| !it.up).map(|it| it.full_name()));
     Err(Refused::NoPlace {
         name: stuck.name.clone(),
@@ -53,10 +50,12 @@ fn missing_roles(model: &Model, description: &GridDescriptor) -> Option<String> 
     })
 }
 
-/// Whether a database was created by a restore from the same folder as `source`.
+/// Whether a database was created by a restore of all tables from the same folder as `source`.
 fn is_restored_from(database: &Database, source: &Source) -> bool {
     let is_restore = |request: &BackupRequest| {
-        matches!(request.kind, JobKind::Restore(_)) && request.location == source.request.location
+        matches!(request.kind, JobKind::Restore(_))
+            && request.location == source.request.location
+            && request.tables.is_empty()
     };
     database.backups.jobs.iter().any(|job| is_restore(&job.request))
 }
@@ -123,9 +122,14 @@ impl AdminService {
         };
         let request = BackupRequest {
             bandwidth: bytes_per_second(args.bandwidth),
+            tables: Vec::from_iter(BTreeSet::from_iter(args.tables.iter().cloned())),
             ..BackupRequest::new(choice.location.clone(), work)
         };
+        let (tables, partial) = self.selected_tables(&model, &request).await?;
         let (mut change, mut notes) = (Change::Start(request.clone()), choice.notes.clone());
+        notes.extend(partial.iter().map(|table| {
+            format!("Table {table} is partial: it lacks the rows of its partitions or child tables that are left out")
+        }));
         if begun.is_none() {
             notes.extend(identity_note(&model, selector, &choice));
             // The rows matter more than the description.
@@ -142,6 +146,8 @@ impl AdminService {
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_auto_placement);
             let spreads_by_size = model.level >= Feature::SpreadBySize.level()
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.spreads_by_size);
+            let slots =
+                index.folders.get(&request.location.database).and_then(|own| own.as_ref().ok()?.as_ref()?.slots());
             let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
                 request: request.clone(),
@@ -152,13 +158,49 @@ impl AdminService {
                 has_ordered_sequences,
                 has_auto_placement,
                 spreads_by_size,
+                slots: slots.filter(|_| model.level >= Feature::RestoredSlots.level()),
                 isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
             let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };
-            check_placement(&*self.port.read().await?, &command)?;
+            self.check_placement(&*self.port.read().await?, &command).await?;
         }
         let already = self.record(name, change).await?;
-        Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&request)).await? })
+        Ok(pb::DbBackupReply { already, notes, tables, ..self.jobs(name, Some(&request)).await? })
+    }
+
+    /// The tables that a restore of single tables includes, and the partial ones among them. Checks their names before
+    /// a database is created for them.
+    async fn selected_tables(
+        &self,
+        model: &Model,
+        request: &BackupRequest,
+    ) -> Result<(Vec<String>, Vec<String>), Refused> {
+        match &request.kind {
+            JobKind::Restore(backup) if !request.tables.is_empty() => {
+                require_level("A restore of single tables", Feature::TableRestores.level(), model.level)?;
+                let selected = self.port.restored_tables(&request.location, backup, &request.tables).await;
+                selected.map_err(|why| BackupError::NoTables(why).into())
+            }
+            _ => Ok((Vec::new(), Vec::new())),
+        }
+    }
+
+    /// Refuses a restore that cannot finish on the instances that its new databases would get.
+    async fn check_placement(&self, model: &Model, command: &Command) -> Result<(), PortError> {
+        let mut after = model.clone();
+        after.apply(command)?;
+        let new = Vec::from_iter(after.databases.values().filter(|it| !model.databases.contains_key(&it.number)));
+        check_majorities(&after, &new)?;
+        let mut sizes = Vec::new();
+        for database in new {
+            // The size of single tables is not known.
+            if let Some(BackupRequest { kind: JobKind::Restore(backup), location, .. }) =
+                database.backups.incomplete().map(|job| &job.request).filter(|request| request.tables.is_empty())
+            {
+                sizes.push((database, self.port.full_backup_bytes(location, backup).await.map_err(unusable)?));
+            }
+        }
+        Ok(self.free_space().await?.check_restore(&after, &sizes)?)
     }
 
     /// The backups of the selected databases, or of all if `database` is empty.
@@ -211,7 +253,7 @@ impl AdminService {
         if depth == Depth::Latest && (!plan.missing.is_empty() || may_have_moved) {
             plan = self.plan_grid_restore(args, &index, Depth::All).await?;
         }
-        let Plan { restore, missing, notes } = plan;
+        let Plan { restore, missing, notes, schedules } = plan;
         if restore.databases.is_empty() {
             let when = if args.time_ms.is_some() { " from before that time" } else { "" };
             return Err(unusable(format!("there are no backups{when} at that location")).into());
@@ -230,9 +272,15 @@ impl AdminService {
             already: false,
             missing,
             notes,
+            schedules: schedules.iter().map(|(to, it)| format!("{to} every {} s", it.period)).collect(),
+            schedules_resumed: args.with_schedules && !args.dry_run,
         };
         if !args.dry_run {
             reply.already = self.start_grid_restore(&*self.port.read().await?, restore).await?;
+            // A grid that only rehearses a recovery must not write to the location of the grid that is in use.
+            for (location, definition) in schedules.into_iter().filter(|_| args.with_schedules) {
+                self.propose_checked(self.schedule_command(&location, ScheduleChange::Set(definition))).await?;
+            }
         }
         Ok(reply)
     }
@@ -278,7 +326,7 @@ impl AdminService {
         }
         let change = databases::Change::RestoreGrid(Box::new(restore));
         let command = Command::Databases { change, at_ms: self.port.now_ms() };
-        check_placement(model, &command)?;
+        self.check_placement(model, &command).await?;
         self.propose_and_propagate(command).await.map(|()| false)
     }
 }

@@ -3,6 +3,7 @@
 //! The model lags by one Raft round. An element on an unreachable instance is shown as `down` at once. The live view
 //! only ever makes a status worse. The client does the rendering.
 
+mod damage;
 mod health;
 mod outage;
 mod view;
@@ -224,12 +225,18 @@ impl<'a> DatabaseView<'a> {
             heard_sequence: self.live.acknowledged_sequence,
             health: verdict.health.to_owned(),
             verdict: verdict.text,
-            next_steps: verdict.next_steps.into_iter().chain(self.restore_advice(contents)).collect(),
+            next_steps: verdict
+                .next_steps
+                .into_iter()
+                .chain(self.damage_advice().or_else(|| self.restore_advice(contents)))
+                .collect(),
             unavailable_tables: contents.map(|it| it.whole_tables.clone()).unwrap_or_default(),
             partly_unavailable_tables: contents.map(|it| it.hashed_tables.clone()).unwrap_or_default(),
             warnings: contents
                 .into_iter()
                 .flat_map(|contents| self.table_warnings(contents))
+                .chain(contents.and_then(Self::move_warning))
+                .chain(contents.and_then(Self::slot_warning))
                 .chain(self.database.backups.warnings(self.live.now_ms))
                 .chain(self.model.backup_warnings(self.database))
                 .chain(self.epoch_warning())

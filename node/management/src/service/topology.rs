@@ -9,13 +9,13 @@ use quorate_proto::admin as pb;
 use uuid::Uuid;
 
 use super::admin::AdminService;
-use super::instance_query;
+use super::disk_space;
 use super::live::LiveView;
 use super::port::PortError;
 use crate::commands::topology::Change;
 use crate::commands::{Command, Refused};
 use crate::model::topology::DesiredTopology;
-use crate::model::{ElementNumber, Instance, InstanceNumber, InstanceSpec, Model};
+use crate::model::{ElementNumber, Instance, InstanceSpec, Model};
 use crate::planning::editing::Editor;
 use crate::planning::planner::simulation::Plan;
 use crate::planning::planner::{self, NextStep};
@@ -101,13 +101,11 @@ impl AdminService {
         let mut sizes = BTreeMap::new();
         for database in plan.copies.iter().map(|(element, _)| model.elements[element].database).collect::<BTreeSet<_>>()
         {
-            let details = instance_query::details(&*self.port, model, &model.databases[&database].name).await?;
-            sizes.extend(details.elements.iter().map(|element| (element.number, element.bytes)));
+            sizes.extend(self.element_sizes(model, &model.databases[&database].name).await?);
         }
-        for instance in self.port.poll_peers().await?.instances {
-            if let Some(disk_space) = instance.state().and_then(|state| state.disk_space) {
-                check_disk_space(plan, &sizes, (instance.number, &instance.name), disk_space)?;
-            }
+        let needed = disk_space::for_copies(plan.copies.iter().copied(), &sizes);
+        if let Some(shortage) = self.free_space().await?.shortage(model, &needed) {
+            return Err(Refused::Impossible(shortage).into());
         }
         Ok(())
     }
@@ -136,24 +134,6 @@ fn joint_replacement(model: &Model, request: &pb::ModelChangeRequest, plan: &Pla
             commands.join("; ")
         )
     })
-}
-
-fn check_disk_space(
-    plan: &Plan,
-    sizes: &BTreeMap<ElementNumber, u64>,
-    (instance, name): (InstanceNumber, &str),
-    disk_space: u64,
-) -> Result<(), Refused> {
-    let needed: u64 =
-        plan.copies.iter().filter(|(_, to)| *to == instance).filter_map(|(element, _)| sizes.get(element)).sum();
-    if needed > disk_space {
-        return Err(Refused::Impossible(format!(
-            "{name} would receive {} MiB, but its disk has only {} MiB available",
-            needed.div_ceil(1 << 20),
-            disk_space >> 20
-        )));
-    }
-    Ok(())
 }
 
 /// The draft after a request, and what was written into it.
@@ -290,8 +270,9 @@ fn progress(model: &Model, live: &LiveView) -> pb::TopologyReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::lifecycle::Status;
     use crate::planning::planner::simulation;
-    use crate::testing::{FIXED_TIME, accept, instance_down, loaded, spec};
+    use crate::testing::{FIXED_TIME, accept, instance_down, loaded, report, spec};
 
     /// Three instances with three sets, of which the third instance is down.
     fn grid_with_down_instance() -> Model {
@@ -328,6 +309,17 @@ mod tests {
     }
 
     #[test]
+    fn the_instance_with_the_last_sound_copy_is_not_replaced() {
+        let mut model = Model { level: 5, ..grid_with_down_instance() };
+        replace(&mut model).unwrap();
+        report(&mut model, 1, &[(4, Status::Loaded, "damaged: Corruption")]);
+        assert_eq!(simulation::simulate(&model).unwrap().blocker, None);
+        report(&mut model, 2, &[(5, Status::Loaded, "damaged: Corruption")]);
+        let blocker = simulation::simulate(&model).unwrap().blocker;
+        assert!(blocker.as_ref().is_some_and(|why| why.ends_with("has no sound copy running")), "{blocker:?}");
+    }
+
+    #[test]
     fn a_repeated_replace_keeps_a_replacement_that_has_not_reported_yet() {
         let mut model = grid_with_down_instance();
         replace(&mut model).unwrap();
@@ -351,18 +343,6 @@ mod tests {
         let plan = simulation::simulate(&model).unwrap();
         let answering = model.elements.values().filter(|element| element.status.is_loaded());
         let sizes = answering.map(|element| (element.number, 40 << 20)).collect();
-        assert_eq!(check_disk_space(&plan, &sizes, (1, "a"), 0), Ok(()));
-        assert_eq!(check_disk_space(&plan, &sizes, (4, "d"), 120 << 20), Ok(()));
-        let refused = Refused::Impossible("d would receive 120 MiB, but its disk has only 119 MiB available".into());
-        assert_eq!(check_disk_space(&plan, &sizes, (4, "d"), 119 << 20), Err(refused));
-    }
-
-    #[test]
-    fn all_copies_for_an_instance_have_to_fit_together() {
-        let plan = Plan { copies: vec![(1, 4), (2, 4), (2, 5)], ..Plan::default() };
-        let sizes = [(1, 60 << 20), (2, 50 << 20)].into();
-        assert_eq!(check_disk_space(&plan, &sizes, (5, "e"), 100 << 20), Ok(()));
-        let refused = Refused::Impossible("d would receive 110 MiB, but its disk has only 100 MiB available".into());
-        assert_eq!(check_disk_space(&plan, &sizes, (4, "d"), 100 << 20), Err(refused));
+        assert_eq!(disk_space::for_copies(plan.copies, &sizes), [(4, 120 << 20)].into());
     }
 }

@@ -45,9 +45,8 @@ function table(headings, rows, otherwise) {
 
 // A remedy, with its command highlighted.
 function step(text) {
-  const [, before, line] = text.match(/^(.*?)\s*\(on [^:]+: (quorate .*)\)$/) ?? text.match(/^(.*?)(quorate-admin .*)$/) ?? [0, text];
-  const host = text.match(/\((on [^:]+): quorate /);
-  return [before ? make("p", { class: "faint" }, host ? `${before}, ${host[1]}:` : before) : null, line ? command(line) : null];
+  const [, before, line] = text.replace(/ \((on [^:]+: .*quorate .*)\)$/, ", $1").match(/^(.*?)(quorate(?:-admin| start) .*)$/) ?? [0, text];
+  return [before ? make("p", { class: "faint" }, before) : null, line ? command(line) : null];
 }
 
 function banner(tone, headline, ...more) {

@@ -26,7 +26,7 @@ use super::error::TxnError;
 use super::link::SetLink;
 use super::shared::{Backoff, CoordinatorState};
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, Operation, Reply, SetId, Term};
+use crate::protocol::{LeaderCheck, LogIndex, Operation, Reply, SetId, Term};
 use crate::traits::CallError;
 
 const ATTEMPTS_MAX: usize = 10;
@@ -121,7 +121,7 @@ impl CoordinatorState {
     async fn freeze(&self, link: &SetLink, first: bool, is_partial: bool) -> Option<FrozenSet> {
         let skips_freeze = self.config.faults.skip_freeze;
         let freeze = match is_partial {
-            _ if skips_freeze => Operation::Snapshot { at: None, quorum_check: true },
+            _ if skips_freeze => Operation::Snapshot { at: None, leader_check: LeaderCheck::Quorum },
             true => Operation::FreezePartial { first },
             false => Operation::Freeze { first },
         };
@@ -152,7 +152,7 @@ impl CoordinatorState {
     /// Unfreezes a set. Returns the log index that covers the snapshot `at`, if the set has accepted it.
     async fn end_freeze(&self, link: &SetLink, frozen: &FrozenSet, at: Option<Timestamp>) -> Option<LogIndex> {
         let operation = match self.config.faults.skip_freeze {
-            true => Operation::Snapshot { at, quorum_check: true },
+            true => Operation::Snapshot { at, leader_check: LeaderCheck::Quorum },
             false => Operation::Unfreeze { term: frozen.term, freeze_id: frozen.freeze_id, at },
         };
         match self.call(link, operation).await.ok()?.result {

@@ -46,9 +46,9 @@ pub use config::{Config, InjectedFaults};
 pub use error::{RetryCause, TxnError};
 pub use ranges::{MergedRange, RangeMerge};
 pub use transaction::{
-    HELD_ROWS_MAX, IfHeld, KeyCheck, LockParams, LockResult, LockWaitLimit, LockedSets, MarkerOf, MoveSuspects,
-    Omissions, Options, Page, PartialRead, ReadAhead, ReadAheadExtent, ReadCounters, ReadView, ScanPushdown, ScanRange,
-    SetReads, SetResults, Transaction,
+    HELD_ROWS_MAX, IfHeld, JoinedRange, KeyCheck, LockParams, LockResult, LockWaitLimit, LockedSets, MarkerOf,
+    MoveSuspects, Omissions, Options, Page, PartialRead, ReadAhead, ReadAheadExtent, ReadCounters, ReadView, RunPrefix,
+    ScanPushdown, ScanRange, SetReads, SetResults, Transaction,
 };
 
 use crate::clock::{Clock, Timestamp};

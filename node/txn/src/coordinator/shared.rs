@@ -22,7 +22,8 @@ use super::open_snapshots::OpenSnapshots;
 use super::snapshot_batcher::{SnapshotRequest, SnapshotResponse};
 use crate::clock::{Clock, Timestamp};
 use crate::protocol::{
-    Failure, GatewayStatus, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId, any_ended,
+    Failure, GatewayStatus, LeaderCheck, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId,
+    any_ended,
 };
 use crate::traits::{CallError, SetRouter};
 
@@ -280,7 +281,7 @@ impl CoordinatorState {
         request: SnapshotRequest,
     ) -> Result<SnapshotResponse, TxnError> {
         match self
-            .request_with_retry(link, None, Operation::Snapshot { at: request.at, quorum_check: request.quorum_check })
+            .request_with_retry(link, None, Operation::Snapshot { at: request.at, leader_check: request.leader_check })
             .await?
         {
             Reply::Snapshot { snapshot, index } => Ok(SnapshotResponse { snapshot, index }),
@@ -296,7 +297,7 @@ impl CoordinatorState {
         batches: bool,
     ) -> Result<Vec<SnapshotResponse>, TxnError> {
         let calls: Vec<_> =
-            links.into_iter().map(|link| (link, Operation::Snapshot { at, quorum_check: false })).collect();
+            links.into_iter().map(|link| (link, Operation::Snapshot { at, leader_check: LeaderCheck::Skip })).collect();
         let granted = |reply| match reply {
             Reply::Snapshot { snapshot, index } => Ok(SnapshotResponse { snapshot, index }),
             other => Err(unexpected("Snapshot", &other)),

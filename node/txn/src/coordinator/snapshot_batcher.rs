@@ -12,13 +12,13 @@ use super::error::TxnError;
 use super::link::SetLink;
 use super::shared::CoordinatorState;
 use crate::clock::Timestamp;
-use crate::protocol::LogIndex;
+use crate::protocol::{LeaderCheck, LogIndex};
 
 /// The arguments of [`Operation::Snapshot`](crate::protocol::Operation::Snapshot).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotRequest {
     pub(crate) at: Option<Timestamp>,
-    pub(crate) quorum_check: bool,
+    pub(crate) leader_check: LeaderCheck,
 }
 
 /// A safe snapshot, and the log index that a replica must have applied to read at it.
@@ -108,8 +108,9 @@ impl SnapshotBatcher {
                 };
                 // Request only the highest timestamp: once it is safe to read at, all lower ones are too.
                 let at = waiting.iter().filter_map(|w| w.request.at).max();
-                let quorum_check = waiting.iter().any(|w| w.request.quorum_check);
-                let granted = shared.snapshot(link, SnapshotRequest { at, quorum_check }).await;
+                let leader_check =
+                    waiting.iter().map(|w| w.request.leader_check).fold(LeaderCheck::Skip, LeaderCheck::stricter);
+                let granted = shared.snapshot(link, SnapshotRequest { at, leader_check }).await;
                 for waiter in waiting {
                     let own = |g: &SnapshotResponse| SnapshotResponse {
                         snapshot: waiter.request.at.unwrap_or(g.snapshot),

@@ -2,14 +2,16 @@
 //!
 //! The [`Map`] is a catalog row, so slots move like an online schema change: through ordinary transactions, in steps.
 //! Any two consecutive versions of the map can be in use at once. Replica sets know nothing of the map. `map` defines
-//! what each step means for readers and writers, `mover` takes the steps, and `rows` copies and deletes rows between
-//! the steps.
+//! what each step means for readers and writers, and `mover` takes the steps. Between them, `slot_copy` loads the rows
+//! of moving slots in bulk, and `rows` copies and deletes rows in ordinary transactions. `scan` finds those rows.
 //!
 //! A [`Schema`] supplies the meaning of the keys.
 
 mod map;
 mod mover;
 mod rows;
+mod scan;
+mod slot_copy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,6 +82,10 @@ pub trait Schema: Send + Sync {
         let _ = version;
     }
 
+    /// Whether rows may be copied by bulk backfill. That needs feature level 5, because older movers add a former
+    /// member without replacing its map first.
+    fn can_backfill(&self) -> bool;
+
     /// All key ranges outside the catalog.
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError>;
 
@@ -132,4 +138,6 @@ pub struct InjectedFaults {
     pub skip_outcome_wait: bool,
     /// Copy and delete without reading the map.
     pub skip_map_check: bool,
+    /// Purge a former member while it still has the map from the time of its membership.
+    pub keep_former_map: bool,
 }

@@ -21,7 +21,8 @@ use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use super::map::NO_OWNER;
-use super::rows::{background_options, scan_range, with_retries};
+use super::rows::{background_options, with_retries};
+use super::scan::scan_range;
 use super::{CatalogRows, InjectedFaults, Map, Member, MoveObserver, Phase, Schema, Slot, VersionBump};
 use crate::coordinator::{Coordinator, Options, Transaction, TxnError};
 use crate::protocol::{SetId, SetReplacement, any_ended, surviving_set};
@@ -31,6 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most attempts to change the map while writers are paused. If pausing them took less than [`POLL_INTERVAL`],
 /// concurrent DDL is unlikely, and there is only one attempt.
 const ATTEMPTS_IN_PAUSE: usize = 4;
+/// The most sets whose moved rows are deleted at once.
+const CONCURRENT_PURGES: usize = 8;
 
 /// The desired assignment of slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,8 +131,9 @@ impl Mover<'_> {
         }
         let mut bump = VersionBump::Announced;
         if map.targets.is_empty() && map.members.values().any(|member| member.has_moved_rows) {
-            for set in members.into_iter().filter(|set| map.has_moved_rows(*set)).collect::<Vec<_>>() {
-                self.purge(stored, set).await?;
+            let sets = Vec::from_iter(members.into_iter().filter(|set| map.has_moved_rows(*set)));
+            for sets in sets.chunks(CONCURRENT_PURGES) {
+                try_join_all(sets.iter().map(|set| self.purge(stored, *set))).await?;
             }
             next.members.values_mut().for_each(|member| member.has_moved_rows = false);
             bump = VersionBump::Quiet;
@@ -185,9 +189,25 @@ impl Mover<'_> {
         next.members.extend(sets.iter().map(|set| (*set, Member { filling: true, has_moved_rows: false })));
         for set in sets {
             self.check_available(set).await?;
+            if !self.faults.keep_former_map {
+                with_retries(self.schema, || self.replace_former_map(stored, set)).await?;
+            }
             self.purge(stored, set).await?;
         }
         Ok(())
+    }
+
+    /// Gives the stored catalog to a set that has an older map. A filling set is dropped without being told, so its map
+    /// would still admit an outdated mover's backfill after the purge.
+    async fn replace_former_map(&self, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
+        let mut txn = self.coordinator.begin(background_options());
+        let found = self.read_catalog(&mut txn, set).await?;
+        if found.contains_key(&self.schema.map_key())
+            && self.schema.version(&found)? < self.schema.version(&stored.catalog)?
+        {
+            write_differences(&mut txn, set, &found, &stored.catalog).await?;
+        }
+        txn.commit().await.map(drop)
     }
 
     /// Fails unless a set has a leader that knows of all losses.
@@ -315,11 +335,7 @@ impl Mover<'_> {
             if self.schema.version(&found)? > version {
                 return Err(TxnError::conflict());
             }
-            for key in found.keys().chain(next.keys()) {
-                if found.get(key) != next.get(key) {
-                    txn.put(set, key.clone(), next.get(key).cloned(), false).await?;
-                }
-            }
+            write_differences(&mut txn, set, &found, &next).await?;
             for marker in &markers {
                 txn.put(set, marker.clone(), None, false).await?;
             }
@@ -347,6 +363,21 @@ impl Mover<'_> {
         }
         Ok(())
     }
+}
+
+/// Changes a set's catalog from `found` to `wanted`.
+async fn write_differences(
+    txn: &mut Transaction,
+    set: SetId,
+    found: &CatalogRows,
+    wanted: &CatalogRows,
+) -> Result<(), TxnError> {
+    for key in found.keys().chain(wanted.keys()) {
+        if found.get(key) != wanted.get(key) {
+            txn.put(set, key.clone(), wanted.get(key).cloned(), false).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Cancels all moves, and removes the sets that were added only for them.

@@ -1,5 +1,5 @@
-//! Copies and deletes rows in small batches, between two changes of the distribution map. The *mover* does this work
-//! while it moves slots from their owners to *target* sets.
+//! Copies and deletes rows in small transactions, between two changes of the distribution map: duplicated rows, the
+//! rows of moving slots that a bulk backfill has left out, and the rows that have moved.
 //!
 //! The scans that find the rows run outside the copying transaction, so concurrent writes cannot fail its validation.
 //! No row is missed, because once the map names a target, every write also goes to the target. Each row is read again
@@ -12,13 +12,10 @@ use bytes::Bytes;
 use quorate_platform::{Pause, RetryPolicy, retry};
 
 use super::mover::{Mover, StoredCatalog};
+use super::scan::RowScanner;
 use super::{Extent, Phase, Schema};
-use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
+use crate::coordinator::{Options, RetryCause, Transaction, TxnError};
 use crate::protocol::SetId;
-
-/// The limits of a scanned page. A writer that needs one of its rows waits until all of them are copied.
-const PAGE_ROWS: u32 = 1024;
-const PAGE_BYTES: u32 = 512 << 10;
 
 /// The first and the longest pause after a conflict.
 const BACKOFF: Duration = Duration::from_millis(10);
@@ -29,21 +26,9 @@ pub(super) fn background_options() -> Options {
     Options { inherited_age: Some(crate::protocol::BACKGROUND_AGE), ..Options::default() }
 }
 
-pub(super) fn scan_range((start, end): (Bytes, Bytes)) -> ScanRange {
-    ScanRange {
-        start,
-        end,
-        reverse: false,
-        rows_max: PAGE_ROWS,
-        bytes_max: PAGE_BYTES,
-        pushdown: None,
-        predicate: None,
-    }
-}
-
 /// Whether the failed work can be retried unchanged. All of a mover's work is idempotent, but none may use an outdated
 /// map.
-fn may_retry(schema: &dyn Schema, error: &TxnError) -> bool {
+pub(super) fn may_retry(schema: &dyn Schema, error: &TxnError) -> bool {
     match error {
         TxnError::Retry { key, .. } => *key != Some(schema.map_key()),
         other => matches!(other, TxnError::Unknown { .. }),
@@ -60,30 +45,15 @@ where
 }
 
 /// A scanned row, and the set to copy it to.
-struct RowToCopy {
-    key: Bytes,
-    scanned_value: Option<Bytes>,
-    to: SetId,
+pub(super) struct RowToCopy {
+    pub(super) key: Bytes,
+    pub(super) scanned_value: Option<Bytes>,
+    pub(super) to: SetId,
 }
 
-/// Scans an extent (a key range) in one set. Each page has its own snapshot, taken after the page was requested.
-struct RowScanner<'a> {
-    mover: &'a Mover<'a>,
-    set: SetId,
-    remaining: Option<ScanRange>,
-}
-
-impl RowScanner<'_> {
-    async fn next(&mut self) -> Result<Option<Vec<(Bytes, Bytes)>>, TxnError> {
-        let Some(range) = self.remaining.take() else { return Ok(None) };
-        let page = with_retries(self.mover.schema, || async {
-            let mut reader = self.mover.coordinator.begin(Options::default());
-            let page = reader.scan(self.set, &range).await?;
-            reader.commit().await.map(|_| page)
-        });
-        let page = page.await?;
-        self.remaining = page.resume.map(|start| ScanRange { start, ..range });
-        Ok(Some(page.rows))
+impl RowToCopy {
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.scanned_value.as_ref().map_or(0, Bytes::len)
     }
 }
 
@@ -91,18 +61,11 @@ fn set_extent_pairs<'e>(sets: &[SetId], extents: &'e [Extent]) -> Vec<(SetId, &'
     sets.iter().flat_map(|set| extents.iter().map(|extent| (*set, extent))).collect()
 }
 
-fn total_bytes(rows_to_copy: &[RowToCopy]) -> u64 {
-    rows_to_copy
-        .iter()
-        .map(|row_to_copy| row_to_copy.key.len() + row_to_copy.scanned_value.as_ref().map_or(0, Bytes::len))
-        .sum::<usize>() as u64
+pub(super) fn total_bytes(rows_to_copy: &[RowToCopy]) -> u64 {
+    rows_to_copy.iter().map(RowToCopy::bytes).sum::<usize>() as u64
 }
 
 impl Mover<'_> {
-    fn scan_extent(&self, set: SetId, extent: &Extent) -> RowScanner<'_> {
-        RowScanner { mover: self, set, remaining: Some(scan_range((extent.start.clone(), extent.end.clone()))) }
-    }
-
     /// Copies the rows that every set must have (*duplicated* rows) to the sets that may lack some (*filling* sets).
     /// Also deletes the duplicated rows there that the source set does not have.
     pub(super) async fn fill(&self, stored: &StoredCatalog) -> Result<(), TxnError> {
@@ -113,9 +76,9 @@ impl Mover<'_> {
         for (to, extent) in set_extent_pairs(&filling, &extents) {
             self.observer.enter_phase(Phase::Copying);
             for scanned_set in [to, from] {
-                let mut scanner = self.scan_extent(scanned_set, extent);
+                let mut scanner = RowScanner::new(self, scanned_set, extent);
                 while let Some(page) = scanner.next().await? {
-                    let keys: Vec<Bytes> = page.into_iter().map(|(key, _)| key).collect();
+                    let keys: Vec<Bytes> = page.rows.into_iter().map(|(key, _)| key).collect();
                     let rows = self.read_keys(from, &keys).await?;
                     let rows_to_copy = keys
                         .into_iter()
@@ -131,47 +94,15 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Copies the rows of all moving slots. Unless `targets_are_new`, an earlier mover may have copied some.
-    pub(super) async fn copy(&self, stored: &StoredCatalog, targets_are_new: bool) -> Result<(), TxnError> {
-        let (map, extents) = (&stored.map, self.schema.extents(&stored.catalog)?);
-        let (sources, mut counted) = (Vec::from_iter(map.sources()), 0);
-        for is_counting in [true, false] {
-            self.observer.enter_phase(if is_counting { Phase::Counting(0) } else { Phase::Copying });
-            for (from, extent) in set_extent_pairs(&sources, &extents) {
-                let Some(slot_of) = &extent.slot_of else { continue };
-                let mut scanner = self.scan_extent(from, extent);
-                while let Some(page) = scanner.next().await? {
-                    let mut rows_to_copy = Vec::new();
-                    for (key, value) in page {
-                        let slot = slot_of(&key, &value)?;
-                        let to = map.target(slot).filter(|_| map.owner(slot) == from);
-                        rows_to_copy.extend(to.map(|to| RowToCopy { key, scanned_value: Some(value), to }));
-                    }
-                    let rows = rows_to_copy.len() as u64;
-                    if is_counting {
-                        counted += rows;
-                        self.observer.enter_phase(Phase::Counting(counted));
-                        continue;
-                    }
-                    let rows_to_copy =
-                        if targets_are_new { rows_to_copy } else { self.filter_outdated(rows_to_copy).await? };
-                    self.copy_rows(stored, from, &rows_to_copy).await?;
-                    self.observer.throttle(rows, total_bytes(&rows_to_copy)).await;
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Deletes the rows of slots that a set does not own. No transaction writes them, because the map has no targets.
     pub(super) async fn purge(&self, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
         self.observer.enter_phase(Phase::Purging);
         for extent in &self.schema.extents(&stored.catalog)? {
             let (Some(slot_of), false) = (&extent.slot_of, self.faults.skip_purge) else { continue };
-            let mut scanner = self.scan_extent(set, extent);
+            let mut scanner = RowScanner::new(self, set, extent);
             while let Some(page) = scanner.next().await? {
                 let mut moved_rows = Vec::new();
-                for (key, value) in page {
+                for (key, value) in page.rows {
                     if stored.map.owner(slot_of(&key, &value)?) != set {
                         moved_rows.push(key);
                     }
@@ -205,7 +136,7 @@ impl Mover<'_> {
 
     /// Keeps the rows whose target does not have the scanned value. A row that is equal in both sets stays so, since
     /// writers write both.
-    async fn filter_outdated(&self, rows_to_copy: Vec<RowToCopy>) -> Result<Vec<RowToCopy>, TxnError> {
+    pub(super) async fn filter_outdated(&self, rows_to_copy: Vec<RowToCopy>) -> Result<Vec<RowToCopy>, TxnError> {
         let mut by_set: BTreeMap<SetId, Vec<RowToCopy>> = BTreeMap::new();
         rows_to_copy.into_iter().for_each(|row_to_copy| by_set.entry(row_to_copy.to).or_default().push(row_to_copy));
         let mut outdated = Vec::new();
@@ -222,7 +153,7 @@ impl Mover<'_> {
     }
 
     /// Copies the current values of the rows in one transaction, or in smaller ones after conflicts with writers.
-    async fn copy_rows(
+    pub(super) async fn copy_rows(
         &self,
         stored: &StoredCatalog,
         from: SetId,

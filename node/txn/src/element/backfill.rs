@@ -71,6 +71,9 @@ impl ReplicaSet {
         if let Some(applied) = self.recorded_result(txn)? {
             return reply_for(applied);
         }
+        // The commit of a file makes every concurrent backfill read the store again, so large ones take turns.
+        let is_large = bytes_of(&request.writes) >= self.options.file_bytes_min;
+        let _turn = if is_large { Some(self.large_backfills.lock().await) } else { None };
         let (reads, mut file) = ([Span::key(guard.clone())], None);
         for _ in 0..ROUNDS_MAX {
             let (max_timestamp, staged_changes) =
@@ -200,8 +203,8 @@ impl ReplicaSet {
         Ok(RoundResult::Proposed(at, leader.propose(log, at, command, Some(*txn))))
     }
 
-    /// Like [`ReplicaSet::validate_then`], but first waits for conflicting backfills. Backfills never wait, so there is
-    /// no deadlock.
+    /// Like [`ReplicaSet::validate_then`], but first waits for conflicting backfills. Backfills wait only for each
+    /// other, so there is no deadlock.
     pub(super) async fn validate_awaiting_backfills<T>(
         &self,
         term: Option<Term>,

@@ -164,10 +164,15 @@ impl ReplicaSet {
 
     /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_disk_space`
     /// is as for [`ReplicaSet::reclaim`]. Returns whether it has reached the end of the store without skipping a step.
-    pub fn sweep(&self, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
+    ///
+    /// Fails only if it has sampled a corrupt block. No request needed that block, so the store remains usable.
+    pub fn sweep(&self, has_disk_space: &dyn Fn(u64) -> bool) -> Result<bool, StoreError> {
         let (_reclaiming, is_complete) = (self.reclaiming.lock(), Cell::new(true));
         let swept = self.store.kv().sweep(&self.compaction_gate(has_disk_space, &is_complete));
-        swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_complete.get()
+        match swept {
+            Err(error) if error.is_corruption() && !self.closed.load(Ordering::Acquire) => Err(error),
+            swept => Ok(swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_complete.get()),
+        }
     }
 
     /// The size of the rows on disk, including garbage.

@@ -5,7 +5,7 @@
 //! Timestamps are assigned and commands proposed under one mutex, so timestamps increase in log order.
 //!
 //! A refused or lost request is a normal result ([`Failure`]). A store error is reported to [`Options::on_fatal`],
-//! because the process must end.
+//! because the store must not be used any more.
 
 mod aborting_prepares;
 mod backfill;
@@ -35,6 +35,7 @@ mod predicate_read;
 mod read;
 mod read_index;
 mod recent_commits;
+mod row_hash;
 mod set_loss;
 mod stage;
 mod state;
@@ -44,7 +45,6 @@ mod txn_bitmap;
 mod validate;
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -59,12 +59,10 @@ use crate::clock::{Clock, Timestamp};
 use crate::failpoint::is_rule_disabled;
 pub use crate::faults::InjectedFaults;
 use crate::protocol::{
-    FILE_BYTES_MIN, Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender,
-    SenderVote, SetId, Term, TxnId,
+    FILE_BYTES_MIN, Failure, LeaderCheck, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks,
+    Response, Sender, SenderVote, SetId, Term, TxnId,
 };
-use crate::store::kv::Family;
-use crate::store::record::VersionHead;
-use crate::store::{OpenedStore, ReplicatedState, Store, StoreError, StoreLocation};
+use crate::store::{OpenedStore, Pace, ReplicatedState, Store, StoreError, StoreLocation};
 use crate::traits::{NoPushdown, PushdownEngine, ReplicaLog, SetRouter};
 pub use discard::ReclaimScope;
 pub use epoch_rollback::RollbackTargets;
@@ -72,11 +70,10 @@ pub use epochs::Retention;
 pub use ingest::ingested_rows;
 use leader::{GatewayInfo, Leader};
 use read_index::QuorumCheck;
+use row_hash::HashJob;
+pub use row_hash::{RowsHash, SCRUB_NONCE_BITS};
 pub use set_loss::SurvivorState;
 use state::{State, Wait, WaitResult};
-
-/// The number of `Checkpoint` commands whose row hashes are kept. Such a command makes each replica hash its rows.
-const HASHES_MAX: usize = 16;
 
 /// The default of [`Options::lock_silence_max`]. A gateway that stalls for two seconds keeps its locks.
 pub const LOCK_SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -120,8 +117,12 @@ pub struct Options {
     pub file_bytes_min: usize,
     /// Runs the pushdown plans of scans.
     pub pushdown: Arc<dyn PushdownEngine>,
-    /// Called when this element can no longer be trusted: the process must end.
+    /// Called when this element can no longer be trusted. It must then be given no more entries and no more requests.
     pub on_fatal: Arc<dyn Fn(&FatalError) + Send + Sync>,
+    /// Called when a verification finds damage that no request has needed yet.
+    pub on_suspicion: Arc<dyn Fn(&StoreError) + Send + Sync>,
+    /// Limits the hashing for scrubs.
+    pub scrub_pace: Pace,
     /// For simulations: every [`ReplicaSet::tick`] checks the in-memory state, and panics if an invariant is broken.
     /// Ignored while a rule is disabled on purpose.
     pub checks_invariants: bool,
@@ -150,6 +151,8 @@ impl Default for Options {
             file_bytes_min: FILE_BYTES_MIN,
             pushdown: Arc::new(NoPushdown),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
+            on_suspicion: Arc::new(|error| tracing::error!(%error, "a verification has found damage")),
+            scrub_pace: Pace::new(100),
             checks_invariants: false,
             faults: InjectedFaults {
                 skip_read_validation: is_rule_disabled("rule.read_validation"),
@@ -160,23 +163,6 @@ impl Default for Options {
             },
         }
     }
-}
-
-/// The hashing of an element's rows for one `Checkpoint` command.
-struct HashJob {
-    keys_read: Arc<AtomicU64>,
-    result: Option<RowsHash>,
-}
-
-/// The logical hash of all rows of an element at one position of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RowsHash {
-    /// The last log entry before the checkpoint command.
-    pub index: LogIndex,
-    /// Number of rows.
-    pub rows: u64,
-    /// Hash over keys, values and commit timestamps in key order.
-    pub hash: u64,
 }
 
 /// The status of an element, for monitoring.
@@ -226,6 +212,8 @@ pub struct ReplicaSet {
     is_low_on_disk: AtomicBool,
     /// Held during [`ReplicaSet::reclaim`], so that closing can wait for the step in progress.
     reclaiming: Mutex<()>,
+    /// Held by a backfill that may become a sorted file.
+    large_backfills: tokio::sync::Mutex<()>,
     /// The element is closed. Its files may be deleted, so read errors no longer indicate damage.
     closed: Arc<AtomicBool>,
 }
@@ -262,6 +250,7 @@ impl ReplicaSet {
             target_level: AtomicU32::new(0),
             install_pace: AtomicU32::new(0),
             is_low_on_disk: AtomicBool::new(false),
+            large_backfills: tokio::sync::Mutex::default(),
             reclaiming: Mutex::new(()),
             closed: Arc::default(),
         }))
@@ -295,7 +284,7 @@ impl ReplicaSet {
 
     /// Applies log entries, and stores the Raft state with the last batch. Returns a reply for each command, the same
     /// on every replica. Entries that the store already has are skipped. Calls must not overlap. After an error, the
-    /// process must end.
+    /// store must not be used any more.
     pub fn apply(&self, entries: &[AppliedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, FatalError> {
         let mut replicated = self.replicated.lock();
         let now = self.now();
@@ -319,7 +308,12 @@ impl ReplicaSet {
                 batch_began = self.now();
             }
         };
-        let replies = applier.run(entries, raft_state.clone(), &mut publish)?;
+        let replies = applier.run(entries, raft_state.clone(), &mut publish).inspect_err(|fatal| {
+            // Report it before the lock is released, or a waiting checkpoint could pass off half of a command as sound.
+            if matches!(fatal, FatalError::Store(error) if error.is_loss()) {
+                (self.options.on_fatal)(fatal);
+            }
+        })?;
         self.raft_state.lock().written = Some(raft_state);
         Ok(replies)
     }
@@ -416,17 +410,6 @@ impl ReplicaSet {
         self.state.lock().become_follower();
     }
 
-    /// The row hash for the `Checkpoint` command with this nonce. `None` until it is computed here, and also if the
-    /// command is old or was applied by an earlier process.
-    pub fn checkpoint_rows_hash(&self, nonce: u64) -> Option<RowsHash> {
-        self.hashes.lock().get(&nonce)?.result
-    }
-
-    /// The number of keys that have been read so far for [`Self::checkpoint_rows_hash`].
-    pub fn checkpoint_progress(&self, nonce: u64) -> u64 {
-        self.hashes.lock().get(&nonce).map_or(0, |job| job.keys_read.load(Ordering::Relaxed))
-    }
-
     /// The element's current status.
     pub fn status(&self) -> ElementStatus {
         let now = self.now();
@@ -471,12 +454,13 @@ impl ReplicaSet {
         sent_at: Timestamp,
         sender_vote: Option<SenderVote>,
     ) -> Result<Reply, Failure> {
-        let required = |quorum_check| if quorum_check { QuorumCheck::Required(sender_vote) } else { QuorumCheck::Skip };
+        let of = |check| QuorumCheck::of(check, sender_vote);
+        let required = |is_needed| of(LeaderCheck::Quorum.only_if(is_needed));
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
-            Operation::Snapshot { at, quorum_check } => self.snapshot(at, required(quorum_check)).await,
-            Operation::Read { at, quorum_check, wait_policy, reads } => {
-                Box::pin(self.read(at, required(quorum_check), &wait_policy, &reads)).await
+            Operation::Snapshot { at, leader_check } => self.snapshot(at, of(leader_check)).await,
+            Operation::Read { at, leader_check, wait_policy, reads } => {
+                Box::pin(self.read(at, of(leader_check), &wait_policy, &reads)).await
             }
             Operation::ReadAtGlobalSnapshot { at, index, wait_policy, reads } => {
                 Box::pin(self.read_at_global_snapshot(at, index, &wait_policy, &reads)).await
@@ -521,8 +505,8 @@ impl ReplicaSet {
             Operation::Backfill(request) => Box::pin(self.backfill(&request)).await,
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
-            Operation::Validate { txn, snapshot, spans, advance_to, quorum_check } => {
-                Box::pin(self.validate(txn, snapshot, &spans, advance_to, required(quorum_check))).await
+            Operation::Validate { txn, snapshot, spans, advance_to, leader_check } => {
+                Box::pin(self.validate(txn, snapshot, &spans, advance_to, of(leader_check))).await
             }
             Operation::ValidatePredicate(predicate_read) => {
                 Box::pin(self.validate_predicate(&predicate_read, required(predicate_read.quorum_check))).await
@@ -595,63 +579,6 @@ impl ReplicaSet {
             leader.propose_now(self.log()?, &self.clock, crate::command::Command::Checkpoint { nonce })
         };
         self.await_proposal(proposal).await.map(|_| Reply::Checkpoint)
-    }
-
-    /// Starts to hash the current rows in the background.
-    fn hash_rows(&self, nonce: u64, index: LogIndex, max_timestamp: Timestamp) {
-        let keys_read = Arc::new(AtomicU64::new(0));
-        {
-            let mut hashes = self.hashes.lock();
-            hashes.insert(nonce, HashJob { keys_read: keys_read.clone(), result: None });
-            if hashes.len() > HASHES_MAX {
-                let other = hashes.keys().copied().find(|key| *key != nonce);
-                hashes.remove(&other.expect("there are several"));
-            }
-        }
-        let progress = Arc::new(Mutex::new((xxhash_rust::xxh3::Xxh3::new(), 0u64, false)));
-        let (visit_progress, closed) = (progress.clone(), self.closed.clone());
-        let visit = move |key: &[u8], version: &[u8]| {
-            if closed.load(Ordering::Acquire) {
-                return ControlFlow::Break(());
-            }
-            keys_read.fetch_add(1, Ordering::Relaxed);
-            let (hash, rows, damaged) = &mut *visit_progress.lock();
-            match VersionHead::split(version) {
-                None => *damaged = true,
-                // Skip deletions, because each replica compacts them at a different time.
-                Some((head, _)) if head.deleted => {}
-                // A load that has committed since the checkpoint.
-                Some((head, _)) if head.changed_at() > max_timestamp => {}
-                Some((head, value)) => {
-                    hash.update(&(key.len() as u64).to_be_bytes());
-                    hash.update(key);
-                    hash.update(&head.commit.0.to_be_bytes());
-                    hash.update(&(value.len() as u64).to_be_bytes());
-                    hash.update(value);
-                    *rows += 1;
-                }
-            }
-            ControlFlow::Continue(())
-        };
-        let (hashes, on_fatal) = (self.hashes.clone(), self.options.on_fatal.clone());
-        let (malformed, closed) = (self.store.malformed(Family::Rows), self.closed.clone());
-        let done = move |result: Result<(), StoreError>| {
-            if closed.load(Ordering::Acquire) {
-                return;
-            }
-            let (hash, rows, damaged) = &*progress.lock();
-            match result {
-                Ok(()) if !damaged => {
-                    let hash = RowsHash { index, rows: *rows, hash: hash.digest() };
-                    if let Some(entry) = hashes.lock().get_mut(&nonce) {
-                        entry.result = Some(hash);
-                    }
-                }
-                Ok(()) => on_fatal(&FatalError::Store(malformed)),
-                Err(error) => on_fatal(&FatalError::Store(error)),
-            }
-        };
-        self.store.kv().clone().visit_snapshot(Family::Rows, Box::new(visit), Box::new(done));
     }
 
     fn now(&self) -> Duration {

@@ -65,7 +65,7 @@ impl ReplicaSet {
         let mut wanted = at;
         // Only a reader that holds locks may get a snapshot that is safe just for its spans. Such a snapshot can come
         // with `NO_INDEX`, and other readers need a real log index to continue at their local element.
-        let spans: Option<Vec<Span>> = wait_policy.holds_locks.then(|| reads.iter().map(span_of).collect());
+        let spans: Option<Vec<Span>> = wait_policy.holds_locks.then(|| reads.iter().flat_map(ReadOp::spans).collect());
         loop {
             let safe = self.safe_snapshot_for_spans(wanted, spans.as_deref()).await?;
             self.check_quorum_if_required(std::mem::replace(&mut quorum_check, QuorumCheck::Skip), safe.term).await?;
@@ -273,18 +273,16 @@ impl ReplicaSet {
                 Vec::new()
             } else {
                 let awaits_stamps = !self.options.faults.skip_stamped_wait;
-                reads
-                    .iter()
-                    .map(|read| PendingWrites::find(&state, &span_of(read), snapshot, own, awaits_stamps))
-                    .collect()
+                let spans = reads.iter().flat_map(ReadOp::spans);
+                spans.map(|span| PendingWrites::find(&state, &span, snapshot, own, awaits_stamps)).collect()
             };
             (pending, own_staged)
         };
         let (mut pending, own_staged) = pending;
         // Collect the staged writes before reading too. Otherwise a write that moves from `staged` to `rows` during the
         // read could be missed in both column families.
-        for (pending, read) in pending.iter_mut().zip(reads) {
-            pending.staged = self.first_staged(&pending.staged_writers, &span_of(read))?;
+        for (pending, span) in pending.iter_mut().zip(reads.iter().flat_map(ReadOp::spans)) {
+            pending.staged = self.first_staged(&pending.staged_writers, &span)?;
         }
         let at =
             ReadAt { snapshot, own_txn: own_staged, is_global: is_global || self.options.faults.ignore_uncertainty };
@@ -293,16 +291,13 @@ impl ReplicaSet {
         if !self.state.lock().is_readable(snapshot, is_global) && !self.options.faults.ignore_gc_threshold {
             return Ok(None);
         }
-        for (number, pending) in pending.iter().enumerate() {
-            let result = match &response {
-                ReadResponse::Rows(results) => results.get(number),
-                ReadResponse::Uncertain(_) => None,
-            };
-            if let Some(conflict) = pending.conflict(&reads[number], result) {
-                return Ok(Some(Err(conflict)));
-            }
-        }
-        Ok(Some(Ok(response)))
+        let results = if let ReadResponse::Rows(results) = &response { &results[..] } else { &[] };
+        let covered = reads.iter().enumerate().flat_map(|(number, read)| {
+            let spans = std::iter::once(covered_span(read, results.get(number))).chain(read.joined_spans());
+            spans.map(|span| (span, read.is_reverse()))
+        });
+        let conflict = pending.iter().zip(covered).find_map(|(pending, (span, back))| pending.conflict(&span, back));
+        Ok(Some(conflict.map_or(Ok(response), Err)))
     }
 
     /// The first key in a span that one of these transactions has staged.
@@ -368,7 +363,7 @@ impl ReplicaSet {
     }
 }
 
-/// The intents at or below a snapshot that may affect one read.
+/// The intents at or below a snapshot that may affect one span of a read.
 struct PendingWrites {
     intents: Vec<KeyConflict>,
     /// Prepared transactions whose staged writes may lie in the range.
@@ -398,9 +393,7 @@ impl PendingWrites {
 
     /// The intent that blocks a read, given the span that its result covers. Only the staged write with the lowest key
     /// is known. It blocks a reverse scan even if it lies outside that span, because higher staged keys may lie inside.
-    fn conflict(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<KeyConflict> {
-        let span = covered_span(read, result);
-        let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });
+    fn conflict(&self, span: &Span, backwards: bool) -> Option<KeyConflict> {
         let staged = self.staged.iter().filter(|conflict| backwards || span.contains(&conflict.key));
         self.intents
             .iter()
@@ -412,28 +405,15 @@ impl PendingWrites {
     }
 }
 
-/// The whole span that a read may touch.
-fn span_of(read: &ReadOp) -> Span {
-    match read {
-        ReadOp::Get { key } => Span::key(key.clone()),
-        ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
-    }
-}
-
-/// The span that a read's result covers. A page may end before its range does.
+/// The part of a read's own span that its result covers. A page may end before its range does.
 fn covered_span(read: &ReadOp, result: Option<&ReadResult>) -> Span {
-    match (read, result) {
-        (
-            ReadOp::Scan { start, end, reverse, .. },
-            Some(ReadResult::Page { resume: Some(resume), .. } | ReadResult::Output { resume: Some(resume), .. }),
-        ) => {
-            if *reverse {
-                Span::range(resume.clone(), end.clone())
-            } else {
-                Span::range(start.clone(), resume.clone())
-            }
+    let span = read.span();
+    match result {
+        Some(ReadResult::Page { resume: Some(resume), .. } | ReadResult::Output { resume: Some(resume), .. }) => {
+            let resume = resume.clone();
+            if read.is_reverse() { Span { start: resume, ..span } } else { Span { end: Some(resume), ..span } }
         }
-        _ => span_of(read),
+        _ => span,
     }
 }
 

@@ -3,7 +3,7 @@
 //! A failed check returns [`Failure::NotLeader`], so the sender looks for another leader.
 
 use super::ReplicaSet;
-use crate::protocol::{Failure, SenderVote, Term};
+use crate::protocol::{Failure, LeaderCheck, SenderVote, Term};
 
 /// Whether a request needs a quorum check.
 #[derive(Clone, Copy, Debug)]
@@ -12,6 +12,18 @@ pub(super) enum QuorumCheck {
     Skip,
     /// The element must have led at some moment after the request was sent.
     Required(Option<SenderVote>),
+    /// The same, unless the element has its short lease.
+    UnlessLeased(Option<SenderVote>),
+}
+
+impl QuorumCheck {
+    pub(super) fn of(check: LeaderCheck, sender_vote: Option<SenderVote>) -> QuorumCheck {
+        match check {
+            LeaderCheck::Skip => QuorumCheck::Skip,
+            LeaderCheck::Quorum => QuorumCheck::Required(sender_vote),
+            LeaderCheck::Lease => QuorumCheck::UnlessLeased(sender_vote),
+        }
+    }
 }
 
 impl ReplicaSet {
@@ -27,11 +39,13 @@ impl ReplicaSet {
     /// Confirms leadership if the request needs it. Contacts the other voters only if the leader has no lease, and the
     /// Raft vote that came with the request does not form a quorum with the leader's own.
     pub(super) async fn check_quorum_if_required(&self, quorum_check: QuorumCheck, term: Term) -> Result<(), Failure> {
-        match quorum_check {
-            QuorumCheck::Skip => Ok(()),
-            QuorumCheck::Required(Some(sender_vote)) if self.log()?.is_confirmed_by(term, sender_vote) => Ok(()),
-            QuorumCheck::Required(_) if self.log()?.leads_by_lease(term) => Ok(()),
-            QuorumCheck::Required(_) => self.check_quorum(term).await,
-        }
+        let (QuorumCheck::Required(sender_vote) | QuorumCheck::UnlessLeased(sender_vote)) = quorum_check else {
+            return Ok(());
+        };
+        let log = self.log()?;
+        let is_confirmed = sender_vote.is_some_and(|vote| log.is_confirmed_by(term, vote))
+            || log.leads_by_lease(term)
+            || (matches!(quorum_check, QuorumCheck::UnlessLeased(_)) && log.leads_by_short_lease(term));
+        if is_confirmed { Ok(()) } else { self.check_quorum(term).await }
     }
 }

@@ -105,16 +105,16 @@ pub enum Operation {
         /// issued the snapshot, or if the snapshot has advanced past an uncertain version (rule 3, uncertainty
         /// interval).
         at: Option<Timestamp>,
-        /// Confirm leadership. If false, the transaction must validate every set with a quorum check before it ends
+        /// Confirm leadership. If skipped, the transaction must validate every set with a quorum check before it ends
         /// (rule 11, validation before results).
-        quorum_check: bool,
+        leader_check: LeaderCheck,
     },
     /// Reads at the leader. Idempotent. Returns [`Reply::Read`] or [`Reply::Uncertain`].
     Read {
         /// As in [`Operation::Snapshot`].
         at: Option<Timestamp>,
         /// As in [`Operation::Snapshot`].
-        quorum_check: bool,
+        leader_check: LeaderCheck,
         /// How long to wait for intents at or below the snapshot.
         wait_policy: WaitPolicy,
         /// The point reads and scans.
@@ -248,7 +248,7 @@ pub enum Operation {
         advance_to: Option<Timestamp>,
         /// Confirm leadership after the validation has begun. A transaction that writes nothing here needs this at its
         /// end.
-        quorum_check: bool,
+        leader_check: LeaderCheck,
     },
     /// Marks a position in the log at which every replica hashes its rows. Returns [`Reply::Checkpoint`].
     Checkpoint {
@@ -344,9 +344,9 @@ impl Operation {
     pub fn needs_quorum_check(&self) -> bool {
         matches!(
             self,
-            Operation::Snapshot { quorum_check: true, .. }
-                | Operation::Read { quorum_check: true, .. }
-                | Operation::Validate { quorum_check: true, .. }
+            Operation::Snapshot { leader_check, .. }
+                | Operation::Read { leader_check, .. }
+                | Operation::Validate { leader_check, .. } if *leader_check != LeaderCheck::Skip
         ) || matches!(self, Operation::ValidatePredicate(request) if request.quorum_check)
             || matches!(self, Operation::LockKeys(request) if request.1.may_need_quorum_check(request.0.mode))
     }
@@ -354,5 +354,28 @@ impl Operation {
     /// Unwraps the commit or prepare in an [`Operation::WithRequiredLocks`]. Returns any other operation unchanged.
     pub fn without_required_locks(&self) -> &Operation {
         if let Operation::WithRequiredLocks(inner) = self { &inner.1 } else { self }
+    }
+}
+
+/// How a leader shows that it has not been replaced (rule 7, ReadIndex). The first two values encode like a `bool`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaderCheck {
+    /// Not at all.
+    Skip,
+    /// By a quorum check.
+    Quorum,
+    /// By its short lease if it has one, and otherwise by a quorum check. Needs feature level 5.
+    Lease,
+}
+
+impl LeaderCheck {
+    /// This check if it `is_needed`, and otherwise none.
+    pub fn only_if(self, is_needed: bool) -> LeaderCheck {
+        if is_needed { self } else { LeaderCheck::Skip }
+    }
+
+    /// The check that satisfies both.
+    pub fn stricter(self, other: LeaderCheck) -> LeaderCheck {
+        if self == LeaderCheck::Skip || other == LeaderCheck::Quorum { other } else { self }
     }
 }

@@ -251,7 +251,13 @@ impl SimSet {
             let mut state = self.state.lock();
             match state.replies.get(index - 1) {
                 Some(_) if index <= state.replicas[replica].applied_at_start => {}
-                Some(others) => assert_eq!(*others, responses, "replicas answer differently at entry {index}"),
+                Some(others) => {
+                    // An ingestion flushes the store in the middle of an entry. A restart skips the commands before it.
+                    let may_be_partial = index == state.replicas[replica].applied_at_start + 1;
+                    let ignored = crate::command::ApplyResult::Ignored.encode();
+                    let skipped = responses.iter().take_while(|it| may_be_partial && **it == ignored).count();
+                    assert_eq!(others[skipped..], responses[skipped..], "replicas answer differently at entry {index}");
+                }
                 None => {
                     for (command, response) in state.log[index - 1].commands.iter().zip(&responses) {
                         super::trace(|| {

@@ -294,6 +294,8 @@ impl World {
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
         options.pushdown = Arc::new(workload::OddWriterPredicate);
         options.install_writes = (seed % 3) as u32;
+        // Well below the shortest response timeout, or no staged write would succeed while nothing is installed.
+        options.backlog_wait_max = Duration::from_millis(100);
         options.file_bytes_min = if seed % 6 >= 3 { 0 } else { usize::MAX };
         options.install_delay = Duration::from_millis(seed % 2 * 20);
         let mut replica_disks = Vec::new();

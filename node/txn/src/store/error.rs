@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use quorate_levels::NEWEST_LEVEL;
 
-/// Why a store cannot be used. The element is then rebuilt from its peers, and never continues with partial data.
+/// Why a store cannot be used. The element is then repaired from its peers, and never continues with partial data.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// There is no store where one was expected.
@@ -45,4 +45,30 @@ pub enum StoreError {
     /// This kind of store does not support the operation.
     #[error("{0}")]
     Unsupported(&'static str),
+}
+
+impl StoreError {
+    /// Whether the files are missing or corrupt, so that only a copy from another element can restore them. Other
+    /// failures, such as permissions, a full disk or another process, must not lead to their deletion.
+    pub fn is_loss(&self) -> bool {
+        match self {
+            StoreError::Missing(_) | StoreError::Foreign { .. } => true,
+            StoreError::Damaged { cause, .. } if cause.contains("No such file") => true,
+            other => other.is_corruption(),
+        }
+    }
+
+    /// Whether a file exists, but its contents are damaged.
+    pub fn is_corruption(&self) -> bool {
+        match self {
+            StoreError::Record { .. } => true,
+            // Matches RocksDB's messages. It also reports any system error while opening a table as corruption; of
+            // these, only EIO says anything about the file.
+            StoreError::Damaged { cause, .. } if cause.contains("IO error") => {
+                cause.contains("Input/output error") && (cause.contains("Corruption") || cause.contains("pread"))
+            }
+            StoreError::Damaged { cause, .. } => cause.contains("Corruption") && !cause.contains("No such file"),
+            _ => false,
+        }
+    }
 }

@@ -36,6 +36,8 @@ const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
 const KEY_OVERHEAD: usize = 48;
 /// The most cached [`Window`]s, one per running backup. A backup whose window is evicted scans the journal again.
 const WINDOWS_MAX: usize = 3;
+/// The most rows of loads' ranges that one window examines. A range may be mostly older rows, and a request must end.
+const LOADED_ROWS_MAX: usize = if cfg!(test) { 16 } else { 256 << 10 };
 const KEYS_PER_PAGE: usize = if cfg!(test) { 32 } else { 2048 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,8 +172,14 @@ impl Store {
         batch.map_or(Ok(()), |batch| self.kv.write(batch))
     }
 
-    /// Adds the keys in a load's range that have changed since the window's first epoch.
-    fn add_loaded_keys(&self, window: &mut Window, keys: Range<Bytes>) -> Result<(), StoreError> {
+    /// Adds the keys in a load's range that have changed since the window's first epoch. Ends the window once
+    /// `rows_left` are examined.
+    fn add_loaded_keys(
+        &self,
+        window: &mut Window,
+        keys: Range<Bytes>,
+        rows_left: &mut usize,
+    ) -> Result<(), StoreError> {
         let (start, end) = (keys.start.max(window.range.start.clone()), keys.end.min(window.range.end.clone()));
         if start >= end {
             return Ok(());
@@ -180,6 +188,11 @@ impl Store {
             Family::Rows,
             KeyRange { start: Some(&start), end: Some(&end), reverse: false },
             &mut |key, row| {
+                let Some(left) = rows_left.checked_sub(1) else {
+                    window.range.end = Bytes::copy_from_slice(key.min(&window.range.end));
+                    return Ok(ControlFlow::Break(()));
+                };
+                *rows_left = left;
                 if VersionHead::decode(row).ok_or_else(|| self.malformed(Family::Rows))?.commit > window.epochs[0] {
                     window.add(key);
                 }
@@ -223,7 +236,8 @@ impl Store {
             })?;
         }
         merge_ranges(&mut loaded, |_, _| false);
-        loaded.into_iter().try_for_each(|keys| self.add_loaded_keys(&mut window, keys))?;
+        let mut rows_left = LOADED_ROWS_MAX;
+        loaded.into_iter().try_for_each(|keys| self.add_loaded_keys(&mut window, keys, &mut rows_left))?;
         // Check again, because the journal may have been trimmed meanwhile.
         Ok(is_complete()?.then_some(window))
     }

@@ -27,6 +27,10 @@ pub(super) const PREFIX_COMMITTED_LOAD: u8 = super::journal::PREFIX_JOURNAL + 1;
 /// The most aborted loads that compaction knows of. Entries of an older one stay invisible, but keep their space.
 const ABORTED_MAX: usize = 1024;
 
+/// Beyond this number, the ranges of a load are merged into one for each table. An incremental backup then examines the
+/// older rows between the files too.
+const RANGES_MAX: usize = if cfg!(test) { 2 } else { 256 };
+
 /// A sorted file of indirect versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SortedFile {
@@ -45,8 +49,8 @@ impl SortedFile {
 /// The files of a transaction that has not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OpenLoad {
-    /// Ascending, disjoint ranges that contain all files: one for each table, so that no read of the load has to pass
-    /// the tables in between.
+    /// Ascending, disjoint ranges that contain all files. No range spans two tables, so that no read of the load has
+    /// to pass the tables in between.
     pub(crate) ranges: Vec<Range<Bytes>>,
     pub(crate) files: u32,
 }
@@ -93,7 +97,8 @@ impl Loads {
     pub(crate) fn add_file(&mut self, batch: &mut Batch, txn: TxnId, keys: Range<Bytes>) {
         let load = self.open.entry(txn).or_default();
         load.ranges.push(keys);
-        merge_ranges(&mut load.ranges, |a, b| table_prefix(a) == table_prefix(b));
+        let has_too_many = load.ranges.len() > RANGES_MAX;
+        merge_ranges(&mut load.ranges, |a, b| has_too_many && table_prefix(a) == table_prefix(b));
         load.files += 1;
         let value = postcard::to_stdvec(load).expect("it has no unserialisable parts");
         batch.put(Family::Meta, meta_key(PREFIX_OPEN_LOAD, txn), value);

@@ -39,7 +39,7 @@ fn resume_before(key: &[u8], reverse: bool) -> Bytes {
     resume_after(key, !reverse)
 }
 
-pub(super) struct Page {
+pub(super) struct Page<'a> {
     pub(super) reverse: bool,
     pub(super) rows_max: usize,
     pub(super) bytes_max: usize,
@@ -47,11 +47,11 @@ pub(super) struct Page {
     rows: Vec<(Bytes, Bytes)>,
     /// The resume key. Set once the page is full.
     resume: Option<Bytes>,
-    pushdown: Option<RunningPushdown>,
+    pushdown: Option<RunningPushdown<'a>>,
 }
 
-struct RunningPushdown {
-    runner: Box<dyn PushdownRunner>,
+struct RunningPushdown<'a> {
+    runner: Box<dyn PushdownRunner + 'a>,
     /// The number of input rows so far.
     rows: usize,
     timer: Timer,
@@ -87,17 +87,18 @@ impl Timer {
         self.read_at = elapsed;
         if elapsed >= self.yielded_at + YIELD_EVERY {
             std::thread::yield_now();
-            self.yielded_at = elapsed;
+            // On a busy machine the yield itself takes long. Counting it would leave a few rows for each turn.
+            self.yielded_at = self.began.elapsed();
         }
         elapsed
     }
 }
 
-impl Page {
+impl<'a> Page<'a> {
     /// An empty page with a direction, limits of rows and bytes, and perhaps a plan.
     pub(super) fn new(
         (reverse, rows_max, bytes_max): (bool, u32, u32),
-        pushdown: Option<Box<dyn PushdownRunner>>,
+        pushdown: Option<Box<dyn PushdownRunner + 'a>>,
     ) -> Self {
         let (rows_max, bytes_max) = (rows_max.max(1) as usize, bytes_max.max(1) as usize);
         let pushdown = pushdown.map(|runner| RunningPushdown { runner, rows: 0, timer: Timer::start(), error: None });

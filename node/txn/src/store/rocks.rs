@@ -5,14 +5,16 @@
 //! Errors name the affected file. Nothing is repaired here, because the element is rebuilt from its peers.
 
 mod cursor;
+mod families;
 mod ingest;
+mod memory;
 mod overhead;
 mod reclaim;
 mod row_cache;
 mod scan;
 mod sweep;
+mod verify;
 
-use std::ffi::{CStr, CString};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -22,34 +24,25 @@ use std::sync::{Arc, LazyLock, Weak, mpsc};
 use bytes::Bytes;
 use quorate_levels::Feature;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::compaction_filter::{CompactionFilter, Decision};
-use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DBRawIterator, DataBlockIndexType, Env, FlushOptions,
-    InfoLogger, LogLevel, MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
+    BlockBasedOptions, BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
+    DBRawIterator, Env, FlushOptions, InfoLogger, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use self::cursor::RocksCursor;
-use self::overhead::{Overhead, Reservation};
-use self::row_cache::{CachedRows, RowCache};
+use self::families::{FILTER_SHARE, FILTERED_FAMILIES, SMALL_FILTER_BYTES, family_options};
+pub use self::memory::StoreMemory;
+use self::overhead::Reservation;
+use self::row_cache::CachedRows;
 use self::sweep::Sweep;
+pub use self::verify::verify_files;
 use super::StoreError;
 use super::kv::{
     Batch, Change, Completion, Cursor, EntryVisitor, Family, FileRows, FoundCallback, InitStore, KeyRange, Kv,
     ReclaimRequest, Visitor,
 };
-use super::record;
-use super::thresholds::{DurableThresholds, Thresholds};
-
-/// The row cache takes additional memory: the size of the block cache divided by this.
-const ROW_CACHE_SHARE: usize = 4;
-/// The size of index and filter partitions, in bytes.
-const METADATA_BLOCK: usize = 4 << 10;
-
-/// The smallest and the default target size of a compaction's output files.
-const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
+use super::thresholds::DurableThresholds;
 
 /// The number of flush threads, which all stores of the process share. A flush mostly waits for the disk, once for each
 /// column family. If a store's flush queued behind those of other stores, that store's writes would stall.
@@ -69,101 +62,14 @@ const ZSTANDARD_OPTIONS: [(&str, &str); 2] =
 /// fsync, the Raft log's fsyncs would queue behind it, and so would all commits.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
-/// The `staged` family is compacted once it has this many level-0 files. RocksDB slows writes down at 20.
-const STAGED_L0_FILES: i32 = 10;
-
-/// Most lookups in these families are for absent keys: inserts, and unknown transactions. Their write buffers therefore
-/// have Bloom filters, which take `FILTER_SHARE` of a full buffer.
-const FILTERED_FAMILIES: [Family; 3] = [Family::Rows, Family::Outcomes, Family::Prepared];
-const FILTER_SHARE: f64 = 0.025;
-/// A write buffer's Bloom filter allocates all its memory at once. So filters are sized for only this many bytes of
-/// writes, until the store receives more than that between two flushes.
-const SMALL_FILTER_BYTES: usize = 1 << 20;
-
 /// The disk space that is preallocated for a MANIFEST at a time. RocksDB's default would make up most of an empty
 /// store's size.
 const MANIFEST_STEP_BYTES: usize = 64 << 10;
-
-/// RocksDB compacts a file with this share of tombstones into the next level.
-const TOMBSTONE_SHARE: f64 = 0.4;
-
-/// The number of hash buckets in the `history` family's write buffer: about one per eight versions when the buffer is
-/// full. The buckets take memory even in an idle store.
-const HISTORY_BUCKETS: usize = 16 << 10;
-
-/// Write buffers grow by this many bytes. Blocks are small, since most buffers stay nearly empty.
-const ARENA_BLOCK_BYTES: usize = 32 << 10;
-
-/// Removes all cached blocks of a file when it is deleted. Otherwise a small, busy store fills the cache with them.
-const UNCACHE_OPTION: &str = "uncache_aggressiveness=10000";
 
 /// `get_many` uses an iterator from this many keys on. The iterator may step over this many unrequested entries, plus
 /// [`WALK_SKIPS_PER_KEY`] for each requested key.
 const WALK_KEYS_MIN: usize = 32;
 const WALK_SKIPS_PER_KEY: usize = 4;
-
-/// The caches that all stores of a process share, and each store's limits for write buffers and files.
-#[derive(Clone)]
-pub struct StoreMemory {
-    cache: Cache,
-    cache_bytes: usize,
-    overhead: Arc<Overhead>,
-    rows: Arc<RowCache>,
-    write_buffer_bytes: usize,
-    open_files: i32,
-    file_bytes: u64,
-}
-
-impl StoreMemory {
-    /// Default size of the block cache that all elements share, in bytes.
-    pub const CACHE_BYTES: usize = 64 << 20;
-
-    /// Default size of the write buffers of one element, in bytes.
-    pub const WRITE_BUFFER_BYTES: usize = 16 << 20;
-
-    /// Creates a shared block cache of `cache_bytes`, which includes index and filter blocks, and a row cache of a
-    /// quarter of that. Each store gets write buffers of about `write_buffer_bytes`, and up to three times that if
-    /// flushes fall behind.
-    pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
-        // In this cache, a hit takes no lock and reorders no list. The argument 0 makes the cache estimate the size of
-        // entries itself.
-        let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
-        StoreMemory {
-            overhead: Arc::new(Overhead::new(cache.clone(), cache_bytes)),
-            cache,
-            cache_bytes,
-            rows: Arc::new(RowCache::new(cache_bytes / ROW_CACHE_SHARE)),
-            write_buffer_bytes,
-            open_files: 256,
-            file_bytes: FILE_BYTES.1,
-        }
-    }
-
-    /// The approximate memory of the open stores when they are idle. The block cache shrinks to compensate for this
-    /// memory.
-    pub fn overhead_bytes(&self) -> usize {
-        self.overhead.bytes()
-    }
-
-    /// Sets how many files each store keeps open. The default is 256.
-    #[must_use]
-    pub fn with_open_files(self, limit: usize) -> Self {
-        StoreMemory { open_files: i32::try_from(limit).unwrap_or(i32::MAX), ..self }
-    }
-
-    /// Lowers the target file size so that a compaction usually needs at most `bytes` of free disk space. A compaction
-    /// writes about a dozen files before it removes any.
-    #[must_use]
-    pub fn with_compaction_space(self, bytes: u64) -> Self {
-        StoreMemory { file_bytes: (bytes / 16).clamp(FILE_BYTES.0, FILE_BYTES.1), ..self }
-    }
-}
-
-impl Default for StoreMemory {
-    fn default() -> Self {
-        Self::new(Self::CACHE_BYTES, Self::WRITE_BUFFER_BYTES)
-    }
-}
 
 fn compactions_by_cores() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() / CORES_PER_COMPACTION)
@@ -411,110 +317,6 @@ fn damaged(path: &Path, error: &rocksdb::Error) -> StoreError {
     StoreError::Damaged { path: path.to_owned(), cause: error.to_string() }
 }
 
-fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<DurableThresholds>) -> Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&memory.cache);
-    table.set_cache_index_and_filter_blocks(true);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    table.set_format_version(5);
-    // Unpartitioned, the index and filter of a large file take megabytes, and a cache miss would read all of that.
-    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    table.set_partition_filters(true);
-    table.set_metadata_block_size(METADATA_BLOCK);
-    table.set_pin_top_level_index_and_filter(true);
-    table.set_cache_index_and_filter_blocks_with_high_priority(true);
-    if family != Family::History {
-        table.set_bloom_filter(10.0, false);
-        table.set_whole_key_filtering(true);
-        table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-    }
-    let mut options = Options::default().get_options_from_string(UNCACHE_OPTION).expect("RocksDB knows this option");
-    options.set_block_based_table_factory(&table);
-    // Automatic compactions run on other threads, at times that a simulation's seed does not determine.
-    options.set_disable_auto_compactions(quorate_platform::is_simulated());
-    options.set_compression_type(DBCompressionType::Lz4);
-    // When one family's write buffer is full, all families are flushed. To avoid early flushes, each family's buffer
-    // may grow to the store's whole limit. The total size of the buffers is limited separately.
-    options.set_write_buffer_size(memory.write_buffer_bytes);
-    options.set_arena_block_size(ARENA_BLOCK_BYTES);
-    options.set_max_write_buffer_number(5);
-    options.set_target_file_size_base(memory.file_bytes);
-    options.set_max_bytes_for_level_base(4 * memory.file_bytes);
-    if FILTERED_FAMILIES.contains(&family) {
-        let share = SMALL_FILTER_BYTES as f64 / memory.write_buffer_bytes.max(SMALL_FILTER_BYTES) as f64;
-        options.set_memtable_prefix_bloom_ratio(FILTER_SHARE * share);
-        options.set_memtable_whole_key_filtering(true);
-    }
-    if family == Family::History {
-        // Every change writes here, and the rare reads need only one row's versions. So the buffer is hashed, and
-        // sorted only when it is flushed.
-        options.set_prefix_extractor(SliceTransform::create("quorate.history", record::prefix_of_history_key, None));
-        options.set_memtable_factory(MemtableFactory::HashLinkList { bucket_count: HISTORY_BUCKETS });
-    }
-    if matches!(family, Family::Rows | Family::History) {
-        // Above the lowest level, the compaction filter turns garbage into tombstones. `sweep` cannot see those, so
-        // RocksDB must compact them by itself.
-        options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_SHARE);
-    }
-    if family == Family::Staged {
-        // Staged writes are deleted soon, so delay compaction until it can merge them with their tombstones in one
-        // pass.
-        options.set_level_zero_file_num_compaction_trigger(STAGED_L0_FILES);
-    }
-    if matches!(family, Family::Outcomes | Family::Prepared) {
-        // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its
-        // garbage.
-        options.set_compaction_style(DBCompactionStyle::Universal);
-    }
-    if let Some(name) = filter_name(family) {
-        options.set_compaction_filter_factory(GcFilterFactory { family, name, thresholds: thresholds.clone() });
-    }
-    options
-}
-
-fn filter_name(family: Family) -> Option<CString> {
-    match family {
-        Family::Rows | Family::History | Family::Outcomes => {
-            Some(CString::new(format!("quorate.{}", family.name())).expect("names of families hold no zero byte"))
-        }
-        Family::Prepared | Family::Staged | Family::Meta => None,
-    }
-}
-
-struct GcFilterFactory {
-    family: Family,
-    name: CString,
-    thresholds: Arc<DurableThresholds>,
-}
-
-impl CompactionFilterFactory for GcFilterFactory {
-    type Filter = GcFilter;
-
-    fn create(&mut self, _context: CompactionFilterContext) -> GcFilter {
-        GcFilter { family: self.family, name: self.name.clone(), thresholds: self.thresholds.get() }
-    }
-
-    fn name(&self) -> &CStr {
-        &self.name
-    }
-}
-
-struct GcFilter {
-    family: Family,
-    name: CString,
-    thresholds: Arc<Thresholds>,
-}
-
-impl CompactionFilter for GcFilter {
-    fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> Decision {
-        if self.thresholds.is_garbage(self.family, key, value) { Decision::Remove } else { Decision::Keep }
-    }
-
-    fn name(&self) -> &CStr {
-        &self.name
-    }
-}
-
 impl Kv for RocksKv {
     fn open_files(&self) -> Weak<()> {
         Arc::downgrade(&self.open_files)
@@ -661,226 +463,4 @@ impl Kv for RocksKv {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::ops::ControlFlow;
-
-    use rocksdb::perf::{PerfContext, PerfMetric};
-
-    use super::*;
-    use crate::clock::Timestamp;
-
-    const FLUSHES: u8 = 40;
-
-    /// A store with `FLUSHES` ascending keys, flushed after each one.
-    fn store_with_many_files(folder: &Path, family: Family) -> RocksKv {
-        let memory = StoreMemory::default().with_open_files(64);
-        let kv = RocksKv::open(&folder.join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
-        for key in 0..FLUSHES {
-            let mut batch = Batch::default();
-            batch.put(family, vec![key], vec![key]);
-            kv.write(batch).unwrap();
-            kv.flush().unwrap();
-        }
-        kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
-        kv
-    }
-
-    #[test]
-    fn files_stay_open_below_the_open_file_limit() {
-        let folder = tempfile::tempdir().unwrap();
-        let kv = store_with_many_files(folder.path(), Family::Rows);
-        set_perf_stats(PerfStatsLevel::EnableCount);
-        let mut counters = PerfContext::default();
-        let [cold, warm] = [(); 2].map(|()| {
-            counters.reset();
-            assert!((0..FLUSHES).all(|key| kv.get(Family::Rows, &[key], &mut |_| {}).unwrap()));
-            counters.metric(PerfMetric::BlockReadCount)
-        });
-        assert!(cold >= FLUSHES.into() && warm == 0, "{cold} blocks were read, and then {warm}");
-    }
-
-    #[test]
-    fn a_scan_updates_no_performance_counters() {
-        let folder = tempfile::tempdir().unwrap();
-        let kv = store_with_many_files(folder.path(), Family::Rows);
-        let mut counters = PerfContext::default();
-        counters.reset();
-        let all = KeyRange { start: None, end: None, reverse: false };
-        kv.scan(Family::Rows, all, &mut |_, _| Ok(std::ops::ControlFlow::Continue(()))).unwrap();
-        assert_eq!(counters.metric(PerfMetric::UserKeyComparisonCount), 0);
-    }
-
-    #[test]
-    fn older_versions_of_a_row_are_found_in_order_in_write_buffers_and_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let kv = store_with_many_files(folder.path(), Family::Rows);
-        // Rows share buckets, and the first row has so many versions that RocksDB converts its bucket from a list to a
-        // skip list.
-        let versions = |row: u32| if row == 0 { 1200 } else { 3 };
-        let rows = 0..2 * HISTORY_BUCKETS as u32;
-        let key = |row: u32, at| record::history_key(&row.to_be_bytes(), Timestamp(at));
-        for round in 0..3 {
-            kv.flush().unwrap();
-            let mut batch = Batch::default();
-            for row in rows.clone() {
-                (round..versions(row)).step_by(3).for_each(|at| batch.put(Family::History, key(row, at), []));
-            }
-            kv.write(batch).unwrap();
-        }
-        for row in rows.step_by(97) {
-            let (start, mut found) = (key(row, versions(row) - 1), Vec::new());
-            let mut visit = |key: &[u8], _: &[u8]| {
-                if !key.starts_with(record::prefix_of_history_key(&start)) {
-                    return Ok(ControlFlow::Break(()));
-                }
-                found.push(key.to_vec());
-                Ok(ControlFlow::Continue(()))
-            };
-            kv.scan(Family::History, KeyRange { start: Some(&start), ..KeyRange::default() }, &mut visit).unwrap();
-            assert!(found.into_iter().eq((0..versions(row)).rev().map(|at| key(row, at))), "row {row}");
-        }
-    }
-
-    #[test]
-    fn get_many_agrees_with_get() {
-        let (folder, random) = (tempfile::tempdir().unwrap(), crate::rng::Rng::new(5));
-        let kv = store_with_many_files(folder.path(), Family::Staged);
-        let random_keys = |limit: usize| {
-            let (first, step) = (random.below(20_000), *random.pick(&[1, 1, 3, 50]));
-            Vec::from_iter((first..).step_by(step).take(random.below(limit)).map(usize::to_be_bytes))
-        };
-        for round in 0..200 {
-            let mut batch = Batch::default();
-            random_keys(3000).iter().for_each(|key| batch.put(Family::Staged, key, key));
-            random_keys(3000).iter().for_each(|key| batch.delete(Family::Staged, key));
-            kv.write(batch).unwrap();
-            let mut keys = random_keys(400);
-            if round % 20 == 0 {
-                kv.flush().unwrap();
-                keys.reverse();
-            }
-            let (keys, mut found) = (Vec::from_iter(keys.iter().map(|key| &key[..])), Vec::new());
-            kv.get_many(Family::Staged, &keys, &mut |at, value| found.push((at, value == keys[at]))).unwrap();
-            let existing = (0..keys.len()).filter(|at| kv.get(Family::Staged, keys[*at], &mut |_| {}).unwrap());
-            assert_eq!(found, Vec::from_iter(existing.map(|at| (at, true))));
-        }
-    }
-
-    #[test]
-    fn a_store_gets_the_memory_for_its_filters_only_when_it_is_busy() {
-        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(1 << 20, 64 << 20));
-        let kv = RocksKv::open(&folder.path().join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
-        let buffer_after = |bytes: usize| {
-            let mut batch = Batch::default();
-            batch.put(Family::Rows, [1], vec![0; bytes]);
-            kv.write(batch).unwrap();
-            assert_eq!(kv.is_flush_due(), bytes > SMALL_FILTER_BYTES);
-            kv.flush().unwrap();
-            // RocksDB updates the reported size of the write buffer only with a write.
-            let mut batch = Batch::default();
-            batch.put(Family::Rows, [1], [1]);
-            kv.write(batch).unwrap();
-            let property = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
-            kv.db.property_int_value_cf(kv.family(Family::Rows), property).unwrap().unwrap()
-        };
-        let (quiet, busy) = (buffer_after(1000), buffer_after(2 * SMALL_FILTER_BYTES));
-        assert!(quiet < 200 << 10 && busy > 1 << 20 && !kv.is_flush_due(), "{quiet} and {busy} bytes");
-    }
-
-    #[test]
-    fn idle_store_has_small_write_buffers_and_shrinks_the_block_cache() {
-        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(4 << 20, 64 << 20));
-        let open =
-            |name| RocksKv::open(&folder.path().join(name), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
-        let (kv, mut batch) = (open("first"), Batch::default());
-        Family::ALL.into_iter().for_each(|family| batch.put(family, [1; 20], [1]));
-        kv.write(batch).unwrap();
-        let of_family = |family, name| kv.db.property_int_value_cf(kv.family(family), name).unwrap().unwrap();
-        let buffers = Family::ALL.map(|family| of_family(family, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE));
-        assert!(buffers.iter().sum::<u64>() < 300 << 10, "{buffers:?}");
-
-        let kib = || {
-            let cache = of_family(Family::Rows, rocksdb::properties::BLOCK_CACHE_CAPACITY);
-            (memory.overhead_bytes() >> 10, cache >> 10)
-        };
-        assert_eq!(kib(), (1536, 2560));
-        let second = open("second");
-        assert_eq!(kib(), (3072, 2048), "half of the cache stays");
-        drop(second);
-        assert_eq!(kib(), (1536, 2560));
-    }
-
-    #[test]
-    fn the_cache_keeps_no_block_of_a_deleted_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let kv = store_with_many_files(folder.path(), Family::Rows);
-        let keys = || (0..2000u32).map(u32::to_be_bytes);
-        let cached = [(); 5].map(|()| {
-            let mut batch = Batch::default();
-            keys().for_each(|key| batch.put(Family::Staged, key, [7; 500]));
-            kv.write(batch).unwrap();
-            kv.flush().unwrap();
-            kv.compact().unwrap();
-            kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
-            assert!(keys().all(|key| kv.db.get_cf(kv.family(Family::Staged), key).unwrap().is_some()));
-            kv.memory.cache.get_usage()
-        });
-        assert!(cached[0] > 1_000_000 && cached[4] < 3 * cached[0], "{cached:?}");
-    }
-
-    #[test]
-    fn a_large_store_shrinks_with_zstandard_only_from_its_feature_level_on() {
-        let folder = tempfile::tempdir().unwrap();
-        let (kv, mut batch) = (store_with_many_files(folder.path(), Family::Rows), Batch::default());
-        for row in 0..20_000_u32 {
-            let digits = xxhash_rust::xxh3::xxh3_128(&row.to_be_bytes()).to_string();
-            batch.put(Family::Rows, row.to_be_bytes(), digits);
-        }
-        kv.write(batch).unwrap();
-        let level = Feature::ZstandardStores.level();
-        let [_, before, after] = [level - 1, level - 1, level].map(|level| {
-            kv.thresholds.set(Thresholds { level, ..Thresholds::default() });
-            kv.flush().unwrap();
-            kv.compact().unwrap();
-            kv.bytes_on_disk(Family::Rows)
-        });
-        assert!(after < before / 10 * 8, "{before} and then {after} bytes");
-    }
-
-    /// Each compaction waits in its filter until the other one has begun.
-    #[test]
-    fn two_stores_compact_at_once() {
-        limit_compactions(2);
-        let (folder, begun) = (tempfile::tempdir().unwrap(), Arc::new(AtomicUsize::new(0)));
-        let compact = |name| {
-            let (mut options, begun, met) = (Options::default(), begun.clone(), Arc::new(AtomicBool::new(false)));
-            let (has_met, deadline) = (met.clone(), std::time::Instant::now() + std::time::Duration::from_secs(20));
-            options.create_if_missing(true);
-            options.set_compaction_filter("meet", move |_, _: &[u8], _: &[u8]| {
-                begun.fetch_add(1, Ordering::SeqCst);
-                while begun.load(Ordering::SeqCst) < 2 && std::time::Instant::now() < deadline {
-                    std::thread::yield_now();
-                }
-                met.store(begun.load(Ordering::SeqCst) >= 2, Ordering::SeqCst);
-                Decision::Remove
-            });
-            let db = DB::open(&options, folder.path().join(name)).unwrap();
-            db.put(b"k", b"v").unwrap();
-            db.compact_range(None::<&[u8]>, None::<&[u8]>);
-            has_met.load(Ordering::SeqCst)
-        };
-        std::thread::scope(|scope| {
-            let other = scope.spawn(|| compact("other"));
-            assert!(compact("one") && other.join().unwrap());
-        });
-    }
-
-    #[test]
-    fn prepared_and_outcome_files_do_not_accumulate() {
-        for family in [Family::Prepared, Family::Outcomes] {
-            let folder = tempfile::tempdir().unwrap();
-            let files = store_with_many_files(folder.path(), family).db.live_files().unwrap().len();
-            assert!(files < 8, "{files} files of {family:?}");
-        }
-    }
-}
+mod tests;

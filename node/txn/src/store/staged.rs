@@ -31,7 +31,7 @@ pub(super) struct StagedPage {
 
 impl StagedPage {
     /// Adds the transaction's `own` write of a key, or counts an entry of another transaction.
-    fn push(&mut self, key: &[u8], own: Option<Option<&[u8]>>, limits: &Page) -> ControlFlow<()> {
+    fn push(&mut self, key: &[u8], own: Option<Option<&[u8]>>, limits: &Page<'_>) -> ControlFlow<()> {
         match own {
             Some(value) => {
                 self.bytes += key.len() + value.map_or(0, <[u8]>::len);
@@ -65,7 +65,7 @@ impl Store {
         own: TxnId,
         start: &Bytes,
         end: &Bytes,
-        page: &Page,
+        page: &Page<'_>,
     ) -> Result<StagedPage, StoreError> {
         let (mut loaded, mut staged) = (StagedPage::default(), StagedPage::default());
         self.scan_loaded(own, (start, end, page.reverse), &mut |key, value| loaded.push(key, value.map(Some), page))?;

@@ -45,7 +45,7 @@ pub(crate) enum RowAt {
     Uncertain(Timestamp),
 }
 
-enum Visibility<'v> {
+pub(super) enum Visibility<'v> {
     Absent,
     Value(&'v [u8]),
     Uncertain(Timestamp),
@@ -105,6 +105,10 @@ impl Store {
                         Err(outcome) => return Ok(ReadResponse::Uncertain(outcome)),
                     }
                 }
+                ReadOp::Join(join) => match self.join_at(at, join, engine)? {
+                    Ok(result) => result,
+                    Err(outcome) => return Ok(ReadResponse::Uncertain(outcome)),
+                },
             };
             bytes += result.bytes();
             results.push(result);
@@ -128,7 +132,7 @@ impl Store {
         self.installed_row_at(at, key)
     }
 
-    fn installed_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
+    pub(super) fn installed_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
         let mut visible = None;
         self.system_rows
             .get(&*self.kv, key, &mut |version| visible = Some(visibility(at, version).map(|visible| visible.row())))?;
@@ -141,7 +145,7 @@ impl Store {
         }
     }
 
-    fn older_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
+    pub(super) fn older_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
         let start = record::history_key(key, at.snapshot);
         let prefix = record::prefix_of_history_key(&start);
         let mut row = RowAt::Absent;
@@ -167,12 +171,12 @@ impl Store {
     }
 
     /// Reads a page of a range. The inner `Err` is the outcome timestamp of an uncertain version.
-    fn scan_at(
+    pub(super) fn scan_at(
         &self,
         at: ReadAt,
         start: &Bytes,
         end: &Bytes,
-        mut page: Page,
+        mut page: Page<'_>,
         cursor: Option<&mut (dyn Cursor + '_)>,
     ) -> Result<Result<ReadResult, Timestamp>, StoreError> {
         let own = match at.own_txn {
@@ -329,7 +333,7 @@ impl Store {
 
 /// The visibility of an encoded version at a snapshot. `None` if the version is malformed.
 #[inline]
-fn visibility(at: ReadAt, version: &[u8]) -> Option<Visibility<'_>> {
+pub(super) fn visibility(at: ReadAt, version: &[u8]) -> Option<Visibility<'_>> {
     let (head, value) = VersionHead::split(version)?;
     if head.prepare > at.snapshot {
         return Some(Visibility::TooNew);

@@ -90,8 +90,15 @@ spec:
         {{- if $bootstrap.enabled }}
         - { name: superuser, mountPath: /superuser, readOnly: true }
         {{- end }}
+        {{- if $root.Values.backup.keySecret }}
+        - { name: backup-key, mountPath: /backup-key, readOnly: true }
+        {{- end }}
   volumes:
     {{- include "quorate.certificatesVolume" $root | nindent 4 }}
+    {{- with $root.Values.backup.keySecret }}
+    - name: backup-key
+      secret: { secretName: {{ quote . }}, defaultMode: 288 }
+    {{- end }}
     {{- if $bootstrap.enabled }}
     - name: superuser
       secret:

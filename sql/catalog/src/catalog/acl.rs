@@ -133,6 +133,17 @@ impl Acl {
         !self.withheld.is_empty() || self.grants.iter().any(is_new)
     }
 
+    /// The fields that its serde form skips.
+    pub(super) fn extension(&self) -> AclExtension {
+        (self.withheld, self.grants.iter().map(|it| (it.grantable, it.grantor.clone())).collect())
+    }
+
+    /// The reverse of [`Acl::extension`].
+    pub(super) fn extend(&mut self, (withheld, grants): AclExtension) {
+        self.withheld = withheld;
+        self.grants.iter_mut().zip(grants).for_each(|(it, stored)| (it.grantable, it.grantor) = stored);
+    }
+
     /// Whether this ACL may give some role a privilege on the whole object that `other` does not.
     pub fn grants_more_than(&self, other: &Acl, privilege: Privileges) -> bool {
         let holders = |acl: &Acl| -> Vec<Option<String>> {
@@ -201,10 +212,10 @@ impl Acl {
     }
 }
 
-/// The privileges on a system table. Only superusers read those in which PostgreSQL keeps credentials.
+/// The privileges on a system table. Only superusers read those with credentials or with users' data.
 pub fn system_table_acl(name: &str) -> Acl {
     match name {
-        "pg_authid" | "pg_shadow" | "pg_user_mapping" => Acl::default(),
+        "pg_authid" | "pg_shadow" | "pg_user_mapping" | "pg_largeobject" | "pg_statistic" => Acl::default(),
         _ => Acl::granted_to_public(Privileges::SELECT),
     }
 }
@@ -258,17 +269,13 @@ impl DatabaseAcl {
     pub(super) fn extension(&self) -> Option<Vec<AclExtension>> {
         let all =
             Vec::from_iter([&self.database, &self.schema].into_iter().chain(self.defaults.iter().map(|(_, acl)| acl)));
-        let of = |acl: &&Acl| (acl.withheld, acl.grants.iter().map(|it| (it.grantable, it.grantor.clone())).collect());
         (self.comment.is_some() || self.captures_changes || all.iter().any(|acl| acl.needs_level_4()))
-            .then(|| all.iter().map(of).collect())
+            .then(|| all.iter().map(|acl| acl.extension()).collect())
     }
 
     /// The reverse of [`DatabaseAcl::extension`].
     pub(super) fn extended(mut self, extension: Vec<AclExtension>) -> DatabaseAcl {
-        for (acl, (withheld, grants)) in self.all_mut().zip(extension) {
-            acl.withheld = withheld;
-            acl.grants.iter_mut().zip(grants).for_each(|(it, stored)| (it.grantable, it.grantor) = stored);
-        }
+        self.all_mut().zip(extension).for_each(|(acl, extension)| acl.extend(extension));
         self
     }
 

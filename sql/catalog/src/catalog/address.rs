@@ -17,6 +17,8 @@ pub enum Part {
     Membership(u32),
     /// The query of a view. The view cannot exist without it.
     Query,
+    /// A large object by its OID. Only comments have this part, and they belong to the schema of large objects.
+    LargeObject(u32),
 }
 
 /// Identifies anything that can have a comment or a dependency.

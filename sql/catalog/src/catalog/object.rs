@@ -221,6 +221,7 @@ impl Table {
             Part::Index(oid) => self.visible_indexes().any(|index| index.id == oid),
             Part::Constraint(id) => self.constraints().any(|constraint| constraint.id() == id),
             Part::Trigger(id) => self.triggers.iter().any(|trigger| trigger.id == id),
+            Part::LargeObject(_) => false,
             Part::Policy(id) => self.policies.iter().any(|policy| policy.id == id),
             Part::Membership(id) => self.memberships.iter().any(|membership| membership.id == id),
             Part::Query => self.view.is_some(),

@@ -58,7 +58,7 @@ pub struct PublishedAs<'c> {
 impl Table {
     /// Whether it is an ordinary or partitioned table that is neither temporary nor unlogged.
     pub fn is_publishable(&self) -> bool {
-        self.view.is_none() && !self.is_temporary() && !self.is_unlogged
+        self.view.is_none() && !self.is_temporary() && !self.is_unlogged && !self.is_internal()
     }
 
     /// The index of its replica identity.

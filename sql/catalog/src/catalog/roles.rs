@@ -33,6 +33,10 @@ pub struct GridRole {
     pub replicates: bool,
     /// LOGIN.
     pub login: bool,
+    /// CONNECTION LIMIT.
+    pub connection_limit: Option<u32>,
+    /// The settings with which its sessions begin in every database.
+    pub settings: BTreeMap<String, String>,
     /// INHERIT.
     pub inherits: bool,
     /// The verifier of its password.
@@ -52,6 +56,9 @@ pub struct Roles {
     pub all: BTreeMap<String, GridRole>,
     /// A secret of the grid, once that is secured.
     pub seed: Option<Vec<u8>>,
+    /// The grid's option that enforces the settings which earlier releases ignored, and makes a role's settings hold
+    /// in all databases.
+    pub enforces_settings: bool,
 }
 
 /// Roles that are to be created, replaced or dropped.

@@ -153,6 +153,39 @@ impl SignatureType {
 }
 
 impl Routine {
+    /// A strict, volatile function of `pg_catalog` without a body. It stands for built-in code that runs statements.
+    pub fn built_in(id: u32, name: &str, result: Type) -> Routine {
+        Routine {
+            id,
+            name: name.to_owned(),
+            schema: SchemaName { id: oids::PG_CATALOG, name: "pg_catalog".into() },
+            acl: Acl::initial(ObjectKind::Function, None),
+            comments: Comments::new(),
+            kind: RoutineKind::Function,
+            parameters: Vec::new(),
+            result: SignatureType::BuiltIn(result),
+            returns_set: false,
+            language: Language::Sql,
+            body: RoutineBody::Text(String::new()),
+            names: Vec::new(),
+            volatility: RoutineVolatility::Volatile,
+            is_strict: true,
+            is_leakproof: false,
+            is_security_definer: false,
+            parallel: Parallel::Unsafe,
+            cost: Estimate(100.0),
+            rows: Estimate(0.0),
+            settings: Vec::new(),
+            uses: Vec::new(),
+            composition: None,
+        }
+    }
+
+    /// Whether it comes from [`Routine::built_in`], and so is in no catalog.
+    pub fn is_built_in(&self) -> bool {
+        *self.schema.name == *"pg_catalog"
+    }
+
     /// The parameters that identify it among its overloads.
     pub fn inputs(&self) -> impl Iterator<Item = &RoutineParameter> {
         self.parameters.iter().filter(|parameter| parameter.mode.is_input())

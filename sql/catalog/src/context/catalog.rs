@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::parse::ddl::RoutineBody;
 use crate::table_statistics::TableStatistics;
 use crate::types::{EnumLabel, Type};
-use crate::value::Row;
+use crate::value::{Row, Value};
 
 /// Looks up objects, prints their definitions, and returns their statistics.
 pub trait CatalogInfo {
@@ -30,6 +30,13 @@ pub trait CatalogInfo {
     /// # Errors
     /// As [`super::SessionInfo::rights`].
     fn system_rows(&self, _catalog: &str) -> Result<Vec<Row>, Error> {
+        Ok(Vec::new())
+    }
+    /// A column of the system catalog of this name, from the rows whose `key` column has a value, or from all.
+    ///
+    /// # Errors
+    /// As [`super::SessionInfo::rights`]; for statistics, 0A000 unless the caller is awaited.
+    fn system_column(&self, _catalog: &str, _key: Option<(&str, &Value)>, _column: &str) -> Result<Vec<Value>, Error> {
         Ok(Vec::new())
     }
     /// A stored expression over a table as PostgreSQL prints it; `ty` is that of the column which it fills.

@@ -143,7 +143,7 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
     setting("lc_collate", "C", Kind::ReadOnly, "The collation; text is sorted in byte order."),
     setting("lc_ctype", "C.UTF-8", Kind::ReadOnly, "The character classification; follows Unicode."),
     setting("lock_timeout", "0", Kind::Milliseconds, "How long a statement may wait for a lock."),
-    setting("log_statement", "none", Kind::Text, ACCEPTED),
+    setting("log_statement", "none", Kind::Text, "The statements that are logged: none, ddl, mod or all."),
     setting("maintenance_work_mem", "65536", Kind::Text, ACCEPTED),
     setting("max_identifier_length", "63", Kind::ReadOnly, "The maximum identifier length, in bytes."),
     setting("max_index_keys", "32", Kind::ReadOnly, "The maximum number of columns in a primary key or index."),
@@ -160,10 +160,40 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
         "The algorithm used to hash passwords.",
     ),
     setting(
+        "quorate.connect_to",
+        "any",
+        Kind::Enum(&["any", "leader"]),
+        "As a connection option, whether instances refuse the client while another one leads the database's home.",
+    ),
+    setting(
         "quorate.executor",
         "auto",
         Kind::Enum(&["auto", "rows", "batches"]),
         "Accepted for compatibility with earlier releases; it has no effect.",
+    ),
+    setting(
+        "quorate.join_pushdown",
+        "auto",
+        Kind::Enum(&["auto", "off", "always"]),
+        "Whether joins run at the replicas that have their rows: large ones, none, or all that can.",
+    ),
+    setting(
+        "quorate.leader_lease",
+        "off",
+        Kind::Bool,
+        "Whether reads below SERIALIZABLE rely on a leader's lease, and so on clocks, instead of a quorum check.",
+    ),
+    setting(
+        "quorate.disk_quota",
+        "-1",
+        Kind::Megabytes,
+        "As a default of a database, the size beyond which it accepts no more rows; -1 for no limit.",
+    ),
+    setting(
+        "quorate.memory_quota",
+        "-1",
+        Kind::Megabytes,
+        "As a default of a database, the memory of its sessions together on each instance; -1 for no limit.",
     ),
     setting(
         "quorate.placement",
@@ -387,11 +417,20 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
     setting("temp_tablespaces", "", Kind::Text, ACCEPTED),
 ];
 
-/// Whether only superusers may change a setting, as in PostgreSQL.
-pub fn needs_superuser(name: &str) -> bool {
-    ["lc_messages", "log_statement", "max_slot_wal_keep_size", "plpgsql.variable_conflict", "session_replication_role"]
-        .iter()
-        .any(|definition| definition.eq_ignore_ascii_case(name))
+/// Whether only superusers may change a setting, as in PostgreSQL. Some are restricted only where they are `enforced`.
+pub fn needs_superuser(name: &str, is_enforced: bool) -> bool {
+    [
+        "lc_messages",
+        "log_statement",
+        "max_slot_wal_keep_size",
+        "plpgsql.variable_conflict",
+        "quorate.disk_quota",
+        "quorate.memory_quota",
+        "session_replication_role",
+    ]
+    .iter()
+    .chain(super::enforced::NAMES.iter().filter(|_| is_enforced))
+    .any(|definition| definition.eq_ignore_ascii_case(name))
 }
 
 /// All settings, in the order of SHOW ALL.

@@ -95,7 +95,7 @@ impl SettingsSnapshot {
                 description: definition.description,
                 context: match definition.kind {
                     Kind::ReadOnly => "internal",
-                    _ if needs_superuser(definition.name) => "superuser",
+                    _ if needs_superuser(definition.name, self.0.enforced.is_some()) => "superuser",
                     _ => "user",
                 },
                 kind: postgres.map_or(kind, |it| it.kind),

@@ -7,8 +7,8 @@ use super::definitions::{Kind, find};
 use super::units;
 use super::values::Values;
 use super::{
-    DEFAULT_SEARCH_PATH, Isolation, PlanCacheMode, SettingsSnapshot, TRANSACTION_SETTINGS, definitions, join,
-    unknown_setting,
+    DEFAULT_SEARCH_PATH, Isolation, JoinPushdownMode, PlanCacheMode, SettingsSnapshot, TRANSACTION_SETTINGS,
+    definitions, join, unknown_setting,
 };
 use crate::catalog::StagedRoles;
 use crate::error::{Error, SqlState};
@@ -113,6 +113,16 @@ impl SettingsSnapshot {
     /// `plan_cache_mode`.
     pub fn plan_cache_mode(&self) -> PlanCacheMode {
         self.0.plan_cache_mode
+    }
+
+    /// `quorate.join_pushdown`.
+    pub fn join_pushdown(&self) -> JoinPushdownMode {
+        self.0.join_pushdown
+    }
+
+    /// `quorate.leader_lease`.
+    pub fn accepts_leases(&self) -> bool {
+        self.0.accepts_leases
     }
 
     /// `quorate.share_plans`.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::definitions::{Kind, find};
+use super::enforced::{self, EnforcedSettings};
 use super::units::{kilobytes, megabytes, milliseconds, print_megabytes, print_milliseconds, seconds};
-use super::{Isolation, KeepAlive, PlanCacheMode, definitions, sanitize_name, unknown_setting};
+use super::{Isolation, JoinPushdownMode, KeepAlive, PlanCacheMode, definitions, sanitize_name, unknown_setting};
 use crate::catalog::StagedRoles;
 use crate::error::{Error, SqlState};
 use crate::format::{Charset, FormatSettings};
@@ -29,11 +30,15 @@ pub(super) struct Values {
     pub partial_results: bool,
     pub work_memory: Option<usize>,
     pub plan_cache_mode: PlanCacheMode,
+    pub join_pushdown: JoinPushdownMode,
+    pub accepts_leases: bool,
     pub plans_each_text: bool,
     pub strict_locks: bool,
     pub only_writers_lock: bool,
     pub create_epoch_at_commit: bool,
     pub durable_commit: bool,
+    /// `None` unless the grid enforced these settings when the session began.
+    pub enforced: Option<EnforcedSettings>,
     /// The changes of roles that the transaction has made. Kept here, they follow its savepoints and retries.
     pub staged_roles: Option<Arc<StagedRoles>>,
     /// `session_authorization`, once it has been set.
@@ -92,7 +97,10 @@ impl Values {
             Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
         };
         let text = match definition.kind {
-            Kind::Text => value.to_owned(),
+            Kind::Text => match self.enforced.filter(|_| enforced::NAMES.contains(&definition.name)) {
+                Some(mut scratch) => scratch.set(definition.name, value).ok_or_else(invalid)?,
+                None => value.to_owned(),
+            },
             Kind::Name => sanitize_name(value),
             // The catalog decides about a configuration in a user's schema when the setting is used.
             Kind::TextSearchConfig if matches!(&crate::parse::stored::name_parts(value)[..], [schema, _] if schema != "pg_catalog") => {
@@ -182,10 +190,12 @@ impl Values {
             "transaction_read_only" => self.read_only = Some(text == "on"),
             "create_epoch_at_commit" => self.create_epoch_at_commit = text == "on",
             "durable_commit" => self.durable_commit = text == "on",
+            "quorate.leader_lease" => self.accepts_leases = text == "on",
             "quorate.row_locks" => self.strict_locks = text == "strict",
             "quorate.share_plans" => self.plans_each_text = text == "off",
             "quorate.table_locks" => self.only_writers_lock = text == "writers",
             "plan_cache_mode" => self.plan_cache_mode = PlanCacheMode::of(text),
+            JoinPushdownMode::SETTING => self.join_pushdown = JoinPushdownMode::of(text),
             "partial_results" => self.partial_results = text == "on",
             "quorate.work_memory" => {
                 self.work_memory = text.parse::<usize>().ok().filter(|kb| *kb > 0).map(|kb| kb << 10)
@@ -196,7 +206,21 @@ impl Values {
                 self.derive_role_and_path();
             }
             "role" | "search_path" => self.derive_role_and_path(),
+            _ if enforced::NAMES.contains(&name) => self.derive_enforced(),
             _ => {}
+        }
+    }
+
+    pub(super) fn derive_enforced(&mut self) {
+        if let Some(parsed) = &mut self.enforced {
+            *parsed = EnforcedSettings::default();
+            for name in enforced::NAMES {
+                if let Some(text) = self.texts.get_mut(name)
+                    && let Some(shown) = parsed.set(name, text)
+                {
+                    *text = shown;
+                }
+            }
         }
     }
 

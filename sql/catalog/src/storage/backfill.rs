@@ -1,10 +1,20 @@
 //! The part of a transaction that only index builds use.
 
 use quorate_async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 
 use super::{Placement, StoredRow};
 use crate::catalog::Table;
 use crate::error::Error;
+
+/// The replica sets of a database under one distribution map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetLayout {
+    /// Changes whenever rows may have gone to other sets.
+    pub routing: u64,
+    /// One slot of each set. A scan with that placement reads all rows of the set.
+    pub slots: Vec<u16>,
+}
 
 /// Writes the entries of a new index in bulk.
 #[async_trait]
@@ -13,6 +23,13 @@ pub trait Backfill: Send {
     fn needs_repair(&mut self) -> bool;
     /// Whether [`Self::backfill`] can write entries of this table's indexes.
     fn can_backfill(&mut self, table: &Table) -> bool;
+    /// The replica sets, if each can [build its part](super::Gateways::request_build_step) of an index by itself.
+    fn set_layout(&mut self) -> Option<SetLayout>;
+    /// The slots of each readable replica set. A scan of one of them reads all rows of that set.
+    fn slots_by_set(&mut self) -> Vec<Vec<u16>>;
+    /// Refuses a build that this instance's disk clearly cannot hold (53100). Its entries follow the placement of
+    /// `destination`, and are derived from the rows of `source`.
+    fn require_space(&mut self, source: &Table, destination: &Table, size: BuildSize) -> Result<(), Error>;
     /// Commits entries of an index that is being built, in transactions of their own and without locks. They are
     /// derived from rows at this transaction's snapshot, and their keys ascend strictly. Returns the entries that were
     /// left out because others have used their keys (rule 29, bulk backfill). After an error, some may be committed.
@@ -33,7 +50,29 @@ impl Backfill for NoBackfill {
         false
     }
 
+    fn set_layout(&mut self) -> Option<SetLayout> {
+        None
+    }
+
+    fn slots_by_set(&mut self) -> Vec<Vec<u16>> {
+        Vec::new()
+    }
+
+    fn require_space(&mut self, _: &Table, _: &Table, _: BuildSize) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn backfill(&mut self, _: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
         Ok(entries.into_iter().map(|(_, entry)| entry).collect())
     }
+}
+
+/// Two estimates of the space that the entries of a build take, from the table's first rows. Those may be untypical,
+/// and the table's files may be mostly garbage, so the lower estimate counts.
+#[derive(Clone, Copy, Debug)]
+pub struct BuildSize {
+    /// As a multiple of the space of the table's rows.
+    pub ratio: f64,
+    /// In bytes of one copy, by the estimated number of rows.
+    pub bytes: f64,
 }

@@ -49,6 +49,9 @@ pub struct DatabaseSessions {
     pub unreachable: Option<String>,
 }
 
+/// The response of one session registry, after the OID and the name of its database.
+pub type DatabaseResponse = (u32, String, Vec<u8>);
+
 /// The databases of the grid, as one gateway knows them.
 #[async_trait]
 pub trait Databases: Send + Sync {
@@ -64,6 +67,13 @@ pub trait Databases: Send + Sync {
 
     /// The sessions of a database. Sends one request to every gateway.
     async fn sessions(&self, name: &str) -> DatabaseSessions;
+
+    /// The process ids of a role's sessions in all databases, at the gateways that respond. Needs feature level 5.
+    async fn sessions_of_role(&self, role: &str) -> Vec<i32>;
+
+    /// Sends a request to the session registries of all databases, built-in ones included. Returns the responses of
+    /// each instance, or `None` for one that does not respond. Needs feature level 5.
+    async fn request_all_registries(&self, request: &[u8]) -> Vec<Option<Vec<DatabaseResponse>>>;
 
     /// Creates and opens a database on behalf of the user `by`. If `interrupt` completes first, the creation is
     /// aborted with its error. After an error other than 40003 the database does not exist.

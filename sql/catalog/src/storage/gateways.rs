@@ -29,6 +29,17 @@ pub struct LockWait {
     pub is_queued: bool,
 }
 
+/// A member of a replica set, as a gateway finds it.
+#[derive(Clone, Debug)]
+pub struct ReplicaInfo {
+    /// The set's number for operators.
+    pub replica_set: u32,
+    /// The name of the member's instance.
+    pub instance: String,
+    /// As `quorate_replicas` shows it.
+    pub state: &'static str,
+}
+
 /// One gateway and its connections to the others. A gateway keeps its number across restarts.
 #[async_trait]
 pub trait Gateways: Send + Sync {
@@ -48,10 +59,25 @@ pub trait Gateways: Send + Sync {
     async fn table_locks(&self) -> Vec<TableLockInfo> {
         Vec::new()
     }
+    /// Probes the members of all replica sets.
+    async fn replicas(&self) -> Vec<ReplicaInfo> {
+        Vec::new()
+    }
     /// Sends a request about an ordered sequence to the gateway beside the leader of the counter's slot. `None` if that
     /// is this gateway or the request fails. The caller then serves the request itself.
     async fn request_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
         let _ = (slot, request);
+        None
+    }
+    /// The gateway beside the leader of a slot's replica set, if it is known.
+    fn leader_of(&self, slot: u16) -> Option<u32> {
+        let _ = slot;
+        None
+    }
+    /// Has a gateway, which may be this one, work on a part of an index build for about a second. `None` if the request
+    /// fails, although the work may have been done.
+    async fn request_build_step(&self, gateway: u32, request: &[u8]) -> Option<Bytes> {
+        let _ = (gateway, request);
         None
     }
 }

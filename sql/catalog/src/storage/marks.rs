@@ -43,4 +43,8 @@ pub trait WriteMarks: Send {
     fn are_costly(&mut self) -> bool {
         false
     }
+    /// Whether a few more writes will make reads as of the marks fail.
+    fn are_nearly_lost(&mut self) -> bool {
+        false
+    }
 }

@@ -17,6 +17,7 @@ impl Scan {
             limit: None,
             pushdown: None,
             condition: None,
+            joined: None,
             short: false,
             client: false,
         }

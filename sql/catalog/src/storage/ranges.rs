@@ -60,6 +60,7 @@ impl RangeScan {
                 limit: Some(self.rows_max.into()),
                 pushdown: None,
                 condition: None,
+                joined: None,
                 short: self.short,
                 client: self.client,
             };

@@ -25,6 +25,8 @@ pub struct StatementOptions {
     pub strict_locks: bool,
     /// `quorate.table_locks` is `postgresql`.
     pub readers_lock: bool,
+    /// `quorate.leader_lease` is on.
+    pub accepts_leases: bool,
 }
 
 /// The extent of a transaction that only reads.
@@ -97,4 +99,6 @@ pub trait StatementControl: Send {
     /// At READ COMMITTED, before a statement inside a routine: begins a new read view, and returns the previous one.
     /// `None` at the other levels.
     fn renew_read_view(&mut self) -> Option<DetachedReadView>;
+    /// Directly after [`Self::renew_read_view`]: a constraint will rely on the new view, so it must not use a lease.
+    fn refuse_leases_in_view(&mut self) {}
 }

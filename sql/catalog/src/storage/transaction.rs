@@ -23,6 +23,7 @@
 //! ROLLBACK TO SAVEPOINT calls `rollback_to`, `row_locks().release_row_locks` and `table_locks().release_table_locks`,
 //! in this order.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -45,6 +46,26 @@ pub struct TransactionOptions {
     pub retry_age: Option<u64>,
     /// Receives the transaction's id, as `txid_current()` returns it, as soon as there is one.
     pub id: Option<Arc<AtomicU64>>,
+}
+
+/// What a hidden row id is for, which decides where the row is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowKind {
+    /// A row of a table without a primary key. The rows of a large load spread over all replica sets.
+    Table,
+    /// The transaction's change record, which stays in a replica set that the transaction writes to.
+    ChangeRecord,
+    /// A row of such a table that has a home slot. Its id's slot matters only once the table is distributed by row id.
+    /// The rows must spread then, so their ids use all slots.
+    HomeTable,
+}
+
+impl RowKind {
+    /// Derives the slot of an id from the counter at its end.
+    pub fn take_slots_in_turn(id: &mut [u8; 16]) {
+        let slot = u16::from_be_bytes([id[14], id[15]]) % crate::key::SLOTS;
+        id[..2].copy_from_slice(&slot.to_be_bytes());
+    }
 }
 
 /// One transaction. Dropping it without `commit` rolls it back.
@@ -73,6 +94,9 @@ pub trait Transaction: Send {
     /// Reads a page of a range, own writes included. The span read is recorded for validation, with its condition. A
     /// pushdown plan is not run over a range in which the transaction has written. Its errors are the statement's.
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error>;
+    /// Whether a [join](Scan::joined) of these ranges may begin now. It sees none of the transaction's writes, so there
+    /// must be none in them yet. Later ones are hidden from a running statement anyway.
+    fn can_join(&self, ranges: &[Range<Bytes>]) -> bool;
     /// Reads the beginning of each range, own writes included, with one result per range. The spans read are
     /// recorded for validation, empty ones too.
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error>;
@@ -86,8 +110,8 @@ pub trait Transaction: Send {
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;
     /// The entries that the commit will write as its change record. Savepoints apply to them as to writes.
     fn change_log(&mut self) -> &mut ChangeLog;
-    /// A hidden row id for a table without a primary key. Its first two bytes, big endian, are the row's slot.
-    fn new_row_id(&mut self) -> [u8; 16];
+    /// A hidden row id. Its first two bytes, big endian, are the row's slot.
+    fn new_row_id(&mut self, kind: RowKind) -> [u8; 16];
     /// This transaction's id for `txid_current()`. The transaction then leaves a record for `txid_status()`.
     async fn txid_current(&mut self) -> Result<i64, Error>;
 

@@ -89,10 +89,8 @@ fn may_wait(name: &str) -> bool {
     let is_size = rest.strip_suffix("_size").is_some_and(|object| {
         matches!(object, "relation" | "table" | "indexes" | "total_relation" | "database" | "tablespace")
     });
-    let asks_gateways = matches!(
-        rest,
-        "cancel_backend" | "terminate_backend" | "blocking_pids" | "stat_statements_reset" | "stat_get_numscans"
-    );
+    let asks_gateways = rest.starts_with("stat_get_")
+        || matches!(rest, "cancel_backend" | "terminate_backend" | "blocking_pids" | "stat_statements_reset");
     let uses_feed =
         super::changes_replication(name) || rest.starts_with("current_wal_") || rest.starts_with("logical_slot_");
     takes_lock || is_size || asks_gateways || uses_feed || matches!(rest, "sequence_last_value" | "get_sequence_data")

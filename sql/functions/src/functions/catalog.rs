@@ -143,6 +143,7 @@ pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
             ),
             ("pg_policy", catalog.policy(oid).map(|(table, _)| Address { object: table.id, part: Part::Policy(oid) })),
             ("pg_extension", catalog.extensions().find(|it| it.id == oid).map(|_| Address::whole(oid))),
+            ("pg_largeobject", catalog.large_object_address(oid)),
             ("pg_cast", catalog.cast_by_id(oid).map(|_| Address::whole(oid))),
             (
                 if catalog.text_search_object(oid).is_some_and(|it| it.mapping().is_some()) {

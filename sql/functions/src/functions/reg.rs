@@ -14,7 +14,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::reg::{NamedOid, Vector};
 use crate::keywords::quote_ident;
-use crate::parse::ddl::TextSearchKind;
+use crate::parse::ddl::{RoutineKind, TextSearchKind};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::types::{Extended, Type};
@@ -23,7 +23,7 @@ use crate::value::{Value, mismatch};
 type Context<'a> = &'a dyn EvalContext;
 
 macro_rules! definitions {
-    ($($name:literal)*) => {
+    ($($name:literal)*; $($other:expr,)*) => {
         &[
             $(
                 cast(concat!("unknown -> ", $name), Implicit, from_name).stable(),
@@ -38,20 +38,28 @@ macro_rules! definitions {
                 cast(concat!($name, " -> int8"), Assignment, |_, value, _| Ok(Value::Int64(oid_of(value)?.into()))),
                 typed(concat!("to_", $name, "(text) -> ", $name), lookup_or_null).reads_catalog(),
             )*
-            cast("regproc -> regprocedure", Implicit, from_oid),
-            cast("regprocedure -> regproc", Implicit, from_oid),
-            cast("int2vector -> int2[]", Implicit, |_, value, _| value.datum::<Vector>()?.to_array()),
-            cast("oidvector -> oid[]", Implicit, |_, value, _| value.datum::<Vector>()?.to_array()),
-            cast("int2vector -> int4[]", Implicit, vector_to_array),
-            cast("oidvector -> regtype[]", Implicit, vector_to_array),
-            function("oidvectortypes(oidvector) -> text", vector_types).stable(),
-            typed("_pg_expandarray(anyarray) -> setof (x anyelement, n int4)", expand_array),
+            $($other,)*
         ]
     };
 }
 
-pub(super) const DEFINITIONS: &[Definition] =
-    definitions!("regproc" "regprocedure" "regoperator" "regdictionary" "regnamespace" "regrole");
+pub(super) const DEFINITIONS: &[Definition] = definitions! {
+    "regproc" "regprocedure" "regoperator" "regdictionary" "regnamespace" "regrole";
+    cast("regproc -> regprocedure", Implicit, from_oid),
+    cast("regprocedure -> regproc", Implicit, from_oid),
+    cast("int2vector -> int2[]", Implicit, |_, value, _| value.datum::<Vector>()?.to_array()),
+    cast("oidvector -> oid[]", Implicit, |_, value, _| value.datum::<Vector>()?.to_array()),
+    cast("int2vector -> int4[]", Implicit, vector_to_array),
+    cast("oidvector -> regtype[]", Implicit, vector_to_array),
+    function("oidvectortypes(oidvector) -> text", vector_types).stable(),
+    typed("_pg_expandarray(anyarray) -> setof (x anyelement, n int4)", expand_array),
+};
+
+pub(super) const LEVEL_5: &[Definition] = definitions! {
+    "regoper";
+    cast("regoper -> regoperator", Implicit, from_oid),
+    cast("regoperator -> regoper", Implicit, from_oid),
+};
 
 pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_operator_is_visible(oid) -> bool", operator_is_visible).stable(),
@@ -183,6 +191,36 @@ fn operator_oid(context: Context<'_>, written: &str) -> Result<u32, Error> {
         .ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {written}")))
 }
 
+/// The OIDs of the operators that a name without operand types may mean.
+fn operators_named(context: Context<'_>, schema: Option<&str>, name: &str) -> Result<Vec<u32>, Error> {
+    let built_in = listed_operators().iter().filter(|it| it.name == name && schema.is_none_or(|it| it == "pg_catalog"));
+    let path = context.search_path()?;
+    let defined = context.catalog().map(|it| it.find_routines(&path, schema, name, &mut Vec::new())).transpose()?;
+    let defined = defined.into_iter().flatten().filter(|routine| routine.kind == RoutineKind::Operator);
+    Ok(built_in.map(ListedOperator::oid).chain(defined.map(|routine| routine.id)).collect())
+}
+
+fn only_operator_named(context: Context<'_>, written: &str) -> Result<u32, Error> {
+    let (schema, name) =
+        written.rsplit_once('.').map_or((None, written), |(schema, name)| (Some(unquoted(schema)), name));
+    match operators_named(context, schema.as_deref(), name)?[..] {
+        [only] => Ok(only),
+        [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {written}"))),
+        _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one operator named {written}"))),
+    }
+}
+
+/// An operator as `regoper` prints it: with its schema, unless its name alone identifies it.
+fn operator_name(context: Context<'_>, oid: u32) -> Result<Option<String>, Error> {
+    let defined = context.catalog().and_then(|it| it.routine(oid)).filter(|it| it.kind == RoutineKind::Operator);
+    let built_in = || listed_operators().iter().find(|it| it.oid() == oid).map(|it| ("pg_catalog", it.name));
+    let Some((schema, name)) = defined.map(|it| (&*it.schema.name, &*it.name)).or_else(built_in) else {
+        return Ok(None);
+    };
+    let is_unique = operators_named(context, None, name)? == [oid];
+    Ok(Some(if is_unique { name.to_owned() } else { format!("{}.{name}", quote_ident(schema)) }))
+}
+
 /// The name that an OID alias type prints.
 pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<Option<String>, Error> {
     let signature = |procedure: &Procedure| {
@@ -194,6 +232,7 @@ pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
         (Extended::Regdictionary, _) => super::text_search_name(context, TextSearchKind::Dictionary, oid),
+        (Extended::Regoper, _) => operator_name(context, oid)?,
         (Extended::Regoperator, _) if routine.is_some() => {
             routine.map(|it| super::routine_signature(context, it)).transpose()?
         }
@@ -230,6 +269,7 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
         (_, Some(Extended::Regdictionary)) => {
             super::text_search_objects::written_oid(context, TextSearchKind::Dictionary, written)?
         }
+        (_, Some(Extended::Regoper)) => only_operator_named(context, written)?,
         (_, Some(Extended::Regoperator)) => operator_oid(context, written)?,
         (_, Some(Extended::Regrole)) if unquoted(written) == oids::DATABASE_OWNER_NAME => oids::DATABASE_OWNER,
         (_, Some(Extended::Regrole)) => {

@@ -428,11 +428,42 @@ async fn results_can_be_binary() {
 }
 
 #[tokio::test]
-async fn the_function_call_protocol_is_refused_by_name() {
+async fn a_function_is_called_by_its_oid() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
-    raw.send(&message('F', b"\0\0\0\x01\0\0\0\0\0\0")).await;
-    assert_eq!(error(&raw.until_ready().await), ("0A000".to_string(), "ERROR".to_string()));
+    raw.send(&query("SELECT 'lo_from_bytea'::regproc::oid, 'lo_get(oid)'::regprocedure::oid")).await;
+    let oids = raw.until_ready().await[1].values().into_iter().flatten();
+    let oids = Vec::from_iter(oids.map(|oid| String::from_utf8(oid).unwrap().parse::<u32>().unwrap()));
+    // Arguments and result have the same format.
+    let call = |oid: u32, format: u8, arguments: &[&[u8]]| {
+        let mut body = [&oid.to_be_bytes()[..], &[0, 1, 0, format, 0, arguments.len() as u8]].concat();
+        arguments.iter().for_each(|it| body.extend([&(it.len() as u32).to_be_bytes()[..], it].concat()));
+        message('F', &[&body[..], &[0, format]].concat())
+    };
+    let (id, data) = (7u32.to_be_bytes(), vec![0xAB; 100_000]);
+    for (request, result) in [
+        (call(oids[0], 1, &[&id, &data]), id.to_vec()),
+        (call(oids[1], 1, &[&id]), data.clone()),
+        (call(oids[0], 0, &[b"8", b"text"]), b"8".to_vec()),
+        (call(oids[1], 0, &[b"8"]), b"\\x74657874".to_vec()),
+    ] {
+        raw.send(&request).await;
+        let responses = raw.until_ready().await;
+        assert_eq!(kinds(&responses), "VZ");
+        assert_eq!(responses[0].body, [&(result.len() as u32).to_be_bytes()[..], &result].concat());
+    }
+    for (request, code) in [
+        (call(1, 0, &[]), "42883"),
+        (call(oids[1], 0, &[]), "08P01"),
+        (call(oids[1], 0, &[b"9"]), "42704"),
+        (message('F', b"\0\0"), "08P01"),
+    ] {
+        raw.send(&request).await;
+        assert_eq!(error(&raw.until_ready().await), (code.to_string(), "ERROR".to_string()));
+    }
+    // Each call has committed.
+    let row = server.client().await.query_one("SELECT count(*) FROM pg_largeobject_metadata", &[]).await.unwrap();
+    assert_eq!(row.get::<_, i64>(0), 2);
 }
 
 #[tokio::test]

@@ -74,6 +74,7 @@ impl Reader<'_> {
             "COMMENT" if self.words(&["ON", "STATISTICS"]) => self.comment_on_statistics(),
             "CREATE" if self.word("DATABASE") => self.create_database(),
             "DROP" if self.word("DATABASE") => self.drop_database(),
+            "ALTER" if self.words(&["LARGE", "OBJECT"]) => self.alter_large_object(),
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
             "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.peek_word(word)) => self.set_default(),
             "CREATE" if self.is_table_of_prepared() => self.table_of_prepared(),

@@ -184,6 +184,7 @@ pub enum CommentTarget {
     Type(TypeName),
     DomainConstraint(TypeName, String),
     Database(String),
+    LargeObject(u32),
     Extension(String),
     Routine(RoutineName),
     Trigger(TableName, String),

@@ -60,6 +60,30 @@ impl Reader<'_> {
         Ok(ddl("REASSIGN OWNED", Change::Owner(OwnerTarget::By(from), self.role_name()?)))
     }
 
+    /// Parses the rest of ALTER LARGE OBJECT.
+    pub(super) fn alter_large_object(&mut self) -> Result<Statement, ParseError> {
+        let target = OwnerTarget::LargeObject(self.large_object()?);
+        ["OWNER", "TO"].iter().try_for_each(|word| self.expect_word(word))?;
+        Ok(ddl("ALTER LARGE OBJECT", Change::Owner(target, self.role_name()?)))
+    }
+
+    /// The OID of a large object.
+    pub(super) fn large_object(&mut self) -> Result<u32, ParseError> {
+        let Token::Number(text, _) = &self.parser.peek_token_ref().token else { return self.unexpected() };
+        let oid = text.parse().map_err(|_| match text.bytes().all(|digit| digit.is_ascii_digit()) {
+            true => Error::new(
+                SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+                format!("value \"{text}\" is out of range for type oid"),
+            ),
+            false => Error::new(
+                SqlState::INVALID_TEXT_REPRESENTATION,
+                format!("invalid input syntax for type oid: \"{text}\""),
+            ),
+        })?;
+        self.parser.next_token();
+        Ok(oid)
+    }
+
     /// Parses the rest of DROP OWNED BY.
     pub(super) fn drop_owned(&mut self) -> Result<Statement, ParseError> {
         Ok(ddl("DROP OWNED", Change::DropOwned { roles: self.list(Self::role_name)?, cascade: self.cascade() }))
@@ -117,6 +141,8 @@ impl Reader<'_> {
         } else if is_kind && self.peek_routine() && !self.peek_word("OPERATOR") {
             let kind = self.routine_kind();
             self.list(|reader| reader.routine_name(kind)).map(Objects::Routines)
+        } else if self.words(&["LARGE", "OBJECT"]) {
+            self.list(Self::large_object).map(Objects::LargeObjects)
         } else if is_kind && self.word("SCHEMA") {
             self.list(Self::identifier).map(Objects::Schemas)
         } else if is_kind && self.word("DATABASE") {

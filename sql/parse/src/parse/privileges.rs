@@ -102,6 +102,7 @@ pub enum ObjectKind {
     Collation,
     Cast,
     TextSearch,
+    LargeObject,
 }
 
 impl ObjectKind {
@@ -118,6 +119,7 @@ impl ObjectKind {
             ObjectKind::Collation => "collation",
             ObjectKind::Cast => "cast",
             ObjectKind::TextSearch => "text search object",
+            ObjectKind::LargeObject => "large object",
             ObjectKind::Function => "function",
             ObjectKind::Procedure => "procedure",
         }
@@ -133,6 +135,7 @@ impl ObjectKind {
             ObjectKind::Schema => P::USAGE | P::CREATE,
             ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
             ObjectKind::Type => P::USAGE,
+            ObjectKind::LargeObject => P::SELECT | P::UPDATE,
             ObjectKind::Extension
             | ObjectKind::Publication
             | ObjectKind::Collation
@@ -184,6 +187,7 @@ pub enum Objects {
     Database(String),
     Types(Vec<TypeName>),
     Routines(Vec<RoutineName>),
+    LargeObjects(Vec<u32>),
     /// ALL FUNCTIONS, PROCEDURES or ROUTINES IN SCHEMA.
     AllRoutines(Option<RoutineKind>, Vec<String>),
     /// Future types: scripts name them, and their privileges are not stored.
@@ -199,6 +203,7 @@ pub enum OwnerTarget {
     },
     Database(String),
     Schema(String),
+    LargeObject(u32),
     /// All that these roles own.
     By(Vec<RoleName>),
 }

@@ -64,6 +64,8 @@ pub struct RoleStatement {
 
 #[derive(Clone, Debug)]
 pub enum RoleChange {
+    /// A default setting of this role in all databases. The grid's option decides, so the parser never returns it.
+    Setting(String, super::SetDefault),
     Create(String, RoleOptions),
     Alter(RoleName, RoleOptions),
     Drop {
@@ -89,8 +91,8 @@ pub struct RoleOptions {
     pub creates_databases: Option<bool>,
     pub bypasses_row_security: Option<bool>,
     pub replicates: Option<bool>,
-    /// CONNECTION LIMIT -1, which has no effect.
-    pub has_connection_limit: bool,
+    /// `Some(None)` for -1, which is no limit.
+    pub connection_limit: Option<Option<u32>>,
     pub verifier: Option<Option<Verifier>>,
     pub valid_until: Option<String>,
     pub in_roles: Vec<String>,
@@ -195,14 +197,16 @@ impl Reader<'_> {
                 self.parser.next_token();
                 options.members.extend(self.list(Self::role_name)?.into_iter().map(|member| (member, admin)));
             } else if self.words(&["CONNECTION", "LIMIT"]) {
-                if self.setting_value()? != "-1" {
-                    return Err(Error::unsupported(
-                        "CONNECTION LIMIT",
-                        "Limit connections with max_connections in the instance's configuration.",
-                    )
-                    .into());
+                // The usual error would quote a string, which may be a misplaced password.
+                let limit: i32 = (self.setting_value()?.parse())
+                    .map_err(|_| Error::syntax("CONNECTION LIMIT requires an integer value"))?;
+                if limit < -1 {
+                    let message = format!("invalid connection limit: {limit}");
+                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into());
                 }
-                options.has_connection_limit = true;
+                if options.connection_limit.replace(limit.try_into().ok()).is_some() {
+                    return Err(Error::syntax("conflicting or redundant options").into());
+                }
             } else if text_of(&self.parser.peek_token_ref().token).is_some() {
                 // The usual error would quote it.
                 return Err(Error::syntax("a string in role options must follow PASSWORD or VALID UNTIL").into());

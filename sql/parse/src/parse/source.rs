@@ -13,6 +13,9 @@ use super::adapter::dialect::QuorateDialect;
 /// This many bytes of a text are kept, as in PostgreSQL.
 const SHOWN_BYTES_MAX: usize = 1024;
 
+/// This many bytes of a definition are kept for the audit log, after its constants and comments are removed.
+const AUDITED_BYTES_MAX: usize = 64 << 10;
+
 /// See the module's text. That of a statement within another is empty.
 #[derive(Debug, Default)]
 pub struct Source {
@@ -20,6 +23,8 @@ pub struct Source {
     is_truncated: bool,
     /// `text` has parameters in place of its constants, because one of them may be a password.
     hides_constants: bool,
+    /// The normalized form of a truncated statement that may be DDL. Padding must not hide its objects.
+    definition: Option<Box<str>>,
     /// Equal for statements that differ only in constants, comments, whitespace and the case of keywords. Comparable
     /// only within one process.
     pub fingerprint: u64,
@@ -58,6 +63,15 @@ impl Source {
             (Token::Word(name), Token::LParen) => name.value.eq_ignore_ascii_case("pg_export_snapshot"),
             _ => false,
         });
+        let is_query_or_dml = || {
+            ["SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "VALUES"]
+                .iter()
+                .any(|word| tokens.first().is_some_and(|first| super::is_word(first, word)))
+        };
+        if source.is_truncated && !is_query_or_dml() {
+            // Tokenizing the text again would expand its long lists, outside the memory checks.
+            source.definition = Some(normalised_tokens(tokens).into());
+        }
         if tokens.iter().any(|token| super::is_word(token, "PASSWORD"))
             && !matches!(super::first_word(tokens), Keyword::SELECT | Keyword::INSERT | Keyword::UPDATE)
         {
@@ -74,6 +88,7 @@ impl Source {
         Source {
             text: shown.into(),
             is_truncated: shown.len() < text.len(),
+            definition: None,
             memory_charge: RetainedMemory::default(),
             ..*self
         }
@@ -86,26 +101,49 @@ impl Source {
 
     /// The same in one line, with parameters for its constants and without comments: nothing of any row is in it.
     pub fn normalised(&self) -> String {
-        let mut tokens = Vec::new();
-        // A constant that is truncated ends the text.
-        drop(Tokenizer::new(&QuorateDialect::new(0), &self.text).tokenize_with_location_into_buf(&mut tokens));
-        let given = tokens.iter().filter_map(|token| match &token.token {
-            Token::Placeholder(name) => name.get(1..)?.parse::<u16>().ok(),
-            _ => None,
-        });
-        let (mut parameter, mut text) = (given.max().map_or(0, u32::from), String::new());
-        for TokenWithSpan { token, .. } in &tokens {
-            parameter += u32::from(is_constant(token));
-            let written = match token {
-                Token::Whitespace(_) if text.ends_with(' ') => Ok(()),
-                Token::Whitespace(_) => text.write_char(' '),
-                constant if is_constant(constant) => write!(text, "${parameter}"),
-                other => write!(text, "{other}"),
-            };
-            written.expect("a string takes all");
-        }
-        text.trim().to_owned() + if self.is_truncated { " …" } else { "" }
+        normalised(&self.text) + if self.is_truncated { " …" } else { "" }
     }
+
+    /// Like [`Source::normalised`], but with much more of a long definition.
+    pub fn for_logs(&self) -> String {
+        self.definition.as_deref().map_or_else(|| self.normalised(), str::to_owned)
+    }
+}
+
+fn normalised(written: &str) -> String {
+    let mut tokens = Vec::new();
+    // A constant that is truncated ends the text.
+    drop(Tokenizer::new(&QuorateDialect::new(0), written).tokenize_with_location_into_buf(&mut tokens));
+    normalised_tokens(&tokens)
+}
+
+/// Writes tokens with parameters for their constants, up to [`AUDITED_BYTES_MAX`].
+fn normalised_tokens(tokens: &[TokenWithSpan]) -> String {
+    let given = tokens.iter().filter_map(|token| match &token.token {
+        Token::Placeholder(name) => name.get(1..)?.parse::<u16>().ok(),
+        _ => None,
+    });
+    let (mut parameter, mut text) = (given.max().map_or(0, u32::from), String::new());
+    let mut last_end = None;
+    for TokenWithSpan { token, span } in tokens {
+        // The parser's tokens have only gaps where whitespace and comments were.
+        if last_end.replace(span.end).is_some_and(|end| end != span.start) && !text.ends_with(' ') {
+            text.push(' ');
+        }
+        parameter += u32::from(is_constant(token));
+        let result = match token {
+            Token::Whitespace(_) if text.ends_with(' ') => Ok(()),
+            Token::Whitespace(_) => text.write_char(' '),
+            constant if is_constant(constant) => write!(text, "${parameter}"),
+            other => write!(text, "{other}"),
+        };
+        result.expect("a string takes all");
+        if text.len() > AUDITED_BYTES_MAX {
+            text.replace_range(text.floor_char_boundary(AUDITED_BYTES_MAX).., " …");
+            break;
+        }
+    }
+    text.trim().to_owned()
 }
 
 /// Converts ascending character positions to byte offsets, in time linear in the text.
@@ -148,6 +186,22 @@ mod tests {
         assert_ne!(all[0].source.fingerprint, all[3].source.fingerprint);
         let continued = parse("ALTER ROLE ann PASSWORD E'a'\n'b\\'secret'").expect("parses");
         assert_eq!(continued[0].source.text(), "ALTER ROLE ann PASSWORD $1");
+    }
+
+    #[test]
+    fn padding_does_not_hide_a_definition_from_the_logs() {
+        let text = format!("ALTER /* {} */ ROLE ann PASSWORD 'secret'", "x".repeat(5000));
+        assert_eq!(parse(&text).expect("parses")[0].source.for_logs(), "ALTER ROLE ann PASSWORD $1");
+    }
+
+    #[test]
+    fn a_long_definition_is_cut_and_shows_no_constant() {
+        let text = format!("EXPLAIN SELECT a.b IN ({}'ä')", "'ä',".repeat(40_000));
+        let shown = parse(&text).expect("parses")[0].source.for_logs();
+        assert!(shown.starts_with("EXPLAIN SELECT a.b IN ($1,") && !shown.contains('ä'), "{shown}");
+        let text = format!("DROP TABLE {}t", "some_table, ".repeat(6000));
+        let shown = parse(&text).expect("parses")[0].source.for_logs();
+        assert_eq!(shown, format!("{} …", &text[..super::AUDITED_BYTES_MAX]));
     }
 
     #[test]

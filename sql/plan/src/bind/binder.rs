@@ -205,13 +205,18 @@ impl<'a> Binder<'a> {
     /// 42P01.
     pub fn table(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
         let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
+        self.depend_on_table(&table);
+        Ok(table)
+    }
+
+    /// Records one use of a table by the statement.
+    pub(crate) fn depend_on_table(&mut self, table: &Arc<Table>) {
         if self.dependencies.tables.iter().any(|used| used.id == table.id) {
             self.dependencies.duplicate_tables.push(table.id);
             self.dependencies.implicit_child_tables.retain(|id| *id != table.id);
         } else {
             self.dependencies.tables.push(table.clone());
         }
-        Ok(table)
     }
 
     /// Binds one level deeper in an expression, within the limits on depth and memory.

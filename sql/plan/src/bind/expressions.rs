@@ -15,6 +15,7 @@ pub(crate) mod text_results;
 
 mod aggregate_and_operator;
 mod aggregates;
+mod large_objects;
 mod parent_rows;
 mod row_subqueries;
 mod sequences;

@@ -129,6 +129,9 @@ impl RequiredPrivilege {
                 return rights.require(acl, Privileges::EXECUTE, routine.object_kind(), &routine.name);
             }
         };
+        if table.is_internal() && !rights.is_superuser {
+            return Err(Rights::permission_error(ObjectKind::Table, &table.name));
+        }
         let schema = present.relation_schema(table.id).unwrap_or(&table.schema);
         if let Some(schema) = present.schema_by_id(schema.id).filter(|_| matches!(self.1, CheckedAs::Caller)) {
             rights.require(&schema.acl, Privileges::USAGE, ObjectKind::Schema, &schema.name)?;

@@ -16,6 +16,7 @@ mod from;
 mod grouping;
 mod inlined_functions;
 mod json_table;
+mod large_objects;
 mod recursion;
 mod set_returning;
 mod stages;

@@ -22,6 +22,8 @@ pub(crate) const JSON_OBJECT_AS_TEXT: u32 = 4;
 pub(crate) const ROW_VERSIONS: u32 = 4;
 /// Replicas apply ORDER BY with LIMIT during a scan.
 pub(crate) const TOP_N_PUSHDOWN: u32 = 4;
+/// Replicas run joins.
+pub(crate) const JOIN_PUSHDOWN: u32 = 5;
 /// Views and policies pin the OIDs of `regproc` and similar literals, which lower levels would print as numbers.
 pub(crate) const PINNED_OBJECT_LITERALS: u32 = 5;
 /// The row of a child table is converted to the row type of its parent.

@@ -245,6 +245,7 @@ impl Optimizer<'_, '_> {
             .iter()
             .filter(|index| !index.building && index.role != Role::Anchor && index.has_current_collations());
         let secondary = secondary.filter(|index| !index.is_newer_than_snapshot);
+        let secondary = secondary.filter(|index| !(self.avoids_global_indexes && index.is_global(table)));
         // The number of entries that a search reads would reveal which terms hidden rows have.
         let hides_rows = || crate::bind::row_security::hides_rows(self.binder.context, table);
         let secondary = secondary.filter(|index| !(index.is_inverted() && hides_rows()));

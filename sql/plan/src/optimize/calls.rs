@@ -115,7 +115,7 @@ impl Optimizer<'_, '_> {
     /// join can hash or look up their values. An operand that depends only on an outer row is computed once per run.
     /// `sides` are the input of a filter, or both inputs of a join.
     pub(super) fn precompute_keys(&mut self, sides: &mut [&mut Rel], conditions: &mut [Expr]) -> Result<(), Error> {
-        if !self.binder.catalog.has_routines() {
+        if !self.binder.may_call_routines() {
             return Ok(());
         }
         for condition in conditions {

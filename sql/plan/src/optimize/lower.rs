@@ -496,7 +496,7 @@ impl Optimizer<'_, '_> {
         let is_volatile = self.rel_is_volatile(&query.rel) || operands().any(|operand| self.is_volatile(operand));
         let id = self.new_column("", &subquery.ty);
         self.columns[id].subquery = Some(self.subqueries.len());
-        let has_effects = self.binder.catalog.has_routines()
+        let has_effects = self.binder.may_call_routines()
             && (subquery.plan.has_effects() || operands().any(|operand| self.has_effects(operand)));
         self.subqueries.push(LogicalSubquery { kind, query: Rc::new(query), uses, is_volatile, has_effects });
         Ok(id)

@@ -260,7 +260,7 @@ impl Optimizer<'_, '_> {
         let is_repeatable = free.is_empty() || (supplied.iter().all(is_exact) && !self.rel_is_volatile(rel));
         let arguments = supplied.into_iter().map(|(ordinal, id)| (self.argument(id), ordinal)).collect();
         // A volatile policy does not make its table a volatile relation, so that joins can still look its rows up.
-        let is_sequential = self.binder.catalog.has_routines()
+        let is_sequential = self.binder.may_call_routines()
             && (self.binder.dependencies.names.policies.is_applied || self.rel_is_volatile(rel))
             && plan.plan.has_effects();
         CorrelatedPlan { plan: plan.plan, arguments, is_repeatable, is_sequential }

@@ -29,15 +29,19 @@ pub fn column_of(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// One step of the route from the result column at `ordinal`; `None` if a filter cannot go further.
-pub fn origin(plan: &SelectPlan, ordinal: usize) -> Option<Origin<'_>> {
+/// The column of the plan's source that a filter on the result column at `ordinal` may be applied to.
+pub fn source_ordinal(plan: &SelectPlan, ordinal: usize) -> Option<usize> {
     if plan.limit.is_some() || plan.offset.is_some() {
         return None;
     }
-    let mut ordinal = column_of(plan.output.get(ordinal)?)?;
-    if let Some(grouping) = &plan.grouping {
-        ordinal = column_of(grouping.keys.get(ordinal).filter(|_| grouping.sets.is_none())?)?;
-    }
+    let ordinal = column_of(plan.output.get(ordinal)?)?;
+    let Some(grouping) = &plan.grouping else { return Some(ordinal) };
+    column_of(grouping.keys.get(ordinal).filter(|_| grouping.sets.is_none())?)
+}
+
+/// One step of the route from the result column at `ordinal`; `None` if a filter cannot go further.
+pub fn origin(plan: &SelectPlan, ordinal: usize) -> Option<Origin<'_>> {
+    let ordinal = source_ordinal(plan, ordinal)?;
     let input = match &plan.source {
         Source::Table(access) => {
             let is_scan = matches!(access.path, Path::Range(_)) && access.lock.is_none() && !access.with_key;

@@ -41,6 +41,8 @@ pub struct PlanActuals {
     pub rows: [u64; 5],
     /// The rows and index entries that its table access read from storage.
     pub rows_read: u64,
+    /// Its source is a join that ran at the replicas.
+    pub is_joined_at_replicas: bool,
     pub source: Timing,
     /// Of all stages together.
     pub whole: Timing,

@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::select::{Cte, SelectPlan};
 use crate::catalog::Table;
 use crate::functions::BinaryFn;
@@ -38,8 +40,9 @@ pub enum Operator {
     LimitWithTies(LimitWithTies),
 }
 
-/// The rows that a join returns. Semi and anti joins return only the columns of the outer side.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The rows that a join returns. Semi and anti joins return only the columns of the outer side. The order of the
+/// variants is part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinType {
     Inner,
     /// Also the outer rows without a match.

@@ -23,7 +23,7 @@ const SAVED_BYTES_MIN: usize = 16;
 const VARYING_WIDTH: usize = 16;
 
 /// The work that replicas do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pushdown {
     /// The number of leading conditions that are pushed down.
     pub conditions: usize,
@@ -85,11 +85,25 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
     if access.lock.is_some() || access.with_key || !matches!(access.path, Path::Range(_)) {
         return None;
     }
+    let agree = &mut |expr: &Expr| replicas_agree(expr, access, replicas, eval_const);
+    let is_ordered = access.ordered || access.reverse;
+    // An ordered scan puts its output in order by the keys of the rows, which groups lack.
+    let pushdown = split_stages(plan, (access.columns.len(), !is_ordered), replicas, agree);
+    Some(Pushdown { top_n: pushdown.top_n && !is_ordered, ..pushdown })
+}
+
+/// The stages of a plan that replicas can run over the rows of its source, which have `width` columns. `agree` says
+/// whether they compute an expression as the gateway does.
+pub(super) fn split_stages(
+    plan: &SelectPlan,
+    (width, may_group): (usize, bool),
+    replicas: Semantics,
+    mut agree: &mut dyn FnMut(&Expr) -> bool,
+) -> Pushdown {
     let (all, session_inputs) = (conditions(&plan.filter), session_inputs(replicas));
-    let mut agree = |expr: &Expr| replicas_agree(expr, access, replicas, eval_const);
     let pushed =
         all.iter().take_while(|part| pushdown_expr::can_push_down(part, session_inputs) && agree(part)).count();
-    let mut used = vec![false; access.columns.len()];
+    let mut used = vec![false; width];
     for condition in &all[pushed..] {
         mark_used(condition, &mut used);
     }
@@ -97,7 +111,8 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
     match &plan.grouping {
         None => plan.output.iter().for_each(|expr| mark_used(expr, &mut used)),
         Some(grouping) => {
-            groups = pushed == all.len()
+            groups = may_group
+                && pushed == all.len()
                 && grouping.sets.is_none()
                 && grouping.groupings.is_empty()
                 && grouping.keys.iter().all(|key| pushdown_expr::can_push_down(key, session_inputs) && agree(key))
@@ -119,10 +134,10 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
     let top_n = replicas >= Semantics::of_level(feature_level::TOP_N_PUSHDOWN)
         && pushed == all.len()
         && (plan.grouping.is_none() && !plan.distinct && !plan.order_by.is_empty())
-        && !(access.ordered || access.reverse || projection.is_empty())
+        && !projection.is_empty()
         && plan.limit.as_ref().is_some_and(is_row_independent)
         && plan.order_by.iter().all(|key| pushdown_expr::can_push_down(&plan.output[key.ordinal], session_inputs));
-    Some(Pushdown { conditions: pushed, groups, top_n, projection })
+    Pushdown { conditions: pushed, groups, top_n, projection }
 }
 
 fn mark_used(expr: &Expr, used: &mut [bool]) {

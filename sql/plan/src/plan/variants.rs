@@ -71,7 +71,7 @@ impl Plan {
         }
         let (variant, memory) = RetainedMemory::of(|| make(PlanFor::ValuesLike(values)).map(Arc::new));
         let variant = variant?;
-        let is_memory_short = quorate_budget::admit(quorate_budget::limit() / 8).is_err();
+        let is_memory_short = quorate_budget::is_memory_short();
         let mut variants = self.variants.0.lock();
         variants.truncate(if is_memory_short { 0 } else { VARIANTS_MAX - 1 });
         variants.insert(0, (variant.clone(), memory));

@@ -10,6 +10,7 @@ mod expressions;
 mod json;
 mod node;
 mod operators;
+mod replica_joins;
 mod scans;
 mod text;
 

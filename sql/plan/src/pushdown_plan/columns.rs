@@ -4,7 +4,20 @@ use super::kernel::Compiler;
 use crate::error::Error;
 use crate::logical::expression::{Expr, Scope};
 use crate::row::{RowCodec, RowView};
+use crate::types::Type;
 use crate::value::Value;
+
+/// The codec of a table's layout in a plan, of which expressions see the columns at `stored_ordinals`.
+pub(super) fn codec_of(layout: Vec<(Type, Value)>, stored_ordinals: &[usize]) -> Result<RowCodec, Error> {
+    if stored_ordinals.iter().any(|ordinal| *ordinal >= layout.len()) {
+        return Err(Error::internal("a pushdown plan names a column that its table does not have"));
+    }
+    let codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
+    Ok(layout
+        .into_iter()
+        .enumerate()
+        .fold(codec, |codec, (ordinal, (_, missing))| codec.with_missing(ordinal, missing)))
+}
 
 /// Pairs of a column's ordinal in the row that expressions see, and its ordinal in the stored row.
 pub(super) type Columns = Vec<(usize, usize)>;
@@ -18,6 +31,16 @@ pub(super) struct DecodedColumns<'a> {
 impl<'a> DecodedColumns<'a> {
     pub(super) fn new(compiler: &'a Compiler<'a>) -> DecodedColumns<'a> {
         DecodedColumns { compiler, is_decoded: vec![false; compiler.stored_ordinals.len()] }
+    }
+
+    /// The number of columns that expressions see.
+    pub(super) fn width(&self) -> usize {
+        self.is_decoded.len()
+    }
+
+    /// Appends the columns of joined relations up to `width`. The join supplies their values.
+    pub(super) fn widen(&mut self, width: usize) {
+        self.is_decoded.resize(width.max(self.width()), true);
     }
 
     /// The columns of `exprs` that are not decoded yet.

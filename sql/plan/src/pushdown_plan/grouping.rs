@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::functions::Accumulator;
 use crate::logical::expression::Expr;
 use crate::logical::relational::AggregateCall;
-use crate::row::{Field, Location, RowView};
+use crate::row::{Field, Location};
 use crate::value::{Row, Value, row_memory};
 
 /// A page ends with this many groups or bytes, because they are in memory until it ends.
@@ -58,6 +58,8 @@ type CacheKey = [u8; CACHE_KEY_BYTES];
 /// columns, so equal bytes mean the same group.
 struct KeyCache {
     locations: Vec<Location>,
+    /// The ordinals of the columns that come from joined relations, and a buffer for their encoding.
+    joined: (Vec<usize>, Vec<u8>),
     /// The group numbers start at 1 here; 0 marks an empty entry.
     entries: Vec<(CacheKey, u32)>,
     rows: usize,
@@ -66,7 +68,7 @@ struct KeyCache {
 impl KeyCache {
     /// The row's key and the index of its entry; `None` if it is not cached.
     #[inline]
-    fn key(&mut self, row: &RowView<'_>) -> Option<(CacheKey, usize)> {
+    fn key(&mut self, row: &CurrentRow<'_>) -> Option<(CacheKey, usize)> {
         if self.entries.is_empty() {
             self.rows += 1;
             if self.rows < ROWS_BEFORE_CACHE {
@@ -76,7 +78,7 @@ impl KeyCache {
         }
         let (mut key, mut end) = ([0; CACHE_KEY_BYTES], 0);
         for location in &self.locations {
-            let (length, bytes) = match row.field(*location) {
+            let (length, bytes) = match row.stored.field(*location) {
                 Field::Stored(bytes) => (bytes.len() as u8, bytes),
                 Field::Null => (u8::MAX, &[][..]),
                 Field::Unavailable => return None,
@@ -85,6 +87,13 @@ impl KeyCache {
             *first = length;
             rest.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
             end += 1 + bytes.len();
+        }
+        let (ordinals, encoded) = &mut self.joined;
+        if !ordinals.is_empty() {
+            encoded.clear();
+            ordinals.iter().try_for_each(|ordinal| put(&row.values[*ordinal], encoded)).ok()?;
+            key.get_mut(end..end + encoded.len())?.copy_from_slice(encoded);
+            end += encoded.len();
         }
         Some((key, xxh3_64(&key[..end]) as usize % CACHE_ENTRIES))
     }
@@ -116,11 +125,13 @@ impl Groups {
         let calls = calls.into_iter().zip(kernels).map(call).collect::<Result<_, Error>>()?;
         let key_columns = decoded.missing(&keys)?;
         let locate = |index: usize| compiler.codec.locate(compiler.stored_ordinals[index]);
-        let locations = used_ordinals(&keys).into_iter().map(locate).collect();
+        let (stored, joined): (Vec<usize>, _) =
+            used_ordinals(&keys).into_iter().partition(|index| *index < compiler.stored_ordinals.len());
+        let (locations, joined) = (stored.into_iter().map(locate).collect(), (joined, Vec::new()));
         let mut groups = Groups {
             keys,
             key_columns,
-            cache: KeyCache { locations, entries: Vec::new(), rows: 0 },
+            cache: KeyCache { locations, joined, entries: Vec::new(), rows: 0 },
             calls,
             columns,
             groups: Vec::new(),
@@ -140,7 +151,7 @@ impl Groups {
     #[inline]
     pub(super) fn add_row(&mut self, row: &mut CurrentRow<'_>) -> Result<bool, Error> {
         row.decode(&self.columns)?;
-        let cache_key = if self.keys.is_empty() { None } else { self.cache.key(&row.stored) };
+        let cache_key = if self.keys.is_empty() { None } else { self.cache.key(row) };
         let cached =
             if self.keys.is_empty() { Some(0) } else { cache_key.as_ref().and_then(|it| self.cache.group(it)) };
         let number = match cached {

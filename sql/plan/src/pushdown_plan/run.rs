@@ -1,13 +1,14 @@
-//! Running a program over the rows of a page.
+//! Runs a pushdown plan over the rows of a page.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::columns::{Columns, CurrentRow, DecodedColumns};
+use super::columns::{Columns, CurrentRow, DecodedColumns, codec_of};
+use super::filter::Filter;
 use super::grouping::Groups;
-use super::kernel::{Compiler, Miss, Predicate};
-use super::key_filter::ColumnFilter;
+use super::join::{Join, JoinedRows};
+use super::kernel::Compiler;
 use super::top_n::TopN;
 use super::wire::{Raw, malformed, put, take};
 use super::{LOCALES, Output, PushdownPlan};
@@ -17,7 +18,6 @@ use crate::corrections::Semantics;
 use crate::databases::{Ctype, Stemmers};
 use crate::error::Error;
 use crate::format::FormatSettings;
-use crate::logical::conditions::conjuncts;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::query::SortKey;
 use crate::row::{RowCodec, RowView};
@@ -33,6 +33,7 @@ const OUTPUT_ROWS: u64 = 8192;
 pub struct Runner {
     codec: RowCodec,
     filter: Filter,
+    join: Option<Box<Join>>,
     limit: u64,
     output_state: OutputState,
     /// The row at hand.
@@ -45,60 +46,38 @@ pub struct Runner {
     passed: u64,
 }
 
-struct Filter {
-    join_keys: Vec<ColumnFilter>,
-    /// A row is not tested further once one of them is not true, which row-level security relies on.
-    conditions: Vec<Condition>,
-}
-
-struct Condition {
-    expr: Expr,
-    kernel: Option<Predicate>,
-    /// Decoded before `expr` is evaluated.
-    columns: Columns,
-}
-
 enum OutputState {
     Rows { projection: Vec<usize>, columns: Columns, keyed: bool, out: Vec<u8>, scratch: Vec<u8> },
     Groups(Box<Groups>),
     TopN(Box<TopN>),
 }
 
-impl Filter {
-    /// Applies the key filters, and the conditions up to the first that no kernel decides. Returns the number of those
-    /// conditions, or `None` if the row fails. Most rows end here, without the state that expressions need.
+impl OutputState {
+    /// Adds a row after `passed` others, and returns whether the page is full.
     #[inline(always)]
-    fn apply_kernels(&self, row: &RowView<'_>) -> Option<usize> {
-        if !self.join_keys.iter().all(|filter| filter.passes(row)) {
-            return None;
-        }
-        for (decided, condition) in self.conditions.iter().enumerate() {
-            match condition.kernel.as_ref().map(|kernel| kernel.eval(row)) {
-                Some(Ok(true)) => {}
-                Some(Ok(false) | Err(Miss::Null)) => return None,
-                Some(Err(Miss::Fallback)) | None => return Some(decided),
-            }
-        }
-        Some(self.conditions.len())
-    }
-
-    /// Whether a row passes the conditions that follow the first `decided`.
-    #[inline]
-    fn passes_rest(&self, decided: usize, row: &mut CurrentRow<'_>) -> Result<bool, Error> {
-        for Condition { expr, kernel, columns } in &self.conditions[decided..] {
-            let holds = match kernel.as_ref().map_or(Err(Miss::Fallback), |kernel| kernel.eval(&row.stored)) {
-                Ok(holds) => holds,
-                Err(Miss::Null) => false,
-                Err(Miss::Fallback) => {
-                    row.decode(columns)?;
-                    expr.holds(&row.scope, row.values)?
+    fn add_row(&mut self, key: &[u8], row: &mut CurrentRow<'_>, passed: u64) -> Result<bool, Error> {
+        Ok(match self {
+            OutputState::Rows { projection, columns, keyed: true, out, scratch } => {
+                row.decode(columns)?;
+                scratch.clear();
+                for ordinal in projection.iter() {
+                    put(&row.values[*ordinal], scratch)?;
                 }
-            };
-            if !holds {
-                return Ok(false);
+                put(&Raw(key), out)?;
+                put(&Raw(scratch), out)?;
+                out.len() >= OUTPUT_BYTES || passed >= OUTPUT_ROWS
             }
-        }
-        Ok(true)
+            OutputState::Rows { projection, columns, out, .. } => {
+                row.decode(columns)?;
+                for ordinal in projection.iter() {
+                    put(&row.values[*ordinal], out)?;
+                }
+                // Of rows without columns their number comes out.
+                out.len() >= OUTPUT_BYTES || (passed >= OUTPUT_ROWS && !projection.is_empty())
+            }
+            OutputState::Groups(groups) => groups.add_row(row)?,
+            OutputState::TopN(best) => best.add_row(row)? >= OUTPUT_BYTES,
+        })
     }
 }
 
@@ -120,21 +99,14 @@ impl Runner {
                 *LOCALES.get(take::<usize>(&mut rest)?).ok_or_else(|| malformed("unknown locale"))?;
             semantics = Semantics::CURRENT;
         }
-        let mut codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
-        for (ordinal, (_, missing)) in layout.into_iter().enumerate() {
-            codec = codec.with_missing(ordinal, missing);
-        }
-        let width = stored_ordinals.len();
-        if stored_ordinals.iter().any(|ordinal| *ordinal >= codec.len()) {
-            return Err(Error::internal("a program names a column that its table does not have"));
-        }
+        let codec = codec_of(layout, &stored_ordinals)?;
         let compiler = Compiler { codec: &codec, stored_ordinals: &stored_ordinals };
-        let (mut decoded, mut conditions) = (DecodedColumns::new(&compiler), Vec::new());
-        for expr in conjuncts(filter.map(|form| form.expr()).transpose()?) {
-            let kernel = compiler.predicate(&expr);
-            let columns = if kernel.is_some() { decoded.missing([&expr]) } else { decoded.add([&expr]) }?;
-            conditions.push(Condition { expr, kernel, columns });
-        }
+        let mut decoded = DecodedColumns::new(&compiler);
+        let filter = Filter::new(filter, rest, &mut decoded)?;
+        let (join, output) = match output {
+            Output::Joined { join, output } => (Some(Box::new(Join::new(join, &mut decoded)?)), *output),
+            output => (None, output),
+        };
         let output_state = match output {
             Output::Rows { projection, keyed } => {
                 let columns = decoded.add(&projection.iter().copied().map(Expr::Column).collect::<Vec<_>>())?;
@@ -156,9 +128,12 @@ impl Runner {
                 let calls = calls.into_iter().map(|call| call.call()).collect::<Result<_, _>>()?;
                 OutputState::Groups(Box::new(Groups::new(keys, calls, &mut decoded)?))
             }
+            Output::Joined { .. } => return Err(malformed("nested joins")),
         };
+        let width = decoded.width();
         Ok(Runner {
-            filter: Filter { join_keys: ColumnFilter::decode_all(rest, &compiler)?, conditions },
+            filter,
+            join,
             codec,
             limit: limit.unwrap_or(u64::MAX),
             output_state,
@@ -200,30 +175,30 @@ impl Runner {
         if !filter.passes_rest(decided, &mut row)? {
             return Ok(false);
         }
-        let full = match output_state {
-            OutputState::Rows { projection, columns, keyed: true, out, scratch } => {
-                row.decode(columns)?;
-                scratch.clear();
-                for ordinal in projection.iter() {
-                    put(&row.values[*ordinal], scratch)?;
-                }
-                put(&Raw(key), out)?;
-                put(&Raw(scratch), out)?;
-                out.len() >= OUTPUT_BYTES || *passed >= OUTPUT_ROWS
-            }
-            OutputState::Rows { projection, columns, out, .. } => {
-                row.decode(columns)?;
-                for ordinal in projection.iter() {
-                    put(&row.values[*ordinal], out)?;
-                }
-                // Of rows without columns their number comes out.
-                out.len() >= OUTPUT_BYTES || (*passed >= OUTPUT_ROWS && !projection.is_empty())
-            }
-            OutputState::Groups(groups) => groups.add_row(&mut row)?,
-            OutputState::TopN(best) => best.add_row(&mut row)? >= OUTPUT_BYTES,
-        };
+        let full = output_state.add_row(key, &mut row, *passed)?;
         *passed += 1;
         Ok(full || *passed >= *limit)
+    }
+
+    /// [`Self::push_row`] for a join.
+    ///
+    /// # Errors
+    /// The error that the gateway would report for this row. Some of its results may be in the output already.
+    pub fn push_driving_row(&mut self, value: &[u8], joined: &mut dyn JoinedRows) -> Result<bool, Error> {
+        let Runner { codec, filter, join, output_state, row, session, semantics, passed, .. } = self;
+        let (stored, join) = (codec.view(value)?, join.as_mut().ok_or_else(|| malformed("no join"))?);
+        let Some(decided) = filter.apply_kernels(&stored) else { return Ok(false) };
+        let (mut row, mut is_full) = (CurrentRow { stored, codec, values: row, scope: Scope::of(session) }, false);
+        semantics.apply(|| {
+            if filter.passes_rest(decided, &mut row)? {
+                join.run(&mut row, joined, &mut |row| {
+                    is_full |= output_state.add_row(&[], row, *passed)?;
+                    *passed += 1;
+                    Ok(())
+                })?;
+            }
+            Ok(is_full)
+        })
     }
 
     /// Returns the encoded output for the rows that were pushed.

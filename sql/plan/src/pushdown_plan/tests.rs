@@ -40,6 +40,7 @@ fn stored(count: i32) -> Vec<(Bytes, Bytes)> {
 
 fn encode_plan(filter: &[Expr], output: OutputSpec<'_>, limit: Option<u64>) -> Bytes {
     let parts = PushdownSpec {
+        join: None,
         stemmers: crate::databases::Stemmers::default(),
         codec: &codec(),
         stored_ordinals: &[0, 1, 2, 3],

@@ -26,6 +26,9 @@ pub(super) fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
+/// A session, the kind of lock that it waits for, and whether the role may see its state, times and resources.
+type SessionRow = (SessionActivity, Option<&'static str>, bool);
+
 impl TableContext<'_> {
     pub(super) fn may_see(&self, user: &str) -> bool {
         let inherited = &self.rights.inherited;
@@ -38,13 +41,22 @@ impl TableContext<'_> {
         Value::Oid(self.rights.displayed_owner(Some(user)).0)
     }
 
-    /// Each with the kind of lock that it waits for.
-    fn sessions(&self) -> Result<Vec<(SessionActivity, Option<&'static str>)>, Error> {
-        let (sessions, locks) = (self.gateways.sessions()?, self.gateways.locks()?);
+    fn sessions(&self) -> Result<Vec<SessionRow>, Error> {
+        let (sessions, locks) = (self.gateways.grid_sessions()?, self.gateways.locks()?);
         let awaited = |session: &SessionActivity| {
             locks.iter().find(|lock| !lock.is_granted && lock.process_id == session.process_id).map(kind)
         };
-        Ok(sessions.iter().map(|session| (session.clone(), awaited(session))).collect())
+        let is_shown = |session: &SessionActivity| {
+            session.database.as_ref().is_none_or(|it| it.1.as_str() == self.database) || self.may_see(&session.user)
+        };
+        Ok(sessions.iter().map(|session| (session.clone(), awaited(session), is_shown(session))).collect())
+    }
+
+    /// As in PostgreSQL, the reader holds a lock on the view itself. Monitoring tools take no row for a failure.
+    fn locks(&self) -> Result<Vec<Lock>, Error> {
+        let target = LockTarget::Relation(LOCKS.relation_oid(self.catalog), "AccessShareLock");
+        let own = Lock { process_id: self.context.backend_pid(), target, is_granted: true };
+        Ok([self.gateways.locks()?, vec![own]].concat())
     }
 
     /// Each with whether the role may see its encryption, which is left out otherwise.
@@ -71,9 +83,9 @@ system_table! {
 }
 
 system_table! {
-    ACTIVITY = "pg_catalog"."pg_stat_activity"(12222), |sources| sources.sessions()?, |(session, awaited)| {
-        "datid" "oid" = Value::Oid(sources.context.database_oid());
-        "datname" "name" = sources.database;
+    ACTIVITY = "pg_catalog"."pg_stat_activity"(12222), |sources| sources.sessions()?, |(session, awaited, is_shown)| {
+        "datid" "oid" = Value::Oid(session.database.as_ref().map_or(sources.context.database_oid(), |it| it.0));
+        "datname" "name" = session.database.as_ref().map_or(sources.database, |it| it.1.as_str());
         "pid" "int4" = session.process_id;
         "leader_pid" "int4" = Value::Null;
         "usesysid" "oid" = sources.user_oid(&session.user);
@@ -82,22 +94,23 @@ system_table! {
         "client_addr" "text" = session.client.filter(|_| sources.may_see(&session.user)).map(|at| at.ip().to_string());
         "client_hostname" "text" = Value::Null;
         "client_port" "int4" = session.client.filter(|_| sources.may_see(&session.user)).map(|at| i32::from(at.port()));
-        "backend_start" "timestamptz" = Value::TimestampTz(session.began);
-        "xact_start" "timestamptz" = session.transaction_began.map(Value::TimestampTz);
-        "query_start" "timestamptz" = session.statement_began.map(Value::TimestampTz);
-        "state_change" "timestamptz" = Value::TimestampTz(session.state.1);
+        "backend_start" "timestamptz" = is_shown.then_some(Value::TimestampTz(session.began));
+        "xact_start" "timestamptz" = session.transaction_began.filter(|_| is_shown).map(Value::TimestampTz);
+        "query_start" "timestamptz" = session.statement_began.filter(|_| is_shown).map(Value::TimestampTz);
+        "state_change" "timestamptz" = is_shown.then_some(Value::TimestampTz(session.state.1));
         "wait_event_type" "text" =
-            if session.state.0 == State::Active { awaited.map(|_| "Lock") } else { Some("Client") };
-        "wait_event" "text" = if session.state.0 == State::Active { awaited } else { Some("ClientRead") };
-        "state" "text" = session.state.0.as_str();
+            if session.state.0 == State::Active { awaited.map(|_| "Lock") } else { is_shown.then_some("Client") };
+        "wait_event" "text" =
+            if session.state.0 == State::Active { awaited } else { is_shown.then_some("ClientRead") };
+        "state" "text" = is_shown.then_some(session.state.0.as_str());
         "backend_xid" "int8" = Value::Null;
         "backend_xmin" "int8" = Value::Null;
         "query_id" "int8" = Value::Null;
         "query" "text" = if sources.may_see(&session.user) { session.text.as_str() } else { HIDDEN };
         "backend_type" "text" = "client backend";
-        "memory_bytes" "int8" = count(session.memory);
-        "temp_bytes" "int8" = count(session.spilled);
-        "cpu_time" "float8" = milliseconds(session.cpu_time);
+        "memory_bytes" "int8" = is_shown.then(|| count(session.memory));
+        "temp_bytes" "int8" = is_shown.then(|| count(session.spilled));
+        "cpu_time" "float8" = is_shown.then(|| milliseconds(session.cpu_time));
     }
 }
 
@@ -116,7 +129,7 @@ fn advisory(lock: &Lock) -> Option<(u32, u32, i16)> {
 }
 
 system_table! {
-    LOCKS = "pg_catalog"."pg_locks"(12073), |sources| sources.gateways.locks()?, |lock| {
+    LOCKS = "pg_catalog"."pg_locks"(12073), |sources| sources.locks()?, |lock| {
         "locktype" "text" = kind(&lock);
         "database" "oid" = (kind(&lock) != "transactionid").then(|| Value::Oid(sources.context.database_oid()));
         "relation" "oid" = if let LockTarget::Relation(oid, _) = lock.target { Value::Oid(oid) } else { Value::Null };
@@ -128,7 +141,7 @@ system_table! {
         "classid" "oid" = advisory(&lock).map(|(high, ..)| Value::Oid(high));
         "objid" "oid" = advisory(&lock).map(|(_, low, _)| Value::Oid(low));
         "objsubid" "int2" = advisory(&lock).map(|(.., halves)| halves);
-        "virtualtransaction" "text" = Value::Null;
+        "virtualtransaction" "text" = format!("{}/0", lock.process_id);
         "pid" "int4" = lock.process_id;
         "mode" "text" = match lock.target {
             LockTarget::Advisory(advisory) if !advisory.shared => "ExclusiveLock",

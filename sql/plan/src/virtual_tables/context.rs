@@ -13,7 +13,7 @@ use crate::session_registry::{Lock, SessionDefault};
 use crate::settings::SettingsSnapshot;
 use crate::statistics::advice::PlacementAdvice;
 use crate::statistics::{DatabaseCounters, SessionActivity, SessionEncryption, StatementStats, TableCounters};
-use crate::storage::Epoch;
+use crate::storage::{Epoch, ReplicaInfo};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -52,6 +52,10 @@ pub struct Selection {
 /// Collects data from all gateways of the database.
 pub trait Gateways {
     fn sessions(&self) -> Result<Vec<SessionActivity>, Error>;
+    /// The sessions of all databases.
+    fn grid_sessions(&self) -> Result<Vec<SessionActivity>, Error> {
+        self.sessions()
+    }
     fn encryption(&self) -> Result<Vec<SessionEncryption>, Error>;
     /// The settings of ALTER DATABASE and ALTER ROLE.
     fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
@@ -60,6 +64,7 @@ pub trait Gateways {
     fn database_usage(&self) -> Result<DatabaseCounters, Error>;
     fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error>;
     fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error>;
+    fn replicas(&self) -> Result<Vec<ReplicaInfo>, Error>;
     /// By the ids of tables and indexes.
     fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error>;
 }
@@ -70,6 +75,9 @@ pub struct IndexBuildProgress {
     pub index: u32,
     pub process_id: i32,
     pub rows_done: u64,
+    /// The estimated rows of the table, or 0 if they are not known.
+    pub rows: u64,
+    pub rows_per_second: Option<u64>,
 }
 
 impl TableContext<'_> {

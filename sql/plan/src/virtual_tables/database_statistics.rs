@@ -57,7 +57,7 @@ system_table! {
         "temp_files" "int8" = 0i64;
         "temp_bytes" "int8" = count(own.database.spilled);
         "deadlocks" "int8" = 0i64;
-        "checksum_failures" "int8" = Value::Null;
+        "checksum_failures" "int8" = 0i64;
         "checksum_last_failure" "timestamptz" = Value::Null;
         "blk_read_time" "float8" = 0.0;
         "blk_write_time" "float8" = 0.0;

@@ -7,18 +7,21 @@ use super::extension_members::members;
 use super::markers::Marker;
 use super::operator_classes::CLASSES;
 use super::partitions::parent_constraint;
+use super::procedures::LANGUAGE;
 use super::procedures::PROCEDURE;
 use super::relations::{CLASS, DEFAULTS};
 use super::schemas::NAMESPACE;
 use super::types::{TYPE, declared_type};
 use super::user_types::EXTENSION;
+use super::user_types::PLPGSQL_OID;
 use super::{Definition, TableContext, system_table};
 use crate::catalog::{
     Address, Catalog, CatalogType, Constraint, Dependency, DependencyKind, IndexKey, Object, OperatorClass, Part,
     SignatureType, Table, TypeKind, oids,
 };
+use crate::catalog::{PLPGSQL, large_objects};
 use crate::functions::overloads;
-use crate::parse::ddl::{Indexed, RoutineKind};
+use crate::parse::ddl::{Indexed, Language, RoutineKind};
 use crate::parse::type_references::{Name, with_names};
 use crate::value::Value;
 
@@ -36,6 +39,7 @@ pub(super) struct Identity {
 
 pub(super) fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
     let (table, oid, column) = match (part, catalog.object(object)) {
+        (Part::LargeObject(oid), _) => return Identity { class: large_objects::CLASS, oid, column: 0 },
         (_, Some(Object::Schema(schema))) => (&NAMESPACE, schema.oid(), 0),
         (_, Some(Object::Extension(_))) => (&EXTENSION, object, 0),
         (_, Some(Object::Publication(_))) => (&super::replication::PUBLICATION, object, 0),
@@ -222,7 +226,10 @@ fn edges_of(sources: &TableContext<'_>, object: &Object) -> Vec<Edge> {
 fn dependencies<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = Edge> + 'a {
     let edges = sources.objects().flat_map(|object| edges_of(sources, object));
     let members = members(sources).map(|(it, extension)| (whole(it.class, it.oid), whole(&EXTENSION, extension), "e"));
-    edges.chain(sources.objects().flat_map(internal_edges)).chain(members)
+    let plpgsql = sources.catalog.extension(PLPGSQL).map_or(PLPGSQL_OID, |extension| extension.id);
+    let language = (whole(&LANGUAGE, Language::Plpgsql.oid()), whole(&EXTENSION, plpgsql), "e");
+    let is_selected = sources.selects_built_in(language.0.oid) || sources.selects_built_in(plpgsql);
+    edges.chain(sources.objects().flat_map(internal_edges)).chain(members).chain(is_selected.then_some(language))
 }
 
 system_table! {
@@ -241,7 +248,7 @@ system_table! {
 
 fn comments<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (Identity, String)> + use<'a> {
     let catalog = sources.catalog;
-    sources.objects().flat_map(move |object| {
+    let of_objects = sources.objects().flat_map(move |object| {
         let mut comments = object.comments().clone();
         if let Object::Table(table) = object {
             for part in [Part::Whole].into_iter().chain(table.indexes.iter().map(|index| Part::Index(index.id))) {
@@ -251,7 +258,13 @@ fn comments<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (Identity, S
             }
         }
         comments.into_iter().map(move |(part, text)| (identity(catalog, Address { object: object.id(), part }), text))
-    })
+    });
+    let of_large_objects = catalog.schema(large_objects::SCHEMA).into_iter().flat_map(move |schema| {
+        let identity = move |part| identity(catalog, Address { object: schema.id, part });
+        schema.comments.iter().map(move |(part, text)| (identity(*part), text.clone()))
+    });
+    let selected = sources.selected_built_ins();
+    of_objects.chain(of_large_objects.filter(move |(it, _)| selected.is_none_or(|oids| oids.contains(&it.oid))))
 }
 
 system_table! {

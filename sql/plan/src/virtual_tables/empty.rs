@@ -1,4 +1,5 @@
 //! Tables about objects that cannot exist here, such as foreign servers and subscriptions. They never have a row.
+//! The two tables of large objects are empty only until the binder finds their storage.
 
 use super::Definition;
 

@@ -32,6 +32,12 @@ pub(super) fn roles<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a
     [(rights.first_superuser(), first), (oids::DATABASE_OWNER_NAME, database_owner)].into_iter().chain(others)
 }
 
+/// The settings of a role for all databases, if it has any.
+fn own_settings(role: &GridRole) -> Option<Vec<String>> {
+    let all = role.settings.iter().map(|(name, value)| format!("{}={value}", display_name(name)));
+    (!role.settings.is_empty()).then(|| all.collect())
+}
+
 system_table! {
     ROLES = "pg_catalog"."pg_roles"(12000), |sources| roles(sources), |(name, role)| {
         "rolname" "name" = name;
@@ -41,11 +47,11 @@ system_table! {
         "rolcreatedb" "bool" = role.creates_databases;
         "rolcanlogin" "bool" = role.login;
         "rolreplication" "bool" = role.replicates;
-        "rolconnlimit" "int4" = -1;
+        "rolconnlimit" "int4" = role.connection_limit.map_or(-1, u32::cast_signed);
         "rolpassword" "text" = "********";
         "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
         "rolbypassrls" "bool" = role.bypasses_row_security;
-        "rolconfig" "text[]" = Value::Null;
+        "rolconfig" "text[]" = own_settings(&role).map(text_array);
         "oid" "oid" = Value::Oid(role.oid);
     }
 }
@@ -61,7 +67,7 @@ system_table! {
         "rolcanlogin" "bool" = role.login;
         "rolreplication" "bool" = role.replicates;
         "rolbypassrls" "bool" = role.bypasses_row_security;
-        "rolconnlimit" "int4" = -1;
+        "rolconnlimit" "int4" = role.connection_limit.map_or(-1, u32::cast_signed);
         "rolpassword" "text" = Value::Null;
         "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
     }
@@ -80,7 +86,7 @@ macro_rules! users {
                 "usebypassrls" "bool" = role.bypasses_row_security;
                 "passwd" "text" = $password;
                 "valuntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
-                "useconfig" "text[]" = Value::Null;
+                "useconfig" "text[]" = own_settings(&role).map(text_array);
             }
         }
     };
@@ -115,8 +121,9 @@ system_table! {
 }
 
 /// The settings that sessions of this database start with, by the OID of their role; 0 stands for all roles.
-fn role_settings(sources: &TableContext<'_>) -> Result<BTreeMap<u32, Vec<String>>, Error> {
-    let mut by_role = BTreeMap::<u32, Vec<String>>::new();
+fn role_settings(sources: &TableContext<'_>) -> Result<BTreeMap<(u32, u32), Vec<String>>, Error> {
+    let of_roles = sources.rights.roles.all.values().filter_map(|role| Some(((0, role.oid), own_settings(role)?)));
+    let mut by_role = BTreeMap::from_iter(of_roles);
     for default in sources.gateways.session_defaults()? {
         let role = match default.role.as_deref().map(|name| (name, sources.rights.displayed_owner(Some(name)))) {
             None => 0,
@@ -124,14 +131,18 @@ fn role_settings(sources: &TableContext<'_>) -> Result<BTreeMap<u32, Vec<String>
             // The role was dropped.
             Some(_) => continue,
         };
-        by_role.entry(role).or_default().push(format!("{}={}", display_name(&default.name), default.value));
+        by_role.entry((sources.context.database_oid(), role)).or_default().push(format!(
+            "{}={}",
+            display_name(&default.name),
+            default.value
+        ));
     }
     Ok(by_role)
 }
 
 system_table! {
-    ROLE_SETTINGS = "pg_catalog"."pg_db_role_setting"(2964), |sources| role_settings(sources)?, |(role, settings)| {
-        "setdatabase" "oid" = Value::Oid(sources.context.database_oid());
+    ROLE_SETTINGS = "pg_catalog"."pg_db_role_setting"(2964), |sources| role_settings(sources)?, |((database, role), settings)| {
+        "setdatabase" "oid" = Value::Oid(database);
         "setrole" "oid" = Value::Oid(role);
         "setconfig" "text[]" = text_array(settings);
     }

@@ -1,7 +1,7 @@
 //! Schemas: `pg_namespace` and `information_schema.schemata`.
 
 use super::{Definition, TableContext, system_table};
-use crate::catalog::{Acl, Object, SYSTEM_SCHEMAS, oids};
+use crate::catalog::{Acl, Object, SYSTEM_SCHEMAS, large_objects, oids};
 use crate::parse::privileges::ObjectKind;
 use crate::value::Value;
 
@@ -12,7 +12,7 @@ fn schemas<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a str, Option<&'a Acl>
     let as_schema = |object: &'a Object| if let Object::Schema(schema) = object { Some(schema) } else { None };
     let selected: Vec<_> = match sources.selection {
         Some(_) => sources.objects().filter_map(as_schema).collect(),
-        None => sources.catalog.schemas().collect(),
+        None => sources.catalog.schemas().filter(|schema| *schema.name != *large_objects::SCHEMA).collect(),
     };
     let stored = selected.into_iter().map(|schema| (schema.oid(), &*schema.name, Some(&schema.acl)));
     let mut all: Vec<_> = SYSTEM_SCHEMAS.into_iter().map(|(oid, name)| (oid, name, None)).chain(stored).collect();

@@ -109,9 +109,10 @@ impl Selection {
 impl<'a> TableContext<'a> {
     pub(super) fn objects(&self) -> Box<dyn Iterator<Item = &'a Object> + 'a> {
         let catalog = self.catalog;
+        let is_listed = |object: &&Object| !object.is_internal();
         match self.selection {
-            Some(selection) => Box::new(selection.stored.iter().filter_map(move |id| catalog.object(*id))),
-            None => Box::new(catalog.objects()),
+            Some(it) => Box::new(it.stored.iter().filter_map(move |id| catalog.object(*id)).filter(is_listed)),
+            None => Box::new(catalog.objects().filter(is_listed)),
         }
     }
 

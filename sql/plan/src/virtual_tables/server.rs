@@ -8,12 +8,20 @@ use crate::types::Type;
 use crate::value::{Array, Value};
 
 pub(super) const TABLES: &[&Definition] =
-    &[&DATABASE, &METHODS, &TABLESPACE, &SETTINGS, &EPOCHS, &OUTDATED, &PREPARED, &CURSORS];
+    &[&DATABASE, &METHODS, &TABLESPACE, &SETTINGS, &EPOCHS, &REPLICAS, &OUTDATED, &PREPARED, &CURSORS];
 
 system_table! {
     EPOCHS = "pg_catalog"."quorate_epochs"(19998), |sources| (sources.epochs)()?, |epoch| {
         "epoch" "int8" = i64::try_from(epoch.number).ok();
         "created" "timestamptz" = Value::TimestampTz(epoch.time);
+    }
+}
+
+system_table! {
+    REPLICAS = "pg_catalog"."quorate_replicas"(19979), |sources| sources.gateways.replicas()?, |replica| {
+        "replica_set" "int4" = i32::try_from(replica.replica_set).ok();
+        "instance" "text" = replica.instance;
+        "state" "text" = replica.state;
     }
 }
 

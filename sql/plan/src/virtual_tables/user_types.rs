@@ -13,6 +13,9 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] =
     &[&ENUM, &DOMAINS, &DOMAIN_CONSTRAINTS, &COMPOSITE_TYPES, &EXTENSION, &AVAILABLE, &AVAILABLE_VERSIONS];
 
+/// The OID of the extension `plpgsql`, unless the catalog has a row for it.
+pub(super) const PLPGSQL_OID: u32 = 13_496;
+
 /// The labels with the ids of their enums, in the order of their OIDs.
 fn labels<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a LabelEntry)> {
     let mut found = Vec::new();
@@ -129,7 +132,6 @@ system_table! {
 
 /// PL/pgSQL is always there. Its OID is that of a built-in object, so dumps leave it out.
 fn installed_extensions(sources: &TableContext<'_>) -> Vec<Extension> {
-    const PLPGSQL_OID: u32 = 13_496;
     let (acl, comments) = Default::default();
     let built_in = Extension { id: PLPGSQL_OID, name: PLPGSQL.to_owned(), schema: None, acl, comments };
     let built_in = sources.catalog.extension(PLPGSQL).is_none().then_some(built_in);

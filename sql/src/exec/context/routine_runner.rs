@@ -64,6 +64,17 @@ pub(crate) trait RoutineRunner: Sync {
         transaction: &'a mut dyn Transaction,
     ) -> BoxFuture<'a, Result<(), Error>>;
 
+    /// Runs one of the server's own statements as a superuser, and returns its rows. No parameter may be NULL. With
+    /// `shares_snapshot`, it is a query that sees what the caller sees.
+    fn run_internal<'a>(
+        &self,
+        sql: &'a str,
+        parameters: Row,
+        shares_snapshot: bool,
+        caller: &'a StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> BoxFuture<'a, Result<Vec<Row>, Error>>;
+
     /// Checks the body of a PL/pgSQL routine that is being created.
     fn validate_plpgsql(&self, routine: &Routine, context: &StatementContext) -> Result<(), Error>;
 }

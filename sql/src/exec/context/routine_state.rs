@@ -10,6 +10,7 @@ use quorate_budget::RetainedMemory;
 
 use super::TransactionChain;
 use super::cursors::Cursors;
+use super::descriptors::Descriptors;
 use super::new_keys::NewKeys;
 use super::read_points::{ReadPoint, ReadPoints};
 use crate::catalog::{Catalog, Rights, Routine};
@@ -57,6 +58,8 @@ pub(crate) struct Nesting {
     pub chain: Option<Arc<TransactionChain>>,
     /// The statement runs synchronously, without a transaction.
     pub has_no_tables: bool,
+    /// The statement is one of the server's own, and may change the internal schema.
+    pub is_internal: bool,
 }
 
 /// The state that one attempt of a top-level statement shares with all statements inside it.
@@ -107,6 +110,7 @@ pub(crate) struct RoutineState {
 pub(crate) struct State {
     pub points: ReadPoints,
     pub cursors: Cursors,
+    pub descriptors: Descriptors,
     pub new_keys: NewKeys,
     /// The number of writing statements that routines have begun.
     pub writes: u64,
@@ -116,7 +120,7 @@ pub(crate) struct State {
 
 /// The state to which a retry returns.
 #[derive(Default)]
-pub(crate) struct Checkpoint(Option<Box<(Cursors, usize)>>);
+pub(crate) struct Checkpoint(Option<Box<(Cursors, Descriptors, usize)>>);
 
 #[derive(Default)]
 struct CompiledRoutines {
@@ -186,14 +190,16 @@ impl RoutineState {
 
     /// Saves the state before the first attempt of a statement.
     pub(crate) fn checkpoint(&self) -> Checkpoint {
-        Checkpoint(self.state_if_used().map(|state| Box::new((state.cursors.clone(), state.notices.len()))))
+        Checkpoint(
+            self.state_if_used().map(|it| Box::new((it.cursors.clone(), it.descriptors.clone(), it.notices.len()))),
+        )
     }
 
-    /// Before a retry: discards the notices of the failed attempt, and undoes its use of cursors.
+    /// Before a retry: discards the notices of the failed attempt, and undoes its use of cursors and descriptors.
     pub(crate) fn rewind(&self, checkpoint: &Checkpoint) {
         if let Some(mut state) = checkpoint.0.as_ref().map(|_| self.state()).or_else(|| self.state_if_used()) {
-            let (cursors, notices) = checkpoint.0.as_deref().cloned().unwrap_or_default();
-            state.cursors = cursors;
+            let (cursors, descriptors, notices) = checkpoint.0.as_deref().cloned().unwrap_or_default();
+            (state.cursors, state.descriptors) = (cursors, descriptors);
             state.notices.truncate(notices);
         }
     }
@@ -203,6 +209,7 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points.roll_back_to(savepoint, transaction);
             state.cursors.close_since(savepoint);
+            state.descriptors.close_if(|descriptor| descriptor.savepoints >= savepoint);
             state.new_keys.roll_back_to(savepoint);
         }
     }
@@ -212,6 +219,7 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points = ReadPoints::default();
             state.cursors.close_since(0);
+            state.descriptors = Descriptors::default();
             state.new_keys = NewKeys::default();
             self.is_used.store(!state.notices.is_empty() || state.cursors.has_declared(), Ordering::Relaxed);
         }

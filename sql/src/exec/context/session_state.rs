@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, MutexGuard};
 use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 
+use super::audit::SessionAudit;
 use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
 use super::seeded_random::SeededRandom;
@@ -20,6 +21,7 @@ use crate::temporary::TemporaryStore;
 
 /// The state that persists between the statements of a session.
 pub(crate) struct SessionState {
+    pub audit: SessionAudit,
     pub sequences: SessionSequences,
     pub coordination: Coordination,
     pub temporary: Arc<TemporaryStore>,
@@ -60,6 +62,7 @@ impl SessionState {
     ) -> SessionState {
         let (sequences, temporary, cursor_rows, deferred, new_labels) = Default::default();
         SessionState {
+            audit: SessionAudit::default(),
             sequences,
             coordination,
             temporary,

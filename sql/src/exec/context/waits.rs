@@ -29,6 +29,7 @@ pub(crate) enum Request {
     TableSample(u32),
     DatabaseOwners,
     Sessions,
+    GridSessions,
     Encryption,
     SessionDefaults,
     Locks,
@@ -39,6 +40,7 @@ pub(crate) enum Request {
     IndexBuilds,
     Epochs,
     ReplicationSlots,
+    Replicas,
 }
 
 pub(crate) type Response = Box<dyn Any + Send>;

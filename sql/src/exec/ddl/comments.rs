@@ -22,6 +22,9 @@ impl Editor<'_> {
             self.require_level(Feature::DatabaseComments.level(), "COMMENT ON DATABASE")?;
             return self.edit_database(|database| database.comment = text.map(str::to_owned));
         }
+        if let CommentTarget::LargeObject(oid) = target {
+            return self.comment_on_large_object(*oid, text).await;
+        }
         let address = self.address_of(target)?;
         let text = self.apply_marker(target, address, text).await?;
         let catalog = self.catalog();
@@ -172,7 +175,9 @@ impl Editor<'_> {
 
     fn address_of(&self, target: &CommentTarget) -> Result<Address, Error> {
         Ok(match target {
-            CommentTarget::Database(_) => return Err(Error::internal("a database has no address")),
+            CommentTarget::Database(_) | CommentTarget::LargeObject(_) => {
+                return Err(Error::internal("the target of a comment has no address"));
+            }
             CommentTarget::Schema(name) => Address::whole(self.owned_schema(name)?.id),
             CommentTarget::Type(name) => Address::whole(self.owned_type(name)?.shape.id),
             CommentTarget::DomainConstraint(domain, name) => {

@@ -71,6 +71,7 @@ impl Editor<'_> {
             (Part::Column(id), _) => column(id),
             (Part::Default(id), _) => format!("default value for {}", column(id)),
             (Part::Index(oid), _) => relation("index", oid),
+            (Part::LargeObject(oid), _) => format!("large object {oid}"),
             (Part::Constraint(id), _) => {
                 let found = catalog.constraint(oids::constraint(id));
                 let name = found.as_ref().map_or("", |(_, constraint)| constraint.name());

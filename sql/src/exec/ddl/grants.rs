@@ -112,7 +112,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn changed_acl(
+    pub(super) fn changed_acl(
         &mut self,
         grant: &Grant,
         object: (&Acl, ObjectKind, &str),
@@ -130,7 +130,7 @@ impl Editor<'_> {
         Ok(acl)
     }
 
-    pub(super) fn grant(&mut self, grant: &Grant) -> Result<(), Error> {
+    pub(super) async fn grant(&mut self, grant: &Grant) -> Result<(), Error> {
         if grant.granted_by.as_ref().is_some_and(|role| self.rights.name(role) != self.rights.user) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
         }
@@ -151,6 +151,7 @@ impl Editor<'_> {
                 Ok(self.relations_in(*kind, schemas)?.into_iter().map(of_relation).collect())
             }
             Objects::Nothing => Ok(Vec::new()),
+            Objects::LargeObjects(oids) => return self.grant_on_large_objects(grant, oids).await,
             Objects::Schemas(names) => {
                 names.iter().map(|name| Ok((ObjectKind::Schema, self.find_schema(name)?.id))).collect()
             }

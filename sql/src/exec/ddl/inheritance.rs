@@ -34,6 +34,7 @@ impl Editor<'_> {
     fn find_inheritable(&self, name: &TableName) -> Result<Table, Error> {
         self.require_level(Feature::Inheritance.level(), "table inheritance")?;
         let parent = self.table(self.find_table(name)?);
+        self.refuse_internal(parent.id, &parent.name)?;
         self.rights.require_owner(&parent.acl, "table", &parent.name)?;
         if parent.is_partitioned() || parent.parent.is_some() {
             let kind = if parent.is_partitioned() { "partitioned table" } else { "partition" };

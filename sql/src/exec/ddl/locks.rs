@@ -222,6 +222,9 @@ impl Editor<'_> {
             Change::Drop { names, .. } | Change::Grant(Grant { on: Objects::Relations(names), .. }) => {
                 names.iter().filter_map(relation).collect()
             }
+            Change::Comment(CommentTarget::LargeObject(oid), _) => {
+                Vec::from_iter(catalog.large_object_address(*oid).map(|address| address.object))
+            }
             Change::CreateView(create) => Vec::from_iter(self.replaced_view(create).map(|view| view.id)),
             Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
             Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),

@@ -63,6 +63,7 @@ impl Editor<'_> {
             PartitionAction::Attach(partition, bound) => {
                 let (parent, child) = (self.table(self.find_table(name)?), self.table(self.find_table(partition)?));
                 partitioning_of(&parent)?;
+                self.refuse_internal(child.id, &child.name)?;
                 self.rights.require_owner(&child.acl, "table", &child.name)?;
                 if child.parent.is_some() {
                     return Err(wrong_type(format!("\"{}\" is already a partition", child.name)));

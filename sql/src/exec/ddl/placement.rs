@@ -7,7 +7,9 @@ use quorate_levels::Feature;
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Sequence, ShadowTable, Table};
+use crate::catalog::{
+    Distribution, HOME_SLOT, Index, IndexPlacement, ObjectDescriptor, SLOTS, Sequence, ShadowTable, Table,
+};
 use crate::error::{Error, SqlState};
 use crate::exec::maintenance::index_build::replacement;
 use crate::parse::TableName;
@@ -122,11 +124,19 @@ impl Editor<'_> {
                 .declare(Declarations { excluded_readers: Some(ExcludedReaders::Unplanned), ..Default::default() });
         }
         let rows_stay = new.home == old.home && (new.home.is_some() || new.distribution == old.distribution);
+        // A move that an instance has resumed has no session to cancel. Asking for the old placement ends it.
+        if rows_stay && !self.is_from_advisor() && new.shadow_table.take_if(|it| it.placement.is_some()).is_some() {
+            self.store(ObjectDescriptor::Table(Table { shadow_table: None, ..old.clone() }));
+        }
         if rows_stay || old.is_partitioned() {
             return self.save(new);
         }
         if !allows_shadow_rows || !self.should_build_online(&old).await? {
             return self.rewrite(new, &[]).await;
+        }
+        // A bulk build makes this check itself.
+        if !self.transaction.index_builds().can_backfill(&new) {
+            self.require_space_for_copy(&old, &new)?;
         }
         self.renew_storage(&mut new).await?;
         new.indexes.iter_mut().for_each(|index| index.building = true);

@@ -1,7 +1,7 @@
 //! The privileges that DDL needs, the privileges of new objects, and changes of owners.
 
 use super::Editor;
-use crate::catalog::{Acl, DatabaseAcl, Object, ObjectDescriptor, Schema, SchemaName, Table};
+use crate::catalog::{Acl, DatabaseAcl, Object, ObjectDescriptor, Schema, SchemaName, Table, permission_denied};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{Change, CommentTarget, RelationKind, TriggerAction};
@@ -35,8 +35,7 @@ impl Editor<'_> {
         match change {
             Change::Trigger { table, action: TriggerAction::Create(_), .. } => {
                 let table = self.find(table).ok().and_then(|(_, id)| self.context.catalog.table_by_id(id));
-                table
-                    .map_or(Ok(()), |it| self.rights.require(&it.acl, Privileges::TRIGGER, ObjectKind::Table, &it.name))
+                table.map_or(Ok(()), |table| self.require_on_table(table, Privileges::TRIGGER))
             }
             Change::CreateIndex { table: name, .. }
             | Change::AlterTable { name, .. }
@@ -75,6 +74,9 @@ impl Editor<'_> {
             | Change::TextSearch(_)
             | Change::Comment(CommentTarget::Cast(_) | CommentTarget::TextSearch(..), _)
             | Change::DropFixed { .. }
+            | Change::Owner(OwnerTarget::LargeObject(_), _)
+            | Change::Comment(CommentTarget::LargeObject(_), _)
+            | Change::Grant(Grant { on: Objects::LargeObjects(_), .. })
             | Change::Comment(CommentTarget::Publication(_) | CommentTarget::Collation(_), _)
             | Change::CreateView(_)
             | Change::Comment(CommentTarget::Routine(_) | CommentTarget::DomainConstraint(..), _)
@@ -96,15 +98,30 @@ impl Editor<'_> {
     fn owns_schema_of(&self, name: &TableName) -> bool {
         let catalog = &self.context.catalog;
         let schema = self.find(name).ok().and_then(|(_, oid)| catalog.schema_by_id(catalog.relation_schema(oid)?.id));
-        schema.is_some_and(|schema| self.rights.owns(&schema.acl))
+        schema.is_some_and(|schema| self.rights.owns(&schema.acl) && !self.is_reserved_schema(&schema.name))
+    }
+
+    pub(super) fn refuse_internal(&self, id: u32, name: &str) -> Result<(), Error> {
+        if self.context.catalog.object(id).is_some_and(Object::is_internal) {
+            return Err(permission_denied(format!("permission denied: \"{name}\" is a system catalog")));
+        }
+        Ok(())
+    }
+
+    /// Fails with 42501 unless the user has the privilege that a DDL statement needs on a table.
+    pub(super) fn require_on_table(&self, table: &Table, privilege: Privileges) -> Result<(), Error> {
+        self.refuse_internal(table.id, &table.name)?;
+        self.rights.require(&table.acl, privilege, ObjectKind::Table, &table.name)
     }
 
     fn require_owner(&self, (kind, id): (RelationKind, u32), name: &str) -> Result<(), Error> {
+        self.refuse_internal(id, name)?;
         self.context.catalog.acl_of(id).map_or(Ok(()), |acl| self.rights.require_owner(acl, kind.word(), name))
     }
 
     /// Fails with 42501 unless the user has REFERENCES on the columns with these ids.
     pub(super) fn require_references(&self, parent: &Table, columns: &[usize]) -> Result<(), Error> {
+        self.refuse_internal(parent.id, &parent.name)?;
         let is_granted = |column: &usize| self.rights.has(&parent.acl, Privileges::REFERENCES, |id| id == *column);
         if columns.iter().all(is_granted) {
             return Ok(());
@@ -113,6 +130,9 @@ impl Editor<'_> {
     }
 
     pub(super) fn new_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>) -> Acl {
+        if self.context.nesting.is_internal {
+            return Acl::default();
+        }
         let mut acl = self.default_acl(kind, schema, self.rights.existing_role(&RoleName::Current).ok());
         // Defaults that were set before the grid was secured have no owner, and are shared by all superusers.
         if self.rights.is_superuser {
@@ -213,7 +233,7 @@ impl Editor<'_> {
     }
 
     /// OWNER TO and REASSIGN OWNED. The sequences of a table's columns change their owner too.
-    pub(super) fn change_owner(&mut self, owned: &OwnerTarget, to: &RoleName) -> Result<(), Error> {
+    pub(super) async fn change_owner(&mut self, owned: &OwnerTarget, to: &RoleName) -> Result<(), Error> {
         let catalog = self.catalog();
         let owner = match (to, &catalog.acl().database.owner) {
             (RoleName::Named(name), owner) if name == crate::catalog::oids::DATABASE_OWNER_NAME => {
@@ -234,6 +254,7 @@ impl Editor<'_> {
                 ));
             }
             OwnerTarget::Database(_) => (Vec::new(), true),
+            OwnerTarget::LargeObject(oid) => return self.change_large_object_owner(*oid, owner).await,
             OwnerTarget::Schema(name) => {
                 let id = self.owned_schema(name)?.id;
                 self.require_schema_creation()?;
@@ -255,6 +276,7 @@ impl Editor<'_> {
             }
             OwnerTarget::By(roles) => {
                 let roles = roles.iter().map(|role| self.rights.existing_role(role)).collect::<Result<Vec<_>, _>>()?;
+                self.reassign_large_objects(&roles, &owner).await?;
                 (self.owned_by(&roles), catalog.acl().database.is_owned_by(&roles))
             }
         };
@@ -282,6 +304,7 @@ impl Editor<'_> {
     /// DROP OWNED: drops the objects of these roles, and revokes their privileges.
     pub(super) async fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
         let roles = roles.iter().map(|role| self.rights.existing_role(role)).collect::<Result<Vec<_>, _>>()?;
+        Box::pin(self.drop_owned_large_objects(&roles)).await?;
         self.remove_from_policies(&roles)?;
         self.drop_with_columns(&self.owned_by(&roles), cascade).await?;
         let (catalog, rights) = (self.catalog(), self.rights.clone());

@@ -265,6 +265,7 @@ impl Editor<'_> {
         for (id, item) in self.published_tables(objects)? {
             let mut table = self.table(id);
             self.rights.require_owner(&table.acl, table.kind().word(), &table.name)?;
+            self.refuse_internal(id, &table.name)?;
             check_publishable(&table)?;
             if table.membership_in(publication.id).is_some() {
                 return Err(duplicate(format!(

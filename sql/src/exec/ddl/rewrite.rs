@@ -14,7 +14,8 @@ use crate::exec::query::evaluate::StoredEvaluator;
 use crate::key;
 use crate::logical::expression::Expr;
 use crate::logical::target::codec;
-use crate::storage::{Placement, Scan, StoredRow};
+use crate::storage::{BuildSize, Placement, Scan, StoredRow};
+use crate::table_statistics::Purpose;
 use crate::value::Value;
 
 /// A row up to this size stays within the row size limit whatever its new key is, so it needs no size check.
@@ -49,6 +50,17 @@ impl Editor<'_> {
         Ok(())
     }
 
+    /// Fails with 53100 if this instance's disk clearly cannot hold its share of the rows of `old` once more.
+    pub(super) fn require_space_for_copy(&mut self, old: &Table, new: &Table) -> Result<(), Error> {
+        let statistics = &self.context.database.gateways().session_registry().table_statistics;
+        // The size of the stored rows includes their dropped columns.
+        let is_measurable = !old.is_temporary() && new.layout.len() == new.columns.len();
+        let known = is_measurable.then(|| statistics.get(old.storage_id, Purpose::Display)).flatten();
+        let Some(known) = known else { return Ok(()) };
+        let size = BuildSize { ratio: 1.0, bytes: known.table_bytes() as f64 };
+        self.transaction.index_builds().require_space(old, new, size)
+    }
+
     /// Saves `table`, and copies the rows of its previous version. `changed` has the position of each column that gets
     /// a new value, and the expression that computes it from the old row.
     pub(super) async fn rewrite(&mut self, mut table: Table, changed: &[(usize, Expr)]) -> Result<(), Error> {
@@ -56,6 +68,10 @@ impl Editor<'_> {
             return self.save(table);
         }
         let old = self.table(table.id);
+        // A converted column may become much shorter.
+        if changed.iter().all(|(position, _)| *position >= old.columns.len()) {
+            self.require_space_for_copy(&old, &table)?;
+        }
         self.renew_storage(&mut table).await?;
         self.save(table.clone())?;
         // Bind all CHECK constraints to verify that they fit the new definition, but do not apply the NOT VALID ones to

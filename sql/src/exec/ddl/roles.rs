@@ -8,11 +8,13 @@ use crate::catalog::{
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
+use crate::exec::large_objects::storage::find_named_role;
 use crate::format::{FormatSettings, parse_timestamptz};
-use crate::parse::RoleStatement;
 use crate::parse::roles::{RoleChange, RoleOptions};
+use crate::parse::{Role, RoleStatement, SetDefault, SetValue};
 use crate::response::Notice;
-use crate::storage::{Database, with_retries};
+use crate::settings::{SettingsSnapshot, check_privilege};
+use crate::storage::{Database, Transaction, with_retries};
 
 fn has_dependents(role: &str) -> Error {
     let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
@@ -26,6 +28,22 @@ fn refuse_predefined(name: &str) -> Result<(), Error> {
     }
     Err(Error::new(SqlState::new("42939"), format!("role name \"{name}\" is reserved"))
         .with_detail("A predefined role cannot be changed or dropped."))
+}
+
+/// Fails with 2BP01 if a role that is to be dropped owns a large object, or has a privilege on one.
+pub(crate) async fn refuse_users_of_large_objects(
+    change: &RoleChange,
+    rights: &Rights,
+    catalog: &Catalog,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let RoleChange::Drop { names, .. } = change else { return Ok(()) };
+    let names =
+        Vec::from_iter(names.iter().filter(|name| rights.manages(name) && rights.roles.all.contains_key(*name)));
+    match find_named_role(&names, catalog, transaction).await? {
+        Some(name) => Err(has_dependents(name).with_detail("large objects in this database")),
+        None => Ok(()),
+    }
 }
 
 /// Fails with 2BP01 if another database depends on a role that is to be dropped.
@@ -45,7 +63,12 @@ async fn refuse_dependents_elsewhere(change: &RoleChange, context: &StatementCon
                 continue;
             };
             let catalog = crate::storage::current_catalog(&mut *other).await;
+            let in_rows = match &catalog {
+                Ok(catalog) => refuse_users_of_large_objects(change, &rights, catalog, &mut *other).await,
+                Err(_) => Ok(()),
+            };
             other.rollback().await;
+            in_rows.map_err(|error| error.with_detail(format!("large objects in database {}", database.name)))?;
             let is_named = |name: &&String| catalog.as_ref().is_ok_and(|it| it.names_role(name));
             if let Some(name) = names.iter().filter(|name| rights.manages(name)).find(is_named) {
                 return Err(has_dependents(name).with_detail(format!("objects in database {}", database.name)));
@@ -53,6 +76,21 @@ async fn refuse_dependents_elsewhere(change: &RoleChange, context: &StatementCon
         }
     }
     Ok(())
+}
+
+/// The size of one role's settings. All roles are sent with every instance's desired state.
+const SETTINGS_BYTES_MAX: usize = 16 << 10;
+
+/// ALTER ROLE … SET or RESET as a change of the role itself, if it applies to all databases.
+pub(crate) fn as_role_change(set: &SetDefault, rights: &Rights) -> Option<RoleStatement> {
+    let name = match &set.role {
+        Role::All => return None,
+        Role::Current => &rights.user,
+        Role::Named(name) => name,
+    };
+    // Before a grid is secured, a user need not be a role.
+    (set.database.is_none() && rights.roles.enforces_settings && rights.roles.all.contains_key(name))
+        .then(|| RoleStatement { tag: set.tag, change: RoleChange::Setting(name.clone(), set.clone()) })
 }
 
 /// Applies a statement to the transaction's staged role changes. Returns the result and the statement's notices.
@@ -77,7 +115,7 @@ pub(crate) async fn stage(
     // The rights of a SECURITY DEFINER routine hold the roles as of the routine's start, so refresh them.
     let rights = rights.with_roles(before.clone().into());
     let mut editor = RoleEditor { rights: &rights, roles: before.clone(), level, notices: Vec::new() };
-    editor.apply(change, &context.catalog, context.settings.format())?;
+    editor.apply(change, &context.catalog, &context.settings)?;
     staged.add(&before, &editor.roles);
     let notice = |text: String| Notice { severity: "NOTICE", code: "00000", message: text.into(), hint: None };
     Ok((staged, editor.notices.into_iter().map(notice).collect()))
@@ -108,9 +146,10 @@ struct RoleEditor<'a> {
 }
 
 impl RoleEditor<'_> {
-    fn apply(&mut self, change: &RoleChange, catalog: &Catalog, format: &FormatSettings) -> Result<(), Error> {
-        let rights = self.rights;
+    fn apply(&mut self, change: &RoleChange, catalog: &Catalog, settings: &SettingsSnapshot) -> Result<(), Error> {
+        let (rights, format) = (self.rights, settings.format());
         match change {
+            RoleChange::Setting(role, set) => self.change_setting(role, set, settings),
             RoleChange::Create(name, options) => {
                 if !rights.creates_roles() {
                     return Err(permission_denied("permission denied to create role"));
@@ -137,7 +176,7 @@ impl RoleEditor<'_> {
                 ];
                 let only_password = options.verifier.is_some()
                     && options.valid_until.is_none()
-                    && !options.has_connection_limit
+                    && options.connection_limit.is_none()
                     && flags == [None; 5];
                 if !(rights.manages(&name) || (only_password && name == rights.user)) {
                     return Err(permission_denied(format!("permission denied to alter role \"{name}\"")));
@@ -168,6 +207,30 @@ impl RoleEditor<'_> {
                 Ok(())
             }
         }
+    }
+
+    fn change_setting(&mut self, role: &str, set: &SetDefault, current: &SettingsSnapshot) -> Result<(), Error> {
+        let rights = self.rights;
+        if role != rights.user && !rights.manages(role) {
+            return Err(permission_denied(format!("permission denied to alter role \"{role}\"")));
+        }
+        let stored = &mut self.roles.all.get_mut(role).ok_or_else(|| undefined_role(role))?.settings;
+        let Some(name) = &set.name else {
+            stored.retain(|name, _| check_privilege(name, rights).is_err());
+            return Ok(());
+        };
+        check_privilege(name, rights)?;
+        match &set.value {
+            Some(SetValue::Default) => stored.remove(name),
+            Some(SetValue::Values(parts)) => stored.insert(name.clone(), current.as_default(name, parts)?),
+            None => stored.insert(name.clone(), current.current_as_default(name)?),
+        };
+        if stored.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > SETTINGS_BYTES_MAX {
+            let message = format!("the settings of a role cannot exceed {} KiB", SETTINGS_BYTES_MAX >> 10);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .with_hint("Store large values with ALTER ROLE ... IN DATABASE ... SET."));
+        }
+        Ok(())
     }
 
     fn store_role(
@@ -208,6 +271,11 @@ impl RoleEditor<'_> {
             let feature = "REPLICATION before the grid's upgrade is finalized";
             return Err(Error::unsupported(feature, "quorate-admin gridUpgrade"));
         }
+        if options.connection_limit.flatten().is_some() && self.level < Feature::RoleConnectionLimits.level() {
+            let feature = "CONNECTION LIMIT before the grid's upgrade is finalized";
+            return Err(Error::unsupported(feature, "quorate-admin gridUpgrade"));
+        }
+        role.connection_limit = options.connection_limit.unwrap_or(role.connection_limit);
         role.login = options.login.unwrap_or(role.login);
         role.inherits = options.inherits.unwrap_or(role.inherits);
         role.verifier = options.verifier.clone().unwrap_or(role.verifier);

@@ -204,7 +204,7 @@ impl Editor<'_> {
                 SettingClause::Set(name, SetValue::Values(parts)) => (name, Some(current.as_default(name, parts)?)),
                 SettingClause::FromCurrent(name) => (name, Some(current.current_as_default(name)?)),
             };
-            check_privilege(name, self.rights.is_superuser)?;
+            check_privilege(name, &self.rights)?;
             let position = routine.settings.iter().position(|(known, _)| known == name);
             let replaced = position.map_or(routine.settings.len()..routine.settings.len(), |i| i..i + 1);
             routine.settings.splice(replaced, value.map(|value| (name.clone(), value)));

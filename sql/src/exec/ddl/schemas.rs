@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Object, ObjectDescriptor, Rights, Schema, SchemaName, system_schema, undefined_schema};
+use crate::catalog::{
+    Object, ObjectDescriptor, Rights, Schema, SchemaName, large_objects, system_schema, undefined_schema,
+};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
@@ -14,9 +16,14 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 
 impl Editor<'_> {
+    /// Whether the statement must leave the schema of this name alone.
+    pub(super) fn is_reserved_schema(&self, name: &str) -> bool {
+        system_schema(name).is_some() || (name == large_objects::SCHEMA && !self.context.nesting.is_internal)
+    }
+
     /// Finds a schema to alter or to create objects in. Errors: 3F000, and 42501 for a system schema.
     pub(super) fn find_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
-        if system_schema(name).is_some() {
+        if self.is_reserved_schema(name) {
             return Err(
                 Rights::permission_error(ObjectKind::Schema, name).with_detail("System schemas cannot be changed.")
             );
@@ -97,7 +104,7 @@ impl Editor<'_> {
     }
 
     fn check_schema_name(&self, name: &str) -> Result<(), Error> {
-        if name.starts_with("pg_") {
+        if name.starts_with("pg_") && !self.context.nesting.is_internal {
             return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
                 .with_detail("The prefix \"pg_\" is reserved for system schemas."));
         }

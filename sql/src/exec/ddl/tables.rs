@@ -424,7 +424,7 @@ impl Editor<'_> {
         while let Some(id) = ids.get(done) {
             let mut table = self.table(*id);
             if !covered.contains(id) {
-                self.rights.require(&table.acl, Privileges::TRUNCATE, ObjectKind::Table, &table.name)?;
+                self.require_on_table(&table, Privileges::TRUNCATE)?;
             }
             let unvisited = Vec::from_iter(ids[visited..].iter().filter_map(|id| catalog.table_by_id(*id)));
             for partition in unvisited.into_iter().flat_map(|table| catalog.descendants_of(table)) {

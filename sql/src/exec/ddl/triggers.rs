@@ -119,7 +119,7 @@ impl Editor<'_> {
         check_trigger_kind(table, create)?;
         let referenced = create.referenced.as_ref().map(|name| self.find_table(name)).transpose()?;
         if let Some(other) = referenced.map(|id| self.table(id)) {
-            self.rights.require(&other.acl, Privileges::TRIGGER, ObjectKind::Table, &other.name)?;
+            self.require_on_table(&other, Privileges::TRIGGER)?;
         }
         let condition =
             create.condition.as_ref().map(|text| self.context.binder().trigger_condition_to_store(table, create, text));

@@ -128,6 +128,7 @@ impl ChildSearch<'_> {
     async fn search_in_read_view(&self, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
         let mut outer =
             transaction.statement().renew_read_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
+        transaction.statement().refuse_leases_in_view();
         let mark = transaction.marks().read_mark();
         transaction.marks().read_as_of(None);
         transaction.catalog().uses_table(self.link.child);

@@ -38,6 +38,11 @@ impl TargetKeys {
         TargetKeys { first: HashSet::new(), bytes_left, later: None, accepted: 0 }
     }
 
+    /// For a statement that stops changing each row as it finds it. Positions count from the next row on.
+    pub(super) fn begin_spooling(&mut self) {
+        (self.bytes_left, self.accepted) = (0, 0);
+    }
+
     /// Accepts the next row, unless its key is already known to be a repetition.
     pub(super) fn accept(&mut self, key: &Bytes, run: &Run) -> Result<bool, Error> {
         if self.first.contains(key) {

@@ -35,7 +35,7 @@ use crate::key;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::target::{BoundIndex, Record, ShadowTarget, Target};
 use crate::statistics::TableCounters;
-use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
+use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowKind, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// The number of rows that are looked up and written together.
@@ -645,18 +645,6 @@ pub(crate) fn shadow_row(
     ))
 }
 
-/// A row id for a table without a primary key. Storage picks an id whose slot is in a replica set that the transaction
-/// writes to. If the table has a home slot, that is always the same replica set, and all rows would stay there if the
-/// table were later distributed by row id. So the ids of such a table use all slots in turn.
-fn new_row_id(table: &Table, transaction: &mut dyn Transaction) -> [u8; 16] {
-    let mut id = transaction.new_row_id();
-    if table.home.is_some() {
-        let slot = u16::from_be_bytes([id[14], id[15]]) % key::SLOTS;
-        id[..2].copy_from_slice(&slot.to_be_bytes());
-    }
-    id
-}
-
 fn new_row(
     target: &Target,
     row: &[Value],
@@ -666,7 +654,10 @@ fn new_row(
     let table = &target.table;
     let key = match table.primary_key {
         Some(_) => table.key_of(row)?,
-        None => [&key::storage_prefix(table.storage_id)[..], &new_row_id(table, transaction)].concat().into(),
+        None => {
+            let id = transaction.new_row_id(if table.home.is_some() { RowKind::HomeTable } else { RowKind::Table });
+            [&key::storage_prefix(table.storage_id)[..], &id].concat().into()
+        }
     };
     key::check_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
     Ok(Record {

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub(crate) use bulk::{BulkLoad, RowKeys, TablePart};
 pub(crate) use external_sort::ExternalSort;
 
 use super::old_rows::reword_for_existing_row;
@@ -90,7 +91,12 @@ impl Build {
     }
 
     /// Stores the progress and returns true, unless `expected` is given and differs from the stored progress.
-    pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
+    pub(crate) async fn report(
+        &self,
+        expected: Option<&Build>,
+        rate: Option<u64>,
+        database: &dyn Database,
+    ) -> Result<bool, Error> {
         let mut transaction = begin_builder(database)?;
         if expected.is_some()
             && SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.as_ref()
@@ -98,7 +104,7 @@ impl Build {
         {
             return Ok(false);
         }
-        self.write(&mut *transaction).await?;
+        SystemRow::index_build(self.index).write(Some(self.encode_with_rate(rate)), &mut *transaction).await?;
         transaction.commit().await.map(|()| true)
     }
 
@@ -140,6 +146,11 @@ impl Build {
                 return Ok(None);
             }
         }
+    }
+
+    /// Whether the build has been completed or cancelled, or its target dropped. `false` may be outdated.
+    pub(crate) async fn has_ended(&self, database: &dyn Database) -> Result<bool, Error> {
+        Ok(self.table_in_progress(&mut *begin_builder(database)?).await?.is_none())
     }
 
     /// Opens a read-only snapshot for listing rows; `None` if the build has ended. The snapshot's catalog has the new

@@ -195,6 +195,7 @@ impl IndexReader {
             limit,
             pushdown: None,
             condition: None,
+            joined: None,
             short,
             client: true,
         };

@@ -91,6 +91,11 @@ impl ScanPushdown {
 /// The [condition](crate::storage::Scan::condition) of a scan whose rows are filtered on the gateway: the leading parts
 /// of the filter that can be pushed down.
 pub(crate) fn condition(access: &Access, filter: &Option<Expr>, frame: &Frame<'_>) -> Option<Bytes> {
+    condition_of(access, conditions(filter), frame)
+}
+
+/// [`condition`] for a list of conditions.
+pub(super) fn condition_of(access: &Access, filter: &[Expr], frame: &Frame<'_>) -> Option<Bytes> {
     let output = |_| OutputSpec::Rows { projection: &[], keyed: false };
     encode_leading_conditions(access, filter, output, frame).map(|(encoded, _)| encoded)
 }
@@ -114,7 +119,7 @@ impl KeySearch {
         let columns = Vec::from_iter(0..access.columns.len());
         let projection = |pushed: usize| if pushed < conditions(filter).len() { &columns[..] } else { &[] };
         let output = |pushed| OutputSpec::Rows { projection: projection(pushed), keyed: true };
-        let (encoded, pushed) = encode_leading_conditions(access, filter, output, frame)?;
+        let (encoded, pushed) = encode_leading_conditions(access, conditions(filter), output, frame)?;
         Some(KeySearch { encoded, pushed, projection: projection(pushed).to_vec() })
     }
 
@@ -143,11 +148,10 @@ impl KeySearch {
 /// `output` gets too.
 fn encode_leading_conditions<'a>(
     access: &Access,
-    filter: &Option<Expr>,
+    all: &[Expr],
     output: impl FnOnce(usize) -> OutputSpec<'a>,
     frame: &Frame<'_>,
 ) -> Option<(Bytes, usize)> {
-    let all = conditions(filter);
     let (scope, semantics) = (frame.scope(), frame.context.grid_semantics());
     let mut evaluate = |expr: &Expr| expr.eval(&scope, &[]).ok();
     let zone = &frame.context.format.time_zone;
@@ -167,6 +171,7 @@ fn encode_leading_conditions<'a>(
         codec: &access.codec,
         stored_ordinals: &access.stored_ordinals,
         filter,
+        join: None,
         output,
         limit: None,
         time_zone,
@@ -181,19 +186,22 @@ fn is_keyed(access: &Access) -> bool {
     access.ordered || access.reverse
 }
 
+/// The number of rows that each page must return, if a top-N sort is pushed down.
+pub(super) fn top_n_count(plan: &SelectPlan, spec: &Pushdown, frame: &Frame<'_>, limit: Option<u64>) -> Option<usize> {
+    // If LIMIT is absent or NULL, `limit` is only a hint of how many rows the caller wants, so top-N must not use it.
+    let has_limit = |it: &Expr| it.eval(&frame.scope(), &[]).is_ok_and(|rows| !rows.is_null());
+    let is_pushed = |count: &u64| *count <= TOP_N_MAX && spec.top_n && plan.limit.as_ref().is_some_and(has_limit);
+    limit.filter(is_pushed).map(|count| count as usize)
+}
+
 fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, frame: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
     let all = conditions(&plan.filter);
     let scope = frame.scope();
-    // If LIMIT is absent or NULL, `limit` is only a hint of how many rows the caller wants, so top-N must not use it.
-    let has_limit = || plan.limit.as_ref().is_some_and(|it| it.eval(&scope, &[]).is_ok_and(|rows| !rows.is_null()));
-    let output = match (&plan.grouping, limit) {
+    let output = match (&plan.grouping, top_n_count(plan, spec, frame, limit)) {
         (Some(grouping), _) if spec.groups => OutputSpec::Groups { keys: &grouping.keys, calls: &grouping.aggregates },
-        (_, Some(count @ ..=TOP_N_MAX)) if spec.top_n && has_limit() => OutputSpec::TopN {
-            projection: &spec.projection,
-            output: &plan.output,
-            order: &plan.order_by,
-            count: count as usize,
-        },
+        (_, Some(count)) => {
+            OutputSpec::TopN { projection: &spec.projection, output: &plan.output, order: &plan.order_by, count }
+        }
         _ => OutputSpec::Rows { projection: &spec.projection, keyed: is_keyed(access) },
     };
     // The replicas end a page at the limit, which helps only if no later stage needs all rows.
@@ -204,6 +212,7 @@ fn encode(plan: &SelectPlan, access: &Access, spec: &Pushdown, frame: &Frame<'_>
         codec: &access.codec,
         stored_ordinals: &access.stored_ordinals,
         filter: &all[..spec.conditions],
+        join: None,
         output,
         limit,
         time_zone: has_zone.then_some(&frame.context.format.time_zone),

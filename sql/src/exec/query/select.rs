@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::aggregate::Groups;
 use super::blocking::{BlockingStage, OutputSink};
+use super::join_pushdown::PendingJoin;
 use super::lock_order::{first_sorted_rows, needs_lock_order, next_sorted_run, reads_keys_before_locking};
 use super::locking::{next_matching_rows, recheck_locked_rows};
 use super::pushdown::ScanPushdown;
@@ -104,8 +105,11 @@ impl SelectStream {
         // A table source gets the limit even if a later stage needs all rows, because the limit determines when it
         // locks them.
         let may_stop = plan.is_streaming() || (plan.stops_after_distinct_rows() && plan.has_only_scans());
-        let limit = limit.filter(|_| may_stop || matches!(plan.source, Source::Table(_)));
-        let mut source = SourceState::new(plan, frame, limit, pushdown.as_ref())?;
+        let source_limit = limit.filter(|_| may_stop || matches!(plan.source, Source::Table(_)));
+        let mut source = match PendingJoin::new(plan, frame, source_limit, limit) {
+            Some(join) => SourceState::PendingJoin(join),
+            None => SourceState::new(plan, frame, source_limit, pushdown.as_ref())?,
+        };
         if let (SourceState::Table(TableReader::Keys(keys, mode)), Source::Table(access)) = (&mut source, &plan.source)
             && keys.len() > 1
             && reads_keys_before_locking(plan, access, frame)
@@ -193,6 +197,10 @@ impl SelectStream {
         filter: &KeyFilter,
     ) -> Result<(), Error> {
         match (origin(plan, ordinal), &mut self.source) {
+            (Some(_), SourceState::PendingJoin(join)) => {
+                join.key_filters.push((ordinal, filter.clone()));
+                Ok(())
+            }
             (Some(Origin::Input(input, ordinal)), source) => source
                 .first_input()
                 .map_or(Ok(()), |stream| with_stack(|| stream.add_key_filter(input, frame, ordinal, filter))),
@@ -208,6 +216,24 @@ impl SelectStream {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Starts a join that may run at the replicas, there or here.
+    async fn start_join(
+        &mut self,
+        plan: &SelectPlan,
+        frame: &Frame<'_>,
+        storage: &mut Reader<'_>,
+    ) -> Result<(), Error> {
+        let SourceState::PendingJoin(join) = &mut self.source else { return Ok(()) };
+        if let Some(scan) = join.start(plan, frame, storage).await? {
+            self.source = SourceState::JoinAtReplicas(Box::new(scan));
+            self.meter.iter().for_each(Meter::note_join_at_replicas);
+            return Ok(());
+        }
+        let (hint, key_filters) = (join.hint, std::mem::take(&mut join.key_filters));
+        self.source = SourceState::new(plan, frame, hint, None)?;
+        key_filters.iter().try_for_each(|(ordinal, filter)| self.add_key_filter(plan, frame, *ordinal, filter))
     }
 
     fn time(&self, part: Part) -> Option<Stopwatch> {
@@ -332,6 +358,9 @@ impl SelectStream {
             (self.pushdown, self.is_pushdown_deferred) = (ScanPushdown::new(plan, frame, limit), false);
             self.pushdown.iter().for_each(|pushdown| reader.push_down(pushdown));
         }
+        if matches!(self.source, SourceState::PendingJoin(_)) {
+            Box::pin(self.start_join(plan, frame, storage)).await?;
+        }
         let all_conditions = conditions(&plan.filter);
         let (mut rows, remaining) = match (&mut self.source, &plan.source, &self.pushdown) {
             _ if !self.unfiltered.0.is_empty() => {
@@ -353,6 +382,13 @@ impl SelectStream {
                         (pushdown.rows(&output)?, pushdown.remaining_conditions(plan))
                     }
                     Some(PushdownPage::Stored(rows)) => (rows, all_conditions),
+                }
+            }
+            (SourceState::JoinAtReplicas(scan), ..) => {
+                match Box::pin(scan.next(&mut storage.metered(self.meter.as_ref()))).await? {
+                    None => return Ok(None),
+                    Some(output) if scan.returns_groups() => return Ok(Some(Batch::Groups(output))),
+                    Some(output) => scan.rows(&output, plan)?,
                 }
             }
             (source, plan, _) => match source.next(plan, frame, storage, demand).await? {

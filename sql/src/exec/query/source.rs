@@ -7,6 +7,7 @@ use quorate_sql_types::extended::xid::Xid;
 
 use super::cte::CteReader;
 use super::index_reader::IndexReader;
+use super::join_pushdown::{JoinScan, PendingJoin};
 use super::locking::RowLocker;
 use super::operator::OperatorState;
 use super::pushdown::ScanPushdown;
@@ -110,6 +111,10 @@ pub(crate) enum SourceState {
     Subquery(Box<SelectStream>),
     Locked(Box<RowLocker>),
     Operator(Box<OperatorState>),
+    /// The [`SelectStream`] replaces this before it reads the first row.
+    PendingJoin(Box<PendingJoin>),
+    /// The [`SelectStream`] reads this itself, because it may get groups instead of rows.
+    JoinAtReplicas(Box<JoinScan>),
 }
 
 impl SourceState {
@@ -174,9 +179,12 @@ impl SourceState {
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Materialized(rows, returned) => rows.len() == *returned,
-            SourceState::Values(_) | SourceState::Virtual(_) | SourceState::Operator(_) | SourceState::Locked(_) => {
-                false
-            }
+            SourceState::JoinAtReplicas(scan) => scan.is_done(),
+            SourceState::Values(_)
+            | SourceState::Virtual(_)
+            | SourceState::Operator(_)
+            | SourceState::Locked(_)
+            | SourceState::PendingJoin(_) => false,
         }
     }
 
@@ -303,15 +311,7 @@ impl TableReader {
             return Ok(TableReader::Keys(Vec::new().into_iter(), ReadMode::Client));
         }
         let is_full_scan = access.path.is_full_scan();
-        let used =
-            TableCounters { scans: is_full_scan.into(), lookups: (!is_full_scan).into(), ..TableCounters::default() };
-        frame.context.count(&access.table, used);
-        super::tracing::trace_read(access, frame);
-        // Reads by primary key are not counted per index. Their count is the table's lookups minus the scans of its
-        // other indexes.
-        for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
-            frame.context.count_index_scan(&access.table, path.bound.index.id);
-        }
+        count_access(access, frame);
         let is_retryable = !matches!(frame.plan.body, Body::CopyOut(..));
         match &access.path {
             Path::Index(_) | Path::Union(_) => {
@@ -337,6 +337,7 @@ impl TableReader {
                         limit,
                         pushdown: pushdown.map(|pushdown| pushdown.encoded.clone()),
                         condition: pushdown.and_then(ScanPushdown::condition),
+                        joined: None,
                         short: path.short && is_retryable && limit.is_none_or(|rows| rows <= KEYS_AT_ONCE as u64),
                         client: true,
                     };
@@ -448,6 +449,20 @@ impl TableReader {
                 TableReader::Scan(_) => true,
                 TableReader::Index(reader) => reader.mode == ReadMode::Client,
             }
+    }
+}
+
+/// Adds the start of a read to the statistics of its table and indexes.
+pub(super) fn count_access(access: &Access, frame: &Frame<'_>) {
+    let is_full_scan = access.path.is_full_scan();
+    let used =
+        TableCounters { scans: is_full_scan.into(), lookups: (!is_full_scan).into(), ..TableCounters::default() };
+    frame.context.count(&access.table, used);
+    super::tracing::trace_read(access, frame);
+    // Reads by primary key are not counted per index. Their count is the table's lookups minus the scans of its
+    // other indexes.
+    for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
+        frame.context.count_index_scan(&access.table, path.bound.index.id);
     }
 }
 
@@ -585,7 +600,7 @@ fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec
 }
 
 /// The range of keys to scan, and its placement; `None` if it is empty or a bound is NULL.
-fn key_range(
+pub(super) fn key_range(
     access: &Access,
     range: &RangePath,
     frame: &Frame<'_>,

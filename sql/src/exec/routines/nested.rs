@@ -333,10 +333,20 @@ impl Invocation<'_> {
         scope: RoutineScope<'_>,
         wanted: FetchMode,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
-        if self.is_retried_alone(statement) {
-            return Box::pin(self.run_with_retries(statement, scope, wanted)).await;
+        let role = || self.context.rights().ok().map(|rights| rights.user.clone());
+        let audited = match self.context.nesting.is_internal {
+            true => None,
+            false => self.context.session_state.audit.begin(&statement.parsed, role),
+        };
+        let result = if self.is_retried_alone(statement) {
+            Box::pin(self.run_with_retries(statement, scope, wanted)).await
+        } else {
+            self.attempt(statement, scope, wanted, false).await
+        };
+        if let Some(audited) = audited {
+            self.context.session_state.audit.end(&audited, result.as_ref().err(), true);
         }
-        self.attempt(statement, scope, wanted, false).await
+        result
     }
 
     pub(super) async fn attempt(
@@ -350,6 +360,7 @@ impl Invocation<'_> {
         let plan = self.plan(statement, scope).await?;
         self.check_allowed(&plan)?;
         check_writable(&plan, &self.context)?;
+        self.context.session_state.routines.before_table_use(&plan, &self.context.catalog)?;
         let mut run = self.execution_of(&plan, scope.variables)?;
         if statement.is_dynamic {
             run.context.nesting.chain = None;
@@ -458,6 +469,11 @@ impl Invocation<'_> {
         if let Some(Statement::Role(statement)) = utility {
             return Box::pin(self.change_roles(statement)).await;
         }
+        if let Some(Statement::SetDefault(set)) = utility
+            && let Some(change) = crate::exec::ddl::roles::as_role_change(set, &*self.context.rights()?)
+        {
+            return Box::pin(self.change_roles(&change)).await;
+        }
         let rows = match wanted {
             FetchMode::First(limit) => Some(limit as u64),
             FetchMode::Prefetch if is_fetched_lazily(&plan) => Some(FIRST_FETCH_ROWS as u64),
@@ -515,7 +531,8 @@ impl Invocation<'_> {
                 FetchMode::Prefetch if rows.len() >= limit || bytes > PREFETCH_BYTES => {
                     return Ok((rows, count, stream.is_done()));
                 }
-                FetchMode::All => run.check_memory(bytes)?,
+                // The pages of a large object become one value, which only the session's memory limits.
+                FetchMode::All if !self.context.nesting.is_internal => run.check_memory(bytes)?,
                 _ => {}
             }
         }

@@ -3,6 +3,7 @@
 use super::Invocation;
 use crate::context::{EvalContext as _, SessionInfo as _};
 use crate::error::{Error, SqlState};
+use crate::exec::ddl::roles;
 use crate::exec::ddl::scope::creates_temporary;
 use crate::exec::statement::Outcome;
 use crate::parse::ddl::Change;
@@ -125,7 +126,9 @@ impl Invocation<'_> {
             let message = format!("{} is not allowed in a non-volatile function", statement.tag);
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let (staged, notices) = crate::exec::ddl::roles::stage(statement, &self.context).await?;
+        let (rights, catalog) = (self.context.rights()?, &self.context.catalog);
+        roles::refuse_users_of_large_objects(&statement.change, &rights, catalog, self.transaction).await?;
+        let (staged, notices) = roles::stage(statement, &self.context).await?;
         self.context.change_settings(|settings| {
             settings.stage_roles(staged);
             Ok(())
@@ -171,8 +174,8 @@ impl Invocation<'_> {
     }
 
     fn set(&self, scope: SetScope, name: &str, value: &SetValue) -> Result<(), Error> {
-        if needs_superuser(name) {
-            check_privilege(name, self.context.rights()?.is_superuser)?;
+        if needs_superuser(name, true) {
+            check_privilege(name, &*self.context.rights()?)?;
         }
         self.context.refuse_identity_change(name)?;
         self.context.change_settings(|settings| settings.set(scope, name, value)).map(drop)

@@ -68,6 +68,9 @@ impl Invocation<'_> {
             let hint = "Change the roles in a statement of their own.";
             return Err(Error::unsupported("COMMIT in a routine that has changed roles", hint));
         }
+        if commits && session_state.audit.needs_sync() {
+            Box::pin(session_state.audit.sync()).await;
+        }
         let options = TransactionOptions { read_only: self.was_read_only, retry_age: None, id: Some(chain.id.clone()) };
         let mut next = context.database.begin(&options)?;
         next.savepoint(chain.savepoint);
@@ -85,12 +88,14 @@ impl Invocation<'_> {
             ended.rollback().await;
             Ok(())
         };
+        session_state.audit.end_transaction(commits, outcome.as_ref().err());
         chain.id.store(0, Ordering::Relaxed);
         // Keep the routines' cursors open across the reset. All their rows have been computed above.
         let cursors = session_state.routines.checkpoint();
         let new_keys = session_state.routines.take_new_keys();
         session_state.reset_transaction_state();
         session_state.routines.rewind(&cursors);
+        session_state.routines.state().descriptors = Default::default();
         if let Some(mut new_keys) = new_keys {
             new_keys.end_transaction(commits);
             session_state.routines.state().new_keys = new_keys;
@@ -106,6 +111,7 @@ impl Invocation<'_> {
             locks_tables: false,
             strict_locks: settings.strict_locks(),
             readers_lock: settings.readers_lock(),
+            accepts_leases: settings.accepts_leases(),
         });
         self.transaction.table_locks().uses_unplanned_tables();
         outcome?;

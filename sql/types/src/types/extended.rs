@@ -91,6 +91,7 @@ extended_types! {
     TsTzMultirange 4534 6153 Multirange -1 ["tstzmultirange"];
     DateMultirange 4535 6155 Multirange -1 ["datemultirange"];
     Int8Multirange 4536 6157 Multirange -1 ["int8multirange"];
+    Regoper 2203 2208 Numeric 4 ["regoper"];
     Cstring 2275 1263 Pseudo -2 ["cstring"];
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use quorate_proto::admin::{GridRestoreReply, GridRevokeReply};
+use quorate_proto::admin::{DbBackupReply, GridRestoreReply, GridRevokeReply};
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::{Gateways, Session};
 use quorate_tests::wait::eventually;
@@ -35,7 +35,15 @@ async fn await_warnings(grid: &Grid, what: &str, holds: impl Fn(&str) -> bool) {
 /// Waits until the continuous backup has everything that is committed.
 async fn await_shipping(grid: &Grid) {
     let epoch = grid.session(1).number("CALL epoch_create()").await.unwrap() as u64;
-    await_job(grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
+    eventually("it is shipped", 2 * SETTLE, async || {
+        let printed = grid.admin().run(&["--json", "dbBackup", "demo"]).await.done()?;
+        // A scheduled backup may be the newest job.
+        let jobs = serde_json::from_str::<DbBackupReply>(&printed)?.jobs;
+        let mut shipped = jobs.iter().filter(|job| job.work == "continuous").filter_map(|job| job.last_good);
+        ensure!(shipped.any(|good| good.epoch >= epoch), "{jobs:?}");
+        Ok(())
+    })
+    .await;
 }
 
 fn files(folder: &Path) -> Vec<std::path::PathBuf> {
@@ -148,6 +156,9 @@ async fn a_lost_grid_is_restored_from_its_backups_alone() {
     grid.session(1).batch(setup).await.unwrap();
     session(&grid, "shop").batch(&format!("{FAMILY}; GRANT SELECT ON parent TO ann")).await.unwrap();
     grid.admin().must("dbDurability shop 0").await;
+    grid.admin().must("gridOptions -settings legacy -rebuildAfter 77").await;
+    let weekly = tempfile::tempdir().unwrap();
+    grid.admin().must(&format!("gridBackup -to {} -every 7d -keep 3", weekly.path().display())).await;
     grid.admin().must(&format!("gridBackup -to {location} -continuous {key}")).await;
     grid.session(1).batch("ALTER ROLE ann PASSWORD 'second'").await.unwrap();
     grid.admin().must(&format!("gridRevoke {STOLEN}")).await;
@@ -165,7 +176,17 @@ async fn a_lost_grid_is_restored_from_its_backups_alone() {
     for line in ["dbUnload demo -force -wait", "dbDestroy demo -wait"] {
         grid.admin().must(line).await;
     }
-    assert!(grid.admin().must(&restore).await.contains("The grid is restored"));
+    let said = grid.admin().must(&restore).await;
+    assert!(said.contains("The grid is restored") && said.contains("only with -withSchedules"), "{said}");
+    let options = grid.admin().must("gridOptions").await;
+    assert!(options.contains("legacy") && options.contains("after 77 s"), "{options}");
+    assert_eq!(super::reply(&grid, "dbBackup shop").await.schedules, []);
+    let hasty = format!("{restore} -withSchedules -nowait");
+    assert_eq!(grid.admin().run(&Vec::from_iter(hasty.split(' '))).await.code, 2);
+    let said = grid.admin().must(&format!("{restore} -withSchedules")).await;
+    assert!(said.contains("every 604800 s is resumed after the restore"), "{said}");
+    let schedules = super::reply(&grid, "dbBackup shop").await.schedules;
+    assert_eq!(Vec::from_iter(schedules.iter().map(|it| (it.every_seconds, it.keep))), [(7 * 86_400, Some(3))]);
 
     let port = grid.instance(1).sql_port;
     let connect = async |password: &str| {

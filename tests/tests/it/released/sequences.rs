@@ -24,6 +24,7 @@ async fn sequences_of_release_0_4_are_named_at_an_eviction_until_they_get_bounds
     grid.settled().await;
     let trigger = "CREATE TRIGGER t AFTER DELETE ON split REFERENCING OLD TABLE AS gone EXECUTE FUNCTION nothing()";
     assert_eq!(grid.session(1).refused(trigger).await, "0A000");
+    assert_eq!(grid.session(1).refused("SELECT lo_create(1)").await, "0A000");
 
     let evict_home = async |grid: &Grid| {
         let shown = grid.admin().must("--json dbDistribute demo -list").await;
@@ -52,4 +53,5 @@ async fn sequences_of_release_0_4_are_named_at_an_eviction_until_they_get_bounds
     assert!(!grid.admin().must(&format!("{command} -apply -yes")).await.contains("sequence"));
     assert!(grid.session(1).number("SELECT nextval('shop.invoice_id_seq')").await.unwrap() > 5_000_000);
     grid.session(1).batch(trigger).await.unwrap();
+    grid.session(1).batch("SELECT lo_create(1)").await.unwrap();
 }

@@ -117,6 +117,17 @@ impl<'a> Disk<'a> {
         })
     }
 
+    /// Flips a bit in the first block of one of the elements' tables, which may be in use. Returns that file.
+    pub fn rot(&self, rng: &mut StdRng) -> io::Result<PathBuf> {
+        let mut tables = files(&self.0.join("data/elements"))?;
+        tables.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "sst"));
+        let (path, _) = tables.choose(rng).ok_or(io::ErrorKind::NotFound)?;
+        let (file, at, mut byte) = (File::options().read(true).write(true).open(path)?, rng.random_range(0..16), [0]);
+        file.read_exact_at(&mut byte, at)?;
+        file.write_all_at(&[byte[0] ^ 1 << rng.random_range(0..8)], at)?;
+        Ok(path.clone())
+    }
+
     /// Flips a bit in one of the files that hold rows or log entries, and describes where. The instance must be dead.
     pub fn damage(&self, rng: &mut StdRng) -> io::Result<String> {
         let mut files = files(&self.0.join("data"))?;

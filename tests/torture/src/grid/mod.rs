@@ -75,12 +75,20 @@ pub struct Grid {
     pub network: Network,
     /// Its operator.
     pub operator: Operator,
+    /// The files with flipped bits that the instances have yet to remove.
+    pub(crate) rotten_files: Vec<PathBuf>,
     _ports: Ports,
 }
 
 impl Grid {
-    /// Founds one in a directory, with an open database. Only `with_clocks` can those be set.
-    pub async fn start(options: &Options, directory: &Path, with_clocks: bool) -> anyhow::Result<Grid> {
+    /// Founds one in a directory, with an open database. Only `with_clocks` can those be set. `with_scrubs`, the
+    /// instances scrub all the time.
+    pub async fn start(
+        options: &Options,
+        directory: &Path,
+        with_clocks: bool,
+        with_scrubs: bool,
+    ) -> anyhow::Result<Grid> {
         ensure!(cfg!(target_os = "linux"), "the rig makes grids on Linux only: name one of your own by --gateway");
         let folder = options.programs.clone().unwrap_or(std::env::current_exe()?.with_file_name(""));
         let find = |program: &Path| program.canonicalize().with_context(|| format!("{} is needed", program.display()));
@@ -107,11 +115,12 @@ impl Grid {
             programs: [new, old],
             network: Network::new(),
             operator: Operator { program: find(&folder.join("quorate-admin"))?, addresses: of_managers(1).join(",") },
+            rotten_files: Vec::new(),
             _ports: ports,
         };
         for (&[sql, peer, proxy], number) in places.iter().zip(1..) {
             let folder = directory.canonicalize()?.join(format!("instance{number}"));
-            let config = toml::toml! {
+            let mut config = toml::toml! {
                 host = "localhost"
                 single_host = true
                 instance = (format!("instance{number}"))
@@ -124,6 +133,12 @@ impl Grid {
                 memory_limit = "512MiB"
                 read_lease = (options.read_lease)
             };
+            if with_scrubs {
+                config.extend(toml::toml! {
+                    scrub_interval = "5s"
+                    scrub_cpu_percent = 10
+                });
+            }
             grid.network.add(number, proxy, peer).await?;
             grid.hosts.push(Host::new(folder, launch_options.clone(), &config)?);
             grid.addresses.push(format!("postgresql://quorate@{sql}/{DATABASE}").parse()?);
@@ -220,9 +235,15 @@ impl Grid {
         let (operator, gateways) = (self.operator.clone(), self.gateways.borrow().clone());
         self.supervising(eventually(async || {
             for (gateway, number) in gateways.iter().zip(1..) {
-                Client::connect(gateway, "serializable", Protocol::Simple, false, StdRng::seed_from_u64(0))
-                    .await
-                    .with_context(|| format!("instance{number}"))?;
+                Client::connect(
+                    gateway,
+                    &Client::settings("serializable", false),
+                    Protocol::Simple,
+                    false,
+                    StdRng::seed_from_u64(0),
+                )
+                .await
+                .with_context(|| format!("instance{number}"))?;
             }
             let status = operator.status().await?;
             ensure!(status.settled && status.open == "open" && status.health == "Normal", "{}", status.verdict);

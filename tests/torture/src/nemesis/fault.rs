@@ -33,6 +33,8 @@ pub enum Fault {
     Redistribute,
     /// A standby is made the active management instance
     SwitchManager,
+    /// Bits flip in the stores of one or two running instances, which must repair them without an operator
+    BitRot,
     /// A bit flips in a file; the instance is started on it, and then replaced
     Damage,
     /// A wall clock jumps, by a second to a month, ahead or back
@@ -133,6 +135,7 @@ impl Fault {
             self,
             Fault::Add
                 | Fault::Replace
+                | Fault::BitRot
                 | Fault::Damage
                 | Fault::Redistribute
                 | Fault::SwitchManager
@@ -179,6 +182,16 @@ impl Fault {
             Fault::KillManager => {
                 let active = eventually(async || grid.operator.active_manager().await).await?;
                 return grid.kill(&[active]).await.map(|()| format!("instance{active}, the active manager, is killed"));
+            }
+            Fault::BitRot => {
+                let other = rng.random_range(1..=grid.size());
+                let mut places = Vec::new();
+                for number in BTreeSet::from([victim, other]) {
+                    let file = eventually(async || Ok(grid.host(number).disk().rot(rng)?)).await?;
+                    places.push(file.display().to_string());
+                    grid.rotten_files.push(file);
+                }
+                return Ok(format!("bits flip in {}", places.join(" and ")));
             }
             Fault::Damage => {
                 grid.kill(&[victim]).await?;
@@ -261,6 +274,14 @@ impl Fault {
             }
             Fault::Replace => grid.balance().await,
             Fault::Redistribute => grid.finish_redistribution().await,
+            Fault::BitRot => {
+                let files = std::mem::take(&mut grid.rotten_files);
+                let repaired = eventually(async || {
+                    let left = files.iter().find(|file| file.exists());
+                    left.map_or(Ok(()), |file| Err(anyhow::anyhow!("{} is not repaired", file.display())))
+                });
+                grid.supervising(repaired).await
+            }
             // Undetected damage on several instances would add up to the loss of a majority.
             Fault::Damage => {
                 grid.supervise()?;

@@ -38,8 +38,15 @@ pub(super) struct Changes {
     transfers: i64,
 }
 
-fn drop_slot(table: &Table) -> String {
+pub(super) fn drop_slot(table: &Table) -> String {
     format!("SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots WHERE slot_name = '{table}'")
+}
+
+pub(super) fn advance_slot(table: &Table, end: i64) -> String {
+    format!(
+        "SELECT count(pg_replication_slot_advance(slot_name, '0/0'::pg_lsn + {end})) FROM pg_replication_slots \
+                     WHERE slot_name = '{table}' AND confirmed_flush_lsn - '0/0' < {end}"
+    )
 }
 
 impl Workload for Changes {
@@ -101,11 +108,7 @@ impl Workload for Changes {
                     value("v")
                 );
                 *seen = client.rows(peek).await?;
-                let advance = format!(
-                    "SELECT count(pg_replication_slot_advance(slot_name, '0/0'::pg_lsn + {end})) FROM pg_replication_slots \
-                     WHERE slot_name = '{table}' AND confirmed_flush_lsn - '0/0' < {end}"
-                );
-                client.execute(advance).await?;
+                client.execute(advance_slot(table, end)).await?;
             }
             Action::Read(seen) => {
                 *seen = client.numbers(format!("SELECT v FROM {table} WHERE k < {ACCOUNTS} ORDER BY k")).await?

@@ -29,8 +29,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RunContext {
     /// The current gateways; never empty.
     pub gateways: watch::Receiver<Vec<Config>>,
-    /// The isolation level, as SQL spells it.
-    pub isolation: String,
+    /// The statements that begin each session. See [`Client::settings`].
+    pub settings: Vec<String>,
     /// The model that histories will be checked against.
     pub model: Model,
     /// Clients are spread over these; never none.
@@ -67,7 +67,7 @@ impl RunContext {
         rng: &mut StdRng,
     ) -> Result<Client, Failure> {
         let gateway = self.gateways.borrow()[self.gateway_of(client)].clone();
-        Client::connect(&gateway, &self.isolation, protocol, is_slow, StdRng::from_rng(rng)).await
+        Client::connect(&gateway, &self.settings, protocol, is_slow, StdRng::from_rng(rng)).await
     }
 }
 

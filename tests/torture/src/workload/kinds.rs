@@ -6,7 +6,7 @@ use futures::future::LocalBoxFuture;
 
 use super::driver::{self, Clients, RunContext};
 use super::{
-    Workload, audit, bank, booking, changes, foreign_key, join, mutex, parent_lock, queue, register, schema, set,
+    Workload, audit, bank, booking, bulk, changes, foreign_key, join, mutex, parent_lock, queue, register, schema, set,
     transactions, unique,
 };
 use crate::check::{Anomalies, Model};
@@ -21,6 +21,8 @@ pub struct Kind {
     pub needs_indexes: bool,
     /// Whether a run of all workloads skips it if the server refuses its SQL.
     pub is_optional: bool,
+    /// Whether it runs only if it is named.
+    pub is_heavy: bool,
     /// Creates the workload's tables, and returns its clients.
     pub prepare: for<'a> fn(&'a RunContext) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
     /// Judges the history in a file.
@@ -46,6 +48,7 @@ pub const ALL: &[Kind] = &[
     kind::<audit::Audit>(),
     kind::<join::Join>(),
     kind::<changes::Changes>(),
+    kind::<bulk::Bulk>(),
 ];
 
 const fn kind<W: Workload>() -> Kind {
@@ -53,6 +56,7 @@ const fn kind<W: Workload>() -> Kind {
         name: W::NAME,
         needs_indexes: W::NEEDS_INDEXES,
         is_optional: W::IS_OPTIONAL,
+        is_heavy: W::IS_HEAVY,
         prepare: |context| Box::pin(driver::prepare::<W>(context)),
         check: |file, model| {
             let mut found = Anomalies::default();

@@ -3,6 +3,7 @@
 mod audit;
 mod bank;
 mod booking;
+mod bulk;
 mod changes;
 mod driver;
 mod foreign_key;
@@ -40,6 +41,8 @@ trait Workload: Default + 'static {
     const NEEDS_INDEXES: bool = false;
     /// Whether it needs SQL that a grid below the newest feature level may refuse, such as triggers.
     const IS_OPTIONAL: bool = false;
+    /// Whether it would starve other workloads, and so runs only if it is named.
+    const IS_HEAVY: bool = false;
 
     /// An operation, with fields for its result. It is stored as `{"f": …, "value": …}`.
     type Action: Clone + Serialize + DeserializeOwned;

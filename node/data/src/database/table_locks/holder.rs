@@ -318,7 +318,7 @@ impl TableHolder {
     /// Sends a message in the background. If it is lost, the first waiter at each gateway notices.
     fn send_to_others(&self, request: Request) -> Option<JoinHandle<()>> {
         let database = self.database.clone();
-        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        let runtime = quorate_budget::serving_runtime()?;
         Some(runtime.spawn(async move { database.send_to_others(&request).await }))
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_files::may_exist;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 use super::{Elements, Entry, State};
 use crate::replica_set::context::ElementContext;
 use crate::replica_set::maintenance::Maintenance;
+use crate::replica_set::repair::{self, Repair, RepairOutcome};
 use crate::replica_set::survivor_bootstrap;
 use crate::store::disk::SpaceLevel;
 use crate::store::element::{self, Element, OpenError};
@@ -41,10 +43,15 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Runs one element until it is destroyed or forgotten, or the instance stops.
 pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
     let (mut maintenance, mut desired_changed_at) = (Maintenance::default(), Instant::now());
+    let mut reported_damage = None;
     loop {
         // Read before the desired state, so that the confirmation cannot be newer than that state.
         let confirmed = *elements.confirmed.lock();
         let desired = entry.desired.lock().clone();
+        if desired.is_halted || matches!(desired.goal, Goal::Unloaded | Goal::Destroyed) {
+            // A transfer in progress holds the element, which could not be closed.
+            maintenance.repair = Repair::default();
+        }
         let progressed = step(&elements, &entry, &desired).await;
         let state = entry.state.lock().clone();
         if state.status == Status::Destroyed
@@ -54,6 +61,7 @@ pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
         }
         if state.element.is_none() {
             maintenance.compaction.unloaded();
+            maintenance.repair = Repair::default();
         }
         if progressed {
             continue;
@@ -64,15 +72,13 @@ pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
             () = entry.changed.notified() => desired_changed_at = Instant::now(),
             () = next_tick(&state, &desired, may_quiesce), if state.element.is_some() || is_waiting(&state, &desired) => {
                 let Some(element) = state.element.clone() else { continue };
-                let is_abandoned = quorate_raft::StateMachine::is_abandoned(&*element);
-                let directory = || elements.context.directory.element(desired.element);
-                if let Some(missing) = element.missing_files().or_else(|| is_abandoned.then(directory)) {
+                if let Some(missing) = element.missing_files() {
                     let (database, set) = (&desired.database_name, desired.set);
                     let missing = missing.display();
-                    if is_abandoned || resign_leadership(&element, &desired).await {
+                    if resign_leadership(&element, &desired).await || element.is_damaged() {
                         tracing::error!(database, set, element = desired.element, %missing, "the files of a running element are gone");
                         // Closing waits until all references to the element are dropped.
-                        drop((state, element));
+                        drop((state, element, std::mem::take(&mut maintenance.repair)));
                         unload(&elements, &entry, &desired).await;
                         continue;
                     }
@@ -84,14 +90,26 @@ pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
                         );
                     }
                 }
+                // Management must record the damage, even if the repair ends before the next periodic report.
+                let damage = element.damage.message();
+                if damage != reported_damage {
+                    reported_damage = damage;
+                    elements.changed.send_modify(|version| *version += 1);
+                }
                 maintenance.perform(&element, &desired, confirmed, &elements.context).await;
+                if let Some(outcome) = maintenance.repair.advance(&element, &desired, &elements.context).await {
+                    let cause = element.damage.failure().unwrap_or_default().to_owned();
+                    drop((state, element, std::mem::take(&mut maintenance)));
+                    end_repair(&elements, &entry, &desired, outcome, &cause).await;
+                    continue;
+                }
                 *entry.move_outcome.lock() = maintenance.membership.outcome;
                 *entry.lagging_replicas.lock() = maintenance.lagging_replicas(&element);
             }
             () = elements.stop.cancelled() => {
                 let loaded = state.element.is_some();
                 // Closing waits until all references to the element are dropped.
-                drop(state);
+                drop((state, maintenance.repair));
                 if loaded {
                     unload(&elements, &entry, &desired).await;
                 }
@@ -101,12 +119,41 @@ pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
     }
 }
 
+/// Unloads a damaged element, and gives it its new store or leaves it to management.
+async fn end_repair(
+    elements: &Arc<Elements>,
+    entry: &Entry,
+    desired: &DesiredElement,
+    outcome: RepairOutcome,
+    cause: &str,
+) {
+    unload(elements, entry, desired).await;
+    let RepairOutcome::Fetched(copy) = outcome else {
+        return elements.set_status(entry, Status::LoadFailed, format!("{LOST_FILES}: {cause}"));
+    };
+    let (database, directory) = (&desired.database_name, elements.context.directory.element(desired.element));
+    // After a failure the element is loaded as damaged again, and starts over.
+    match quorate_budget::run_blocking(|| element::replace_store(&directory, &copy)) {
+        Ok(()) => {
+            elements.repairs.fetch_add(1, Ordering::Relaxed);
+            tracing::info!(database, element = desired.element, "the element was repaired from a sound copy");
+        }
+        Err(error) => tracing::warn!(
+            database,
+            element = desired.element,
+            error = format!("{error:#}"),
+            "cannot repair the element yet"
+        ),
+    }
+}
+
 /// Waits until an element's timers must be checked again. `may_quiesce` allows the longest tick.
 async fn next_tick(state: &State, desired: &DesiredElement, may_quiesce: bool) {
     // A witness that becomes leader must transfer leadership before any request can be served.
     let settled =
         state.status == Status::Opened && desired.moving().is_none() && !desired.witnesses().contains(&desired.element);
-    if let Some(element) = state.element.as_ref().filter(|element| settled && is_idle(element)) {
+    if let Some(element) = state.element.as_ref().filter(|element| settled && !element.is_damaged() && is_idle(element))
+    {
         // A stand-in leader keeps looking for the preferred one.
         let stays = |group: &Group| group.term().is_none() || desired.preferred_leader == desired.element;
         let tick = async {
@@ -120,6 +167,7 @@ async fn next_tick(state: &State, desired: &DesiredElement, may_quiesce: bool) {
         tokio::select! {
             () = tick => return,
             () = element.activity.await_request() => {}
+            () = element.damage.await_failure() => {}
         }
     }
     aligned_tick(TICK).await;
@@ -325,12 +373,28 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement)
     let (set, clock, memory) = (desired.set, context.clock.clone(), context.memory.clone());
     let (transaction_settings, existed) = (context.transaction_settings, desired.created);
     let witness = desired.witnesses().contains(&desired.element);
-    let open = move || Element::open(&directory, set, clock, memory, transaction_settings, existed, witness);
+    let may_repair = !waits && repair::is_possible(desired);
+    let open = move || match Element::open(
+        &directory,
+        set,
+        clock.clone(),
+        memory.clone(),
+        transaction_settings,
+        existed,
+        witness,
+    ) {
+        Err(OpenError::Damaged(cause)) if may_repair => {
+            Element::without_store(&directory, set, clock, memory, transaction_settings, &cause)
+        }
+        opened => opened,
+    };
     let opened = quorate_platform::spawn_blocking(open).await;
     let failed = if creating { Status::CreateFailed } else { Status::LoadFailed };
     let element = match opened {
         Ok(Ok(element)) => element,
-        Ok(Err(OpenError::Lost(why))) => return elements.set_status(entry, failed, format!("{LOST_FILES}: {why}")),
+        Ok(Err(OpenError::Lost(why) | OpenError::Damaged(why))) => {
+            return elements.set_status(entry, failed, format!("{LOST_FILES}: {why}"));
+        }
         Ok(Err(OpenError::Failed(why))) => return elements.set_status(entry, failed, why),
         Err(error) => return elements.set_status(entry, failed, format!("opening the store failed: {error}")),
     };

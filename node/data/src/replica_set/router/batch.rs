@@ -99,7 +99,11 @@ mod tests {
 
     #[test]
     fn each_request_keeps_its_set_and_its_own_sender_vote() {
-        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, quorum_check: true });
+        let plain = Request::new(
+            Sender::Set(2),
+            Timestamp::ZERO,
+            Operation::Snapshot { at: None, leader_check: quorate_txn::protocol::LeaderCheck::Quorum },
+        );
         let with_vote = |term| Request { sender_vote: Some(SenderVote { voter: 9, leader: 4, term }), ..plain.clone() };
         let requests = [(7, with_vote(1)), (3, plain.clone()), (300, with_vote(2))];
         let message = encode(1, &requests);

@@ -1,5 +1,7 @@
 //! Starts, controls and finishes backup and restore jobs.
 
+use std::collections::BTreeSet;
+
 use quorate_levels::Feature;
 
 use crate::commands::backup::{BackupError, Change, JobControl};
@@ -9,13 +11,22 @@ use crate::commands::validation::require_level;
 use crate::model::backup::{BackupRequest, Backups, CompletedBackup, Job, JobKind, State};
 use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::lifecycle::Target;
-use crate::model::{Database, DatabaseNumber, Millis, Model};
+use crate::model::{Database, DatabaseNumber, Millis, Model, SetId};
 
 /// The most locations that are recorded for one database. Beyond that, the oldest ended jobs are dropped.
 const JOBS_MAX: usize = 16;
 
 /// The most locations with a continuous grid backup. It leaves space for a database's other jobs.
 const GRID_BACKUPS_MAX: usize = JOBS_MAX / 2;
+
+/// Makes `slots` the first map of a new database, unless it has another number of sets.
+fn adopt_slots(database: &mut Database, slots: &[SetId]) {
+    let own = &database.map.slots;
+    if slots.len() == own.len() && BTreeSet::from_iter(slots) == BTreeSet::from_iter(own) {
+        database.map.slots = slots.to_vec();
+        database.distribution.first_slots = Some(slots.to_vec());
+    }
+}
 
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
@@ -29,6 +40,7 @@ impl Model {
             has_ordered_sequences,
             has_auto_placement,
             spreads_by_size,
+            slots,
             ..
         } = change
         {
@@ -55,6 +67,9 @@ impl Model {
             self.database_mut(number).options.has_ordered_sequences = *has_ordered_sequences;
             self.database_mut(number).options.has_auto_placement = *has_auto_placement;
             self.database_mut(number).options.spreads_by_size = *spreads_by_size;
+            if let Some(slots) = slots.as_ref().filter(|_| self.level >= Feature::RestoredSlots.level()) {
+                adopt_slots(self.database_mut(number), slots);
+            }
         }
         let (run, number) = (self.sequence + 1, self.existing_database(name)?.number);
         // A database may have been renamed since the folder was chosen.
@@ -164,11 +179,10 @@ fn may_start(database: &Database, job_request: &BackupRequest) -> Result<bool, R
     }
     if !matches!(job_request.kind, JobKind::Restore(_)) {
         database.check_complete()?;
-    } else if database
-        .backups
-        .incomplete()
-        .is_none_or(|job| job.request.kind != job_request.kind || !job.is_replaced_by(job_request))
-    {
+    } else if database.backups.incomplete().is_none_or(|job| {
+        (&job.request.kind, &job.request.tables) != (&job_request.kind, &job_request.tables)
+            || !job.is_replaced_by(job_request)
+    }) {
         return Err(Refused::DatabaseExists(database.name.clone()));
     }
     let is_same = |job: &Job| {

@@ -22,7 +22,12 @@ impl Model {
             next.change_keys(&keys::Change::Revoke(key.clone()), at)?;
         }
         next.restore_roles(restore, at)?;
-        for (DatabaseSettings { name, isolation, options, .. }, Source { request, origin, .. }) in &restore.databases {
+        if let Some(options) = restore.options {
+            next.change_options(Some(options.enforces_settings), Some(options.rebuild_after), at)?;
+        }
+        for (DatabaseSettings { name, isolation, options, slots, .. }, Source { request, origin, .. }) in
+            &restore.databases
+        {
             let create = crate::commands::backup::Change::Create {
                 request: request.clone(),
                 lineage: origin.lineage,
@@ -33,6 +38,7 @@ impl Model {
                 has_ordered_sequences: options.has_ordered_sequences,
                 has_auto_placement: options.has_auto_placement,
                 spreads_by_size: options.spreads_by_size,
+                slots: slots.clone(),
             };
             let number = next.next.database;
             next.change_backups(name, &create, at)?;

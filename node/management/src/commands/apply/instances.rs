@@ -37,6 +37,9 @@ impl Model {
         next.grid = Some(grid);
         next.level = level;
         next.has_auto_placement = level >= Feature::HomePlacement.level();
+        if level >= Feature::GridOptions.level() {
+            next.options = crate::model::grid_options::GridOptions::OF_NEW_GRID;
+        }
         next.version += 1;
         next.changed(at, text);
         for spec in instances {

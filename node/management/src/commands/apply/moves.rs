@@ -9,7 +9,7 @@ impl Model {
     }
 
     /// Does nothing if the planner's view is outdated.
-    pub(super) fn begin_move(&mut self, step: &Step, at: Millis) -> Option<String> {
+    pub(super) fn begin_move(&mut self, step: &Step, is_rebuild: bool, at: Millis) -> Option<String> {
         let any = self.elements.get(step.members.first()?)?;
         let set = self.set_of(any).filter(|set| set.moving.is_none() && set.members == step.members)?;
         let mut member_specs = self.member_specs(set, &step.from);
@@ -21,6 +21,9 @@ impl Model {
             member_specs.push(*member_spec);
         }
         let wanted = match self.keeps_shape(step) {
+            keeps_shape if is_rebuild => {
+                keeps_shape && self.may_rebuild(&self.elements[&step.from[0]]) && self.is_available(set)
+            }
             true => {
                 let source = &self.elements[&step.from[0]];
                 let makes_way = source.witness && self.next_shape(set).is_some();
@@ -45,7 +48,8 @@ impl Model {
             .collect();
         let moving = Move { id: self.sequence, from: step.from.clone(), to, abandoned: false };
         self.sets_mut().find(|set| set.members == step.members)?.moving = Some(moving);
-        Some(format!("move {} started: {text}", self.sequence))
+        let cause = if is_rebuild { " automatically, because an instance stays down" } else { "" };
+        Some(format!("move {} started{cause}: {text}", self.sequence))
     }
 
     /// Abandons the chosen moves, and returns whether there were any.

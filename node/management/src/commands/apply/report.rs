@@ -3,10 +3,12 @@
 //! A report names the incarnation of its sender. Reports of an older incarnation are refused, so a delayed message
 //! cannot overwrite the state of a restarted instance.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::{ElementReport, Reply};
 use crate::commands::refusal::Refused;
 use crate::model::lifecycle::{Status, Target, path};
-use crate::model::{Element, ElementNumber, InstanceNumber, Millis, Model};
+use crate::model::{Element, ElementNumber, InstanceNumber, Millis, Model, reports_damage};
 
 impl Model {
     pub(crate) fn differs_from(&self, report: &ElementReport) -> bool {
@@ -15,7 +17,10 @@ impl Model {
         let failure = (&report.message, report.failed_at) != (&element.message, element.failed_at);
         let failed_anew = report.status.is_failed() && failure;
         let has_new_recovery_state = report.recovery_state.is_some() && report.recovery_state != element.recovery_state;
-        (report.status != element.status || failed_anew || has_new_recovery_state)
+        let has_new_damage_state = self.level >= Feature::DamageRepair.level()
+            && report.message != element.message
+            && (reports_damage(&report.message) || element.is_damaged());
+        (report.status != element.status || failed_anew || has_new_recovery_state || has_new_damage_state)
             && !self.has_not_begun(element, report.status)
     }
 
@@ -239,6 +244,9 @@ impl Model {
             let message = if index + 1 == steps.len() { report.message.as_str() } else { "" };
             self.set_status(report.element, *step, at, message).expect("paths consist of allowed changes");
         }
+        if steps.is_empty() && self.level >= Feature::DamageRepair.level() {
+            self.record_damage_event(report, at);
+        }
         let element = self.elements.get_mut(&report.element).expect("its steps were found");
         if report.failed_at > element.failed_at {
             element.since_ms = at;
@@ -248,6 +256,18 @@ impl Model {
         if report.recovery_state.is_some() || report.status == Status::Loading || report.status.is_loaded() {
             element.recovery_state.clone_from(&report.recovery_state);
         }
+    }
+
+    fn record_damage_event(&mut self, report: &ElementReport, at: Millis) {
+        let element = &self.elements[&report.element];
+        let state = match reports_damage(&report.message) {
+            true => &report.message,
+            false if element.is_damaged() => "repaired",
+            false => return,
+        };
+        let (database, instance) =
+            (&self.databases[&element.database].name, self.instances[&element.instance].full_name());
+        self.record_event(at, format!("element {} of database {database} on {instance} is {state}", element.number));
     }
 
     /// Drops the records of replaced elements and of databases once they are destroyed.

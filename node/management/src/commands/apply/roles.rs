@@ -18,7 +18,13 @@ impl Model {
             Change::Replace { roles: changed, by, .. } => {
                 for (name, role) in changed {
                     match role {
-                        Some(role) => roles.put(name, role.clone()),
+                        Some(role) => {
+                            // A restore may bring attributes that older members would not record.
+                            let mut role = role.clone();
+                            role.connection_limit.take_if(|_| self.level < Feature::RoleConnectionLimits.level());
+                            role.settings.retain(|_, _| self.level >= Feature::RoleSettings.level());
+                            roles.put(name, role);
+                        }
                         None => drop(roles.all.remove(name)),
                     }
                 }

@@ -47,7 +47,9 @@ impl Model {
                 (topology.balancing, topology.managers) = (false, 0);
                 Some("moves and pending additions and removals of instances are cancelled".to_owned())
             }
-            Change::Move(step) => self.begin_move(step, at),
+            Change::Move(step) => self.begin_move(step, false, at),
+            Change::Rebuild(step) => self.begin_move(step, true, at),
+            Change::Stopping { instance, incarnation } => self.record_stop(*instance, *incarnation),
             Change::Reshaped => self.finish_k_change(),
             Change::Abandon(id) => self.abandon_moves(|known| known == *id).then(|| format!("move {id} is abandoned")),
             Change::Moved(outcome) => self.end_move(*outcome),
@@ -119,6 +121,12 @@ impl Model {
             self.level >= Feature::TopologyChanges.level() && instance.spec.data && !self.databases.is_empty();
     }
 
+    fn record_stop(&mut self, instance: InstanceNumber, incarnation: u64) -> Option<String> {
+        let name = self.instances.get(&instance).filter(|known| known.incarnation <= incarnation)?.full_name();
+        let is_new = self.topology.stopped.insert(instance, incarnation) != Some(incarnation);
+        is_new.then(|| format!("instance {name} is being stopped, and its elements will wait for it"))
+    }
+
     fn write_off(&mut self, instance: InstanceNumber, at: Millis) -> Option<String> {
         let name = self.instances.get(&instance)?.full_name();
         for number in self.leftover_elements(instance).map(|element| element.number).collect::<Vec<_>>() {
@@ -144,6 +152,7 @@ impl Model {
         if topology.wanted.leaving.is_empty() {
             topology.managers = 0;
         }
+        topology.stopped.remove(&number);
         topology.departed.insert(number, name.clone());
         self.instances.remove(&number);
         self.elements.retain(|_, element| element.instance != number);

@@ -47,6 +47,10 @@ impl Model {
                 place.arguments()
             )
         }));
+        for (location, schedule) in &self.backup_schedules {
+            let error = schedule.starts.get(&database.number).and_then(|start| start.error.as_ref());
+            warnings.extend(error.map(|error| format!("the scheduled backup to {location} cannot start: {error}")));
+        }
         for place in database.backups.jobs.iter().filter(|job| job.is_continuous()).map(|job| &job.request.location) {
             warnings
                 .extend(self.conflicting_writers(database, place).find(|(_, job)| job.is_open()).map(|(other, _)| {

@@ -17,7 +17,7 @@ impl Model {
             && database.target >= Target::Loaded
             && set.moving.is_none()
             && self.copies(set).count() >= self.k() as usize
-            && self.members(set).all(|member| member.status.is_loaded())
+            && self.members(set).all(Element::is_sound)
     }
 
     pub(crate) fn has_lost_set(&self, database: &Database) -> bool {

@@ -16,6 +16,17 @@ impl Model {
         self.topology.wanted.leaving.contains(&instance)
     }
 
+    /// Whether an element's instance is down, and nothing forbids rebuilding it elsewhere once its time has passed.
+    pub(crate) fn may_rebuild(&self, element: &Element) -> bool {
+        let (topology, instance) = (&self.topology, &self.instances[&element.instance]);
+        let distribution = &self.databases[&element.database].distribution;
+        let is_replacing = distribution.goal.as_ref().is_some_and(|goal| !goal.replace.is_empty());
+        let was_stopped = topology.stopped.get(&instance.number).is_some_and(|start| *start >= instance.incarnation);
+        // An operator's change in progress may have its own plan for the instance.
+        let is_held = topology.paused || topology.wanted != Default::default() || distribution.paused || is_replacing;
+        !instance.up && self.options.rebuild_after > 0 && !was_stopped && !is_held
+    }
+
     /// Whether an instance has taken the name of one that has not departed yet. Until then it may lack copies or a vote
     /// in management, although all its elements are up to date.
     #[must_use]

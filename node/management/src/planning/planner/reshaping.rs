@@ -22,7 +22,7 @@ impl Planner<'_> {
     /// The healthiest copies stay, and the preferred leader among equals, unless only another choice leaves a host for
     /// the witness.
     fn reshape_set(&self, set: &ReplicaSet, copies: usize) -> NextStep {
-        let problems = |copy: &Element| (!copy.status.is_loaded(), self.model.is_leaving(copy.instance));
+        let problems = |copy: &Element| (!copy.is_sound(), self.model.is_leaving(copy.instance));
         let mut best: Vec<&Element> = self.model.copies(set).collect();
         best.sort_by_key(|copy| (problems(copy), copy.number != set.preferred_leader));
         let spare = best.get(copies).copied();
@@ -62,7 +62,7 @@ impl Planner<'_> {
             self.target(set, &[model.member_specs(set, &[witness.number]), vec![place]].concat(), true).ok()
         });
         let name = |element: &Element| model.instances[&element.instance].full_name();
-        match (witness_target, model.copies(set).find(|copy| !copy.status.is_loaded())) {
+        match (witness_target, model.copies(set).find(|copy| !copy.is_sound())) {
             (None, _) => NextStep::Wait(why),
             (Some(witness_target), None) => self.move_element(set, witness, witness_target),
             (Some(_), Some(away)) => NextStep::Wait(format!(

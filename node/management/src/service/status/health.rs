@@ -52,6 +52,9 @@ impl DatabaseView<'_> {
                     (health, format!("not open; {text}{}", self.sessions_left()))
                 }
                 Some(trouble) => trouble,
+                None if self.database.target == Target::Open && self.only_dead_leftovers(observed) => {
+                    ("Normal", "healthy; an instance that is down still has old elements".to_owned())
+                }
                 None if observed.iter().any(|observed| {
                     observed.set == 0 && !matches!(observed.status, Status::Evicted | Status::Destroyed)
                 }) && observed
@@ -89,6 +92,23 @@ impl DatabaseView<'_> {
         HealthSummary { health, text: text + &self.degraded_pairs_note(observed), next_steps }
     }
 
+    /// Whether all that remains to be done is to remove elements that were rebuilt elsewhere from instances that are
+    /// down. No data depends on that.
+    fn only_dead_leftovers(&self, observed: &[ObservedElement]) -> bool {
+        let (leftovers, others): (Vec<_>, Vec<_>) =
+            observed.iter().cloned().partition(|observed| self.is_dead_leftover(observed));
+        !leftovers.is_empty() && self.is_settled(&others)
+    }
+
+    fn is_dead_leftover(&self, observed: &ObservedElement) -> bool {
+        observed.set == 0
+            && matches!(observed.status, Status::Down | Status::Destroying)
+            && self.database.sets.iter().all(|set| set.moving.is_none())
+            && self.database.target == Target::Open
+            && !self.is_up(observed.element.instance)
+            && !self.model.is_leaving(observed.element.instance)
+    }
+
     /// The state of an incomplete restore, and the next steps.
     fn restore_summary(&self) -> (String, Vec<String>) {
         let name = &self.database.name;
@@ -119,7 +139,7 @@ impl DatabaseView<'_> {
             let name = self.model.instances[&last.element.instance].full_name();
             let note = if self.needs_operator(witness) {
                 format!("has a copy on {name}, which needs the other copy or the witness for a majority")
-            } else if self.live.behind_witness.contains(&away.element.number) {
+            } else if self.live.behind_logs.contains(&(away.element.number, witness.element.instance)) {
                 format!("no longer tolerates the loss of {name}")
             } else {
                 continue;
@@ -134,6 +154,9 @@ impl DatabaseView<'_> {
         let numbers = |sets: &mut dyn Iterator<Item = &pb::ReplicaSet>| {
             sets.map(|set| set.number.to_string()).collect::<Vec<_>>().join(", ")
         };
+        if let Some(damage) = self.irreparable_damage(sets) {
+            return Some(damage);
+        }
         let lost = sets.iter().filter(|set| !set.available).count();
         if lost > 0 {
             let in_lost =
@@ -191,6 +214,9 @@ impl DatabaseView<'_> {
                 "the disk of instance {instance} is nearly full: writes continue, and it stops when it is full"
             );
             return Some(("DatabaseImpeded", text));
+        }
+        if let Some(repairs) = Self::repairs(observed) {
+            return Some(repairs);
         }
         if sets.iter().any(|set| set.leader == 0) {
             let without = numbers(&mut sets.iter().filter(|set| set.leader == 0));
@@ -353,6 +379,10 @@ impl DatabaseView<'_> {
                 continue;
             }
             let step = match observed.status {
+                _ if self.is_dead_leftover(observed) => format!(
+                    "{}; if it is gone permanently: quorate-admin instanceDelete {instance} -apply",
+                    restart_advice(self.model.instances.get(&observed.element.instance), self.live)
+                ),
                 Status::Down => restart_advice(self.model.instances.get(&observed.element.instance), self.live),
                 status if self.needs_instance(status, observed.element) => {
                     restart_advice(self.model.instances.get(&observed.element.instance), self.live)
@@ -458,7 +488,7 @@ fn restart_advice(instance: Option<&Instance>, live: &LiveView) -> String {
     } else {
         format!("start instance {name}")
     };
-    format!("{what} (on {host}: quorate start --config FILE)")
+    format!("{what} (on {host}: its service or pod, or quorate start --config FILE)")
 }
 
 fn network_advice(instance: &Instance) -> String {

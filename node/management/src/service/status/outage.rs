@@ -54,6 +54,24 @@ impl DatabaseView<'_> {
         warnings.collect()
     }
 
+    /// Names the table moves that wait for the lost sets. Ending one changes the catalog, which needs every set.
+    pub(super) fn move_warning(contents: &SetContents) -> Option<String> {
+        let names = contents.moving_tables.join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "writes to these tables can fail, because they are being moved into a replica set without a majority: \
+                 {names}; a move continues when that set returns, and an eviction or a revival rolls it back"
+            )
+        })
+    }
+
+    /// Names the replication slots that any remedy but a restart would end.
+    pub(super) fn slot_warning(contents: &SetContents) -> Option<String> {
+        let names = contents.replication_slots.join(", ");
+        (!names.is_empty())
+            .then(|| format!("an eviction or a revival would invalidate these replication slots: {names}"))
+    }
+
     /// Compares a restore of the latest backup with the other remedies. `contents` is `None` if it is unknown.
     pub(super) fn restore_advice(&self, contents: Option<&SetContents>) -> Option<String> {
         let (job, _) = self.database.backups.sources().max_by_key(|(_, current_ms)| *current_ms)?;

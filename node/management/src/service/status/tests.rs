@@ -130,7 +130,7 @@ fn health_summaries_name_the_next_steps() {
     instance_down(&mut model, 4);
     assert_eq!(
         verdict(&model),
-        "not open; 1 of 6 elements is not loaded → start instance host4.instance1 (on host4: quorate start --config FILE) | quorate-admin dbOpen demo"
+        "not open; 1 of 6 elements is not loaded → start instance host4.instance1 (on host4: its service or pod, or quorate start --config FILE) | quorate-admin dbOpen demo"
     );
     accept(&mut model, Command::InstanceUp { instance: 4, incarnation: 2, start: None, at_ms: FIXED_TIME });
     all_report(&mut model, Status::Loaded);
@@ -145,13 +145,13 @@ fn health_summaries_name_the_next_steps() {
     instance_down(&mut model, 4);
     assert_eq!(
         verdict(&model),
-        "all data is available; 1 of 6 elements is not loaded → start instance host4.instance1 (on host4: quorate start --config FILE)"
+        "all data is available; 1 of 6 elements is not loaded → start instance host4.instance1 (on host4: its service or pod, or quorate start --config FILE)"
     );
     instance_down(&mut model, 5);
     assert_eq!(
         verdict(&model),
         "partly unavailable: no majority of elements in replica set 2 → \
-         start instance host4.instance1 (on host4: quorate start --config FILE) | start instance host5.instance1 (on host5: quorate start --config FILE)"
+         start instance host4.instance1 (on host4: its service or pod, or quorate start --config FILE) | start instance host5.instance1 (on host5: its service or pod, or quorate start --config FILE)"
     );
 }
 
@@ -189,7 +189,10 @@ fn an_operation_in_progress_is_named_in_the_status() {
         told(&model),
         (
             "no replica set has a majority of its elements loaded".to_owned(),
-            vec!["start instance host1.instance1 (on host1: quorate start --config FILE)".to_owned()]
+            vec![
+                "start instance host1.instance1 (on host1: its service or pod, or quorate start --config FILE)"
+                    .to_owned()
+            ]
         ),
         "somebody is missing"
     );
@@ -215,7 +218,10 @@ fn an_element_that_cannot_be_created_waits_for_its_instance() {
     }
     let status = observed(&model);
     assert_eq!(status.verdict, "all data is available; 1 of 3 elements is not loaded");
-    assert_eq!(status.next_steps, ["start instance host3.instance1 (on host3: quorate start --config FILE)"]);
+    assert_eq!(
+        status.next_steps,
+        ["start instance host3.instance1 (on host3: its service or pod, or quorate start --config FILE)"]
+    );
 }
 
 #[test]
@@ -232,7 +238,10 @@ fn an_element_that_cannot_be_destroyed_waits_for_its_instance() {
     report(&mut model, 3, &[(3, Status::Destroying, "")]);
     instance_down(&mut model, 3);
     let status = observed(&model);
-    assert_eq!(status.next_steps, ["start instance host3.instance1 (on host3: quorate start --config FILE)"]);
+    assert_eq!(
+        status.next_steps,
+        ["start instance host3.instance1 (on host3: its service or pod, or quorate start --config FILE)"]
+    );
     assert_eq!(status.elements[2].message, "its instance is not up");
 }
 
@@ -302,7 +311,7 @@ fn an_unreachable_instance_shows_as_down_at_once() {
     // Where its process is still there it cannot simply be started.
     view.unreachable.insert(2, Unreachable { reason: SILENT.to_owned(), since_ms: FIXED_TIME + 700 });
     let status = database_status(&model, "demo", &view).expect("it exists");
-    let advice = "instance host2.instance1 does not answer: check its network; if its process hangs, kill and restart it (on host2: quorate start --config FILE)";
+    let advice = "instance host2.instance1 does not answer: check its network; if its process hangs, kill and restart it (on host2: its service or pod, or quorate start --config FILE)";
     assert_eq!(status.next_steps, [advice]);
 }
 
@@ -408,4 +417,39 @@ fn a_single_manager_and_an_unfinished_upgrade_are_warnings() {
     let [manager, upgrade] = &shown(&model, &live)[..] else { panic!("two warnings are expected") };
     assert!(manager.contains("mgmtStandbyStart") && upgrade.contains("gridUpgrade"));
     assert!(shown(&crate::testing::grid(1, 1), &LiveView::default()).is_empty(), "one instance has no alternative");
+}
+
+#[test]
+fn damaged_copies_are_named_until_they_are_repaired_or_none_is_sound() {
+    let mut model = Model { level: 5, ..a1_open() };
+    let summary = |model: &Model| {
+        let status = observed(model);
+        format!("{} {} {}", status.health, status.settled, status.verdict)
+    };
+    report(&mut model, 2, &[(5, Status::Opened, "damaged: Corruption")]);
+    report(&mut model, 3, &[(6, Status::Opened, "damaged: Corruption")]);
+    let repairing = "DatabaseImpeded false element 5, 6 is damaged, and is repaired from a sound copy automatically";
+    assert_eq!((summary(&model), observed(&model).next_steps), (repairing.to_owned(), Vec::new()));
+    let beyond_repair = "false every copy of replica set 2 is damaged or lost, so it cannot be repaired";
+    report(&mut model, 1, &[(4, Status::Opened, "partly unreadable: Corruption")]);
+    assert_eq!(summary(&model), format!("DatabaseImpeded {beyond_repair}"));
+    report(&mut model, 1, &[(4, Status::Opened, "damaged: Corruption")]);
+    assert_eq!(summary(&model), format!("DatabasePartial {beyond_repair}"));
+    assert!(observed(&model).next_steps[0].starts_with("no backup of this database is recorded"));
+    (1..=3).for_each(|instance| report(&mut model, instance, &[(u64::from(instance) + 3, Status::Opened, "")]));
+    assert_eq!(summary(&model), "Normal true healthy");
+    assert!(model.events.back().unwrap().text.ends_with("is repaired"));
+}
+
+#[test]
+fn a_sound_copy_is_beyond_reach_only_if_it_is_behind_the_logs_of_all_damaged_ones() {
+    let mut model = Model { level: 5, ..a1_open() };
+    report(&mut model, 2, &[(5, Status::Opened, "damaged: Corruption")]);
+    report(&mut model, 3, &[(6, Status::Opened, "damaged: Corruption")]);
+    let mut view = live(&model);
+    for (instance, verdict) in [(2, "is repaired from a sound copy"), (3, "cannot be repaired")] {
+        view.behind_logs.insert((4, instance));
+        let status = database_status(&model, "demo", &view).expect("it exists");
+        assert!(status.verdict.contains(verdict), "{}", status.verdict);
+    }
 }

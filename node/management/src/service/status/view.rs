@@ -4,7 +4,7 @@ use quorate_proto::admin as pb;
 
 use crate::model::durability::{Epoch, Phase};
 use crate::model::lifecycle::{Status, Target};
-use crate::model::{Database, Element, ElementNumber, InstanceNumber, Millis, Model, SetId};
+use crate::model::{DAMAGED, Database, Element, ElementNumber, InstanceNumber, Millis, Model, SetId};
 use crate::planning::repair::{LOST_FILES, will_be_replaced};
 use crate::service::live::LiveView;
 
@@ -16,6 +16,7 @@ pub(super) struct DatabaseView<'a> {
 }
 
 /// The current view of one element.
+#[derive(Clone)]
 pub(super) struct ObservedElement<'a> {
     pub(super) element: &'a Element,
     pub(super) status: Status,
@@ -24,6 +25,12 @@ pub(super) struct ObservedElement<'a> {
     /// Position of its set in the map, from 1; 0 when it is in none.
     pub(super) set: u32,
     pub(super) message: String,
+}
+
+impl ObservedElement<'_> {
+    pub(super) fn is_damaged(&self) -> bool {
+        self.status != Status::Down && self.element.is_damaged()
+    }
 }
 
 impl<'a> DatabaseView<'a> {
@@ -136,13 +143,16 @@ impl<'a> DatabaseView<'a> {
         sets.map(|(set, number)| {
             let loaded =
                 observed.iter().filter(|observed| observed.set == number && observed.status.is_loaded()).count();
+            let has_rows = |copy: &Element| copy.status.is_loaded() && !copy.message.starts_with(DAMAGED);
             pb::ReplicaSet {
                 number,
                 group: u64::from(self.database.number) << 32 | u64::from(set.id),
                 elements: set.members.clone(),
                 leader: self.leader(set.id).unwrap_or(0),
                 preferred_leader: set.preferred_leader,
-                available: loaded * 2 > set.members.len(),
+                available: loaded * 2 > set.members.len()
+                    && self.model.copies(set).any(has_rows)
+                    && !self.is_stranded(set),
             }
         })
         .collect()
@@ -223,7 +233,7 @@ impl<'a> DatabaseView<'a> {
         let is_distributing = self.database.distribution.goal.is_some() && self.database.target >= Target::Loaded;
         !is_distributing
             && observed.iter().all(|observed| {
-                if observed.element.replaced_by.is_some() {
+                if observed.element.replaced_by.is_some() || observed.is_damaged() {
                     return false;
                 }
                 let out_of_map = observed.set == 0 && matches!(observed.status, Status::Evicted | Status::Destroyed);

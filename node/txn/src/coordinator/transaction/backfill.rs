@@ -1,4 +1,4 @@
-//! Sends sorted index entries, or the rows of a restore, to their sets (rule 29, bulk backfill).
+//! Sends sorted index entries, or the rows of a restore or slot move, to their sets (rule 29, bulk backfill).
 //!
 //! Each batch is a single-set transaction. Resending it is harmless, so the outcome of a lost one does not matter.
 //! A set's writes are first offered as one sorted file (rule 34, ingested files), and else sent in small batches.
@@ -34,6 +34,16 @@ impl Transaction {
         by_set: impl IntoIterator<Item = (SetId, Vec<Write>)>,
     ) -> Result<Vec<Write>, TxnError> {
         let snapshot = self.snapshot.ok_or_else(|| TxnError::Fatal("a backfill needs a snapshot".into()))?;
+        self.backfill_from(snapshot, guard, by_set).await
+    }
+
+    /// Like [`Self::backfill`], for writes that other transactions have read at `snapshot` or later.
+    pub(crate) async fn backfill_from(
+        &self,
+        snapshot: Timestamp,
+        guard: (Bytes, Bytes),
+        by_set: impl IntoIterator<Item = (SetId, Vec<Write>)>,
+    ) -> Result<Vec<Write>, TxnError> {
         let (mut tasks, mut skipped) = (JoinSet::new(), Vec::new());
         for (set, mut writes) in by_set {
             skipped.extend(writes.extract_if(.., |write| size(write) > BATCH_BYTES));

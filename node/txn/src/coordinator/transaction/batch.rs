@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::read::{SetRequest, value_of};
-use super::{Page, ReadView, ScanRange, Transaction};
+use super::{Page, ReadView, ScanPushdown, ScanRange, Transaction};
 use crate::coordinator::error::TxnError;
-use crate::protocol::{PredicateRead, ReadOp, ReadResult, SetId, is_system_key, next_key};
+use crate::protocol::{JoinRead, PredicateRead, ReadOp, ReadResult, SetId, is_system_key, next_key};
 
 /// A page may always have this many buffered rows.
 const OWN_ROWS_MIN: u32 = 64;
@@ -86,7 +86,7 @@ impl Transaction {
     /// can run there. Returns the resume key for the rest. A range that begins with such a write stays as it is.
     pub fn end_before_own_write(&mut self, set: SetId, range: &mut ScanRange) -> Option<Bytes> {
         let part_id = self.part(set);
-        if range.pushdown.is_none() || range.start >= range.end {
+        if range.pushdown.as_ref().is_none_or(|pushdown| pushdown.joined.is_some()) || range.start >= range.end {
             return None;
         }
         let own = || self.parts[part_id].writes.range(&range.start, &range.end).map(|(key, _)| key);
@@ -110,23 +110,21 @@ impl Transaction {
         gets.chain(ranges.map(|range| self.scan_op(part_id, range))).collect()
     }
 
-    fn scan_op(&self, part_id: usize, range: &ScanRange) -> ReadOp {
-        let scan = |rows_max: u32, bytes_max, pushdown| ReadOp::Scan {
-            start: range.start.clone(),
-            end: range.end.clone(),
-            reverse: range.reverse,
-            rows_max: rows_max.max(1),
-            bytes_max,
-            pushdown,
+    pub(super) fn scan_op(&self, part_id: usize, range: &ScanRange) -> ReadOp {
+        let (start, end, reverse) = (range.start.clone(), range.end.clone(), range.reverse);
+        let (rows_max, bytes_max, pushdown) = match &range.pushdown {
+            Some(ScanPushdown { plan, rows_max, bytes_max, joined: Some(joined) }) => {
+                let (rows_max, bytes_max, plan) = (*rows_max.max(&1), *bytes_max, plan.clone());
+                let joined = joined.iter().map(|it| (it.start.clone(), it.end.clone())).collect();
+                return ReadOp::Join(Box::new(JoinRead { start, end, rows_max, bytes_max, plan, joined }));
+            }
+            // A pushdown plan runs only over stored rows, so it cannot be used where the transaction has written.
+            Some(pushdown) if !self.parts[part_id].has_written_in(&start, &end) => {
+                (pushdown.rows_max, pushdown.bytes_max, Some(pushdown.plan.clone()))
+            }
+            _ => (range.rows_max, range.bytes_max, None),
         };
-        let (plain, part) = (scan(range.rows_max, range.bytes_max, None), &self.parts[part_id]);
-        // A pushdown plan runs only over stored rows, so it cannot be used where the transaction has written.
-        let is_written =
-            || part.has_staged(std::slice::from_ref(&plain)) || part.writes.has_writes_in(&range.start, &range.end);
-        match &range.pushdown {
-            Some(pushdown) if !is_written() => scan(pushdown.rows_max, pushdown.bytes_max, Some(pushdown.plan.clone())),
-            _ => plain,
-        }
+        ReadOp::Scan { start, end, reverse, rows_max: rows_max.max(1), bytes_max, pushdown }
     }
 
     /// Records the spans that the results of [`Self::read_ops`] cover, and overlays the buffered writes.
@@ -180,11 +178,14 @@ impl Transaction {
             other => return Err(TxnError::Fatal(format!("a page was expected, {other:?} came"))),
         };
         let ((start, end), spans) = (covered(range, page.resume.as_ref()), &mut self.parts[part_id].read_set);
-        match range.predicate.clone().filter(|_| self.options.detects_deadlocks) {
-            Some(predicate) => {
-                spans.add_predicate_read(PredicateRead { start: start.clone(), end: end.clone(), predicate })
+        let joined = range.pushdown.iter().flat_map(|pushdown| pushdown.joined.iter().flatten());
+        let joined = joined.map(|it| (&it.start, &it.end, &it.predicate));
+        for (start, end, predicate) in joined.chain([(start, end, &range.predicate)]) {
+            let (start, end) = (start.clone(), end.clone());
+            match predicate.clone().filter(|_| self.options.detects_deadlocks) {
+                Some(predicate) => spans.add_predicate_read(PredicateRead { start, end, predicate }),
+                None => spans.add_range(start, end),
             }
-            None => spans.add_range(start.clone(), end.clone()),
         }
         if !is_system_key(start) {
             self.rows_read += examined;

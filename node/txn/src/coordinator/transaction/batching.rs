@@ -2,11 +2,21 @@
 //!
 //! A batch is normally small, because the set commits nothing else while it applies one. New rows beyond those that the
 //! transaction has already staged in their table form large batches instead, which the leader can ingest as sorted
-//! files (rule 34, ingested files). The leader decides that by itself, so a wrong guess here costs only time.
+//! files (rule 34, ingested files). So do *runs*: new rows that the caller knows to be adjacent. The leader decides
+//! that by itself, so a wrong guess here costs only time.
+
+use std::collections::BTreeSet;
 
 use super::staged_ranges::StagedRanges;
 use crate::coordinator::writes::OVERHEAD;
 use crate::protocol::{FILE_BYTES_MAX, FILE_BYTES_MIN, FILE_WRITES_MAX, Write, table_prefix};
+
+/// The leading bytes that the keys of a run share: their table's prefix, and two more.
+pub type RunPrefix = [u8; 6];
+
+fn run_prefix(write: &Write) -> Option<&RunPrefix> {
+    write.key.first_chunk()
+}
 
 pub(super) fn size(write: &Write) -> usize {
     write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len)
@@ -39,24 +49,39 @@ pub(super) fn split_for_files(writes: Vec<Write>) -> Vec<Vec<Write>> {
 }
 
 /// Removes the batches that are meant for files from ascending writes.
-pub(super) fn take_file_batches(writes: &mut Vec<Write>, staged: Option<&StagedRanges>) -> Vec<Vec<Write>> {
-    let (mut tables, mut start) = (Vec::new(), 0);
+pub(super) fn take_file_batches(
+    writes: &mut Vec<Write>,
+    staged: Option<&StagedRanges>,
+    runs: &BTreeSet<RunPrefix>,
+) -> Vec<Vec<Write>> {
+    let fills_file = |rows: &[Write]| {
+        rows.iter().all(|write| write.value.is_some()) && rows.iter().map(size).sum::<usize>() >= FILE_BYTES_MIN
+    };
+    let (mut groups, mut start) = (Vec::new(), 0);
     for table in writes.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key)) {
-        if table.iter().all(|write| write.insert && write.value.is_some())
-            && table.iter().map(size).sum::<usize>() >= FILE_BYTES_MIN
+        if table.iter().all(|write| write.insert)
+            && fills_file(table)
             && !staged.is_some_and(|staged| staged.overlaps_keys(&table[0].key, &table[table.len() - 1].key))
         {
-            tables.push(start..start + table.len());
+            groups.push(start..start + table.len());
+        } else if !runs.is_empty() {
+            let mut start = start;
+            for run in table.chunk_by(|a, b| run_prefix(a) == run_prefix(b)) {
+                if run_prefix(&run[0]).is_some_and(|prefix| runs.contains(prefix)) && fills_file(run) {
+                    groups.push(start..start + run.len());
+                }
+                start += run.len();
+            }
         }
         start += table.len();
     }
     let mut batches = Vec::new();
-    for table in tables.into_iter().rev() {
+    for group in groups.into_iter().rev() {
         // Batches of equal length, because a short last one might be too small for a file.
-        let (count, mut table) = (table.len().div_ceil(FILE_WRITES_MAX), writes.drain(table));
+        let (count, mut group) = (group.len().div_ceil(FILE_WRITES_MAX), writes.drain(group));
         for left in (1..=count).rev() {
-            let length = table.len().div_ceil(left);
-            batches.extend(split_for_files(table.by_ref().take(length).collect()));
+            let length = group.len().div_ceil(left);
+            batches.extend(split_for_files(group.by_ref().take(length).collect()));
         }
     }
     batches
@@ -82,13 +107,27 @@ mod tests {
         staged.add(&[rows(1, 0..10, true), rows(4, 300..301, true)].concat());
         let ordinary = [rows(2, 0..255, true), rows(3, 0..999, false), rows(4, 0..999, true)].concat();
         let mut writes = [rows(1, 10..266, true), ordinary.clone(), rows(5, 0..9000, true)].concat();
-        let files = take_file_batches(&mut writes, Some(&staged));
+        let files = take_file_batches(&mut writes, Some(&staged), &BTreeSet::new());
         assert_eq!(files, [rows(5, 0..8192, true), rows(5, 8192..9000, true), rows(1, 10..266, true)]);
         assert_eq!(writes, ordinary);
         let narrow = |write| Write { value: Some(bytes::Bytes::new()), ..write };
         let mut many = Vec::from_iter(rows(6, 0..40_000, true).into_iter().map(narrow));
-        assert_eq!(Vec::from_iter(take_file_batches(&mut many, None).iter().map(Vec::len)), [20_000; 2]);
+        assert_eq!(
+            Vec::from_iter(take_file_batches(&mut many, None, &BTreeSet::new()).iter().map(Vec::len)),
+            [20_000; 2]
+        );
         let batches = ordinary_batches(writes, 100 * (1024 + OVERHEAD));
         assert!(batches.len() == 23 && batches.concat() == ordinary);
+    }
+
+    #[test]
+    fn a_long_run_is_meant_for_a_file_among_staged_keys() {
+        let in_slot = |slot: u32, count: u32| rows(1, slot << 16..(slot << 16) + count, false);
+        let mut staged = StagedRanges::default();
+        staged.add(&[in_slot(0, 1), in_slot(9, 1)].concat());
+        let runs = BTreeSet::from([1, 2, 4].map(|slot| [0, 0, 1, 1, 0, slot]));
+        let mut writes = [in_slot(1, 300), in_slot(2, 100), in_slot(3, 300), in_slot(4, 400)].concat();
+        assert_eq!(take_file_batches(&mut writes, Some(&staged), &runs), [in_slot(4, 400), in_slot(1, 300)]);
+        assert_eq!(writes, [in_slot(2, 100), in_slot(3, 300)].concat());
     }
 }

@@ -15,7 +15,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::coordinator::shared::unexpected;
 use crate::coordinator::snapshot_batcher::SnapshotRequest;
-use crate::protocol::{LogIndex, NO_INDEX, Operation, ReadOp, ReadResponse, Reply, WaitPolicy};
+use crate::protocol::{LeaderCheck, LogIndex, NO_INDEX, Operation, ReadOp, ReadResponse, Reply, WaitPolicy};
 use crate::traits::LocalReads;
 
 /// The changes that a fetch makes to its transaction.
@@ -139,12 +139,12 @@ impl Fetch<'_> {
     }
 
     /// Requests the log index that covers the snapshot from the leader, without the batcher.
-    async fn covering_index(&mut self, quorum_check: bool) -> Result<LogIndex, TxnError> {
+    async fn covering_index(&mut self, leader_check: LeaderCheck) -> Result<LogIndex, TxnError> {
         self.state.requests += 1;
         Ok(self
             .reader
             .shared
-            .snapshot(&self.part.link, SnapshotRequest { at: self.state.snapshot, quorum_check })
+            .snapshot(&self.part.link, SnapshotRequest { at: self.state.snapshot, leader_check })
             .await?
             .index)
     }
@@ -159,7 +159,7 @@ impl Fetch<'_> {
             Some(index) => index,
             // No quorum check is needed: even a deposed leader's index covers the epoch, if its log has passed the
             // epoch.
-            None => self.covering_index(false).await?,
+            None => self.covering_index(LeaderCheck::Skip).await?,
         };
         self.state.index = Some(index);
         self.read_at_global_snapshot(index, reads).await
@@ -173,7 +173,7 @@ impl Fetch<'_> {
         let at = self.state.snapshot.ok_or_else(|| TxnError::Fatal("a global snapshot has no timestamp".into()))?;
         if self.part.has_staged(reads) {
             // Writes that were staged after the snapshot are beyond the snapshot's log index.
-            index = self.covering_index(true).await?;
+            index = self.covering_index(LeaderCheck::Quorum).await?;
         } else if let Some(local) = self.reader.shared.router.local_element(self.part.link.set)
             && self.wait_applied(&*local, index).await
             && let Some(response) = local.read(at, true, reads)
@@ -208,7 +208,10 @@ impl Fetch<'_> {
             return Ok(());
         }
         let (request, link) = (
-            SnapshotRequest { at: self.state.snapshot, quorum_check: self.needs_quorum_check(false) },
+            SnapshotRequest {
+                at: self.state.snapshot,
+                leader_check: self.reader.leader_check.only_if(self.needs_quorum_check(false)),
+            },
             &self.part.link,
         );
         let batcher = if request.at.is_none() { &link.new_snapshots } else { &link.foreign_snapshots };
@@ -222,11 +225,12 @@ impl Fetch<'_> {
     async fn read_at_leader(&mut self, reads: &[ReadOp], writing: bool) -> Result<ReadResponse, TxnError> {
         // If the index is known, the quorum check that came with it covers all reads at this snapshot.
         let is_checked = self.state.snapshot.is_some() && self.state.index.is_some();
+        let for_snapshot = self.reader.leader_check.only_if(self.needs_quorum_check(writing) && !is_checked);
         // A deposed leader may lack this transaction's staged writes, and the commit does not validate own writes.
-        let quorum_check = (self.needs_quorum_check(writing) && !is_checked) || self.part.has_staged(reads);
+        let leader_check = for_snapshot.stricter(LeaderCheck::Quorum.only_if(self.part.has_staged(reads)));
         let read = Operation::Read {
             at: self.state.snapshot,
-            quorum_check,
+            leader_check,
             wait_policy: self.wait_policy,
             reads: reads.to_vec(),
         };

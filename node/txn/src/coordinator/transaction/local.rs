@@ -69,7 +69,13 @@ impl Transaction {
         };
         let (from, shared) = (self.snapshot_below(to)?, Arc::clone(&self.shared));
         let (link, spans) = (Arc::clone(&self.parts[part_id].link), self.parts[part_id].read_set.plain_spans());
-        let validation = Validation { shared: &shared, txn: self.txn(), snapshot: from, advance_to: Some(to) };
+        let validation = Validation {
+            shared: &shared,
+            txn: self.txn(),
+            snapshot: from,
+            advance_to: Some(to),
+            leader_check: self.leader_check,
+        };
         // If this future is dropped, the advance is never validated, so the transaction must fail.
         let previous_must_roll_back = std::mem::replace(&mut self.must_roll_back, true);
         self.set_snapshot_unvalidated(to);

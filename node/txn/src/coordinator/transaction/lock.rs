@@ -326,11 +326,7 @@ impl Transaction {
     /// Locks the spans of `reads` against writers, and advances the snapshot to the present. The advance cannot
     /// conflict, because earlier reads are locked too.
     pub(super) async fn lock_shared(&mut self, part_id: usize, reads: &[ReadOp]) -> Result<(), TxnError> {
-        let span = |read: &ReadOp| match read {
-            ReadOp::Get { key } => Span::key(key.clone()),
-            ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
-        };
-        let spans = Vec::from_iter(reads.iter().map(span));
+        let spans = Vec::from_iter(reads.iter().flat_map(ReadOp::spans));
         self.await_span_locks(part_id, |wait_policy| Operation::LockShared { wait_policy, spans: spans.clone() }).await
     }
 

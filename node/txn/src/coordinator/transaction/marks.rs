@@ -13,13 +13,16 @@ use bytes::Bytes;
 
 use super::Transaction;
 use crate::coordinator::error::TxnError;
-use crate::coordinator::writes::overlay;
+use crate::coordinator::writes::{self, overlay};
 use crate::protocol::SetId;
 
 /// Bytes accounted for an image, besides its key and value.
 const OVERHEAD: usize = 96;
 /// Marks are costly beyond `transaction_memory` divided by this. The rest is left for the next statement.
 const COSTLY_FRACTION: usize = 16;
+/// Marks are kept as long as staging frees `transaction_memory` divided by this. With less, every further write would
+/// be staged on its own.
+pub(super) const FREE_FRACTION: usize = 32;
 
 pub(super) struct Mark {
     number: u64,
@@ -29,6 +32,8 @@ pub(super) struct Mark {
     /// The images of each set, by its position in [`Transaction::parts`].
     images: BTreeMap<usize, BTreeMap<Bytes, Image>>,
     bytes: usize,
+    /// About the size of the writes that its images keep from being staged.
+    held_bytes: usize,
     is_lost: bool,
 }
 
@@ -53,7 +58,7 @@ impl Mark {
     }
 
     fn lose(&mut self) {
-        (self.images, self.bytes, self.is_lost) = (BTreeMap::new(), 0, true);
+        (self.images, self.bytes, self.held_bytes, self.is_lost) = (BTreeMap::new(), 0, 0, true);
     }
 }
 
@@ -62,7 +67,15 @@ impl Transaction {
     /// numbers.
     pub fn mark(&mut self, number: u64, prefixes: Vec<Bytes>) {
         let savepoint = self.savepoints.last().copied();
-        self.marks.push(Mark { number, prefixes, savepoint, images: BTreeMap::new(), bytes: 0, is_lost: false });
+        self.marks.push(Mark {
+            number,
+            prefixes,
+            savepoint,
+            images: BTreeMap::new(),
+            bytes: 0,
+            held_bytes: 0,
+            is_lost: false,
+        });
     }
 
     /// Forgets a mark. Marks can be dropped in any order.
@@ -132,13 +145,14 @@ impl Transaction {
         overlay(rows, own.into_iter(), reverse)
     }
 
-    /// Before a write: keeps the key's state for each mark that has no image of it yet.
-    pub(super) fn save_images(&mut self, set: SetId, key: &Bytes) {
+    /// Before a write of `size` bytes: keeps the key's state for each mark that has no image of it yet.
+    pub(super) fn save_images(&mut self, set: SetId, key: &Bytes, size: usize) {
         let (part_id, savepoint) = (self.part(set), self.savepoints.last().copied());
         for mark in &mut self.marks {
             if !mark.is_lost && mark.watches(key) && !mark.has_image(part_id, key) {
                 let image = Image { buffered: self.parts[part_id].writes.get(key).cloned(), savepoint };
                 mark.bytes += accounted_bytes(key, &image);
+                mark.held_bytes += writes::OVERHEAD + size;
                 mark.images.entry(part_id).or_default().insert(key.clone(), image);
             }
         }
@@ -165,6 +179,14 @@ impl Transaction {
     pub fn are_marks_costly(&self) -> bool {
         let images = self.image_bytes();
         images > 0 && images + self.buffered_bytes() > self.shared.config.transaction_memory / COSTLY_FRACTION
+    }
+
+    /// Whether the images, and the writes that they keep from being staged, nearly fill `transaction_memory`. A reader
+    /// that writes no more of these keys from now on keeps its mark.
+    pub fn are_marks_nearly_lost(&self) -> bool {
+        let held = self.marks.iter().map(|mark| mark.held_bytes).max().unwrap_or(0);
+        let limit = self.shared.config.transaction_memory;
+        self.image_bytes() + held.min(self.buffered_bytes()) > limit - 2 * (limit / FREE_FRACTION)
     }
 
     pub(super) fn image_bytes(&self) -> usize {

@@ -42,12 +42,13 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
+pub use batching::RunPrefix;
 pub use key_shares::KeyCheck;
 pub use lock::{LockParams, LockResult, LockWaitLimit};
 pub use lock_sets::{HELD_ROWS_MAX, IfHeld, LockedSets};
 pub use moved_rows::MoveSuspects;
 pub use partial_read::{Omissions, PartialRead};
-pub use read::{Page, ScanPushdown, ScanRange};
+pub use read::{JoinedRange, Page, ScanPushdown, ScanRange};
 pub use read_ahead::{ReadAhead, ReadAheadExtent};
 pub use read_view::ReadView;
 
@@ -60,7 +61,7 @@ use super::shared::CoordinatorState;
 use super::spans::SpanSet;
 use super::writes::WriteBuffer;
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, SetId, TxnId, WaitPolicy};
+use crate::protocol::{LeaderCheck, LogIndex, SetId, TxnId, WaitPolicy};
 
 /// Options of a new transaction.
 #[derive(Clone, Debug, Default)]
@@ -139,6 +140,10 @@ pub struct Transaction {
     has_unconfirmed_reads: bool,
     /// All reads so far have been validated with a quorum check.
     validated: bool,
+    /// How leaders confirm their leadership for these reads. Only a read view may accept a lease.
+    leader_check: LeaderCheck,
+    /// The same for the client's new read views.
+    view_leader_check: LeaderCheck,
     /// The task that delivers the batches being staged.
     staging: Option<JoinSet<Result<(), TxnError>>>,
     /// How many rounds of staging in a row have sent files, with memory to spare.
@@ -199,6 +204,8 @@ struct TxnPart {
     staged_deletions: staged_ranges::StagedRanges,
     /// The keys for [`Transaction::check_inserts`]. Some may have been rolled back.
     unchecked_inserts: Vec<Bytes>,
+    /// The runs that have been written since the last staging. See [`Transaction::note_run`].
+    runs: std::collections::BTreeSet<RunPrefix>,
     was_read: bool,
     /// A page that was read ahead, for the next read to use.
     prefetched: Option<Box<read_ahead::PrefetchedPage>>,
@@ -232,6 +239,8 @@ impl Transaction {
             is_historical: false,
             has_unconfirmed_reads: false,
             validated: true,
+            leader_check: LeaderCheck::Quorum,
+            view_leader_check: LeaderCheck::Quorum,
             staging: None,
             file_rounds: 0,
             must_roll_back: false,
@@ -362,6 +371,7 @@ impl Transaction {
             staged_keys: None,
             staged_deletions: staged_ranges::StagedRanges::default(),
             unchecked_inserts: Vec::new(),
+            runs: Default::default(),
             was_read: false,
             prefetched: None,
         });

@@ -49,6 +49,20 @@ pub struct ScanPushdown {
     pub rows_max: u32,
     /// The page ends after this many bytes of input.
     pub bytes_max: u32,
+    /// Makes the scan a [join](crate::protocol::JoinRead), which must be forward. Its plan always runs, and sees none
+    /// of the transaction's writes, so the caller checks [`Transaction::has_written_in`] before the first page.
+    pub joined: Option<Vec<JoinedRange>>,
+}
+
+/// A range in which a join looks up rows. Every page depends on all of it.
+#[derive(Clone, Debug)]
+pub struct JoinedRange {
+    /// First key.
+    pub start: Bytes,
+    /// First key after the range.
+    pub end: Bytes,
+    /// As [`ScanRange::predicate`].
+    pub predicate: Option<Bytes>,
 }
 
 /// One page of a scan, including the transaction's own writes.
@@ -119,6 +133,11 @@ impl TxnPart {
     pub(super) fn has_staged(&self, reads: &[ReadOp]) -> bool {
         self.staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| keys.overlaps(read)))
     }
+
+    pub(super) fn has_written_in(&self, start: &Bytes, end: &Bytes) -> bool {
+        self.staged_keys.as_ref().is_some_and(|keys| keys.overlaps_range(start, end))
+            || self.writes.has_writes_in(start, end)
+    }
 }
 
 pub(super) fn is_system_read(read: &ReadOp) -> bool {
@@ -146,6 +165,11 @@ impl Transaction {
     pub fn has_buffered_write(&self, set: SetId, key: &[u8]) -> bool {
         let part_id = self.parts.iter().position(|part| part.link.set == set);
         part_id.is_some_and(|part_id| self.own_write(part_id, key).is_some())
+    }
+
+    /// Whether the transaction may have written a key of `[start, end)` in any set.
+    pub fn has_written_in(&self, start: &Bytes, end: &Bytes) -> bool {
+        self.parts.iter().any(|part| part.has_written_in(start, end))
     }
 
     /// Whether the write buffer holds a deletion of the key.

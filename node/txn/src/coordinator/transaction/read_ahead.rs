@@ -21,7 +21,7 @@ use tokio::task::AbortHandle;
 
 use super::fetch::FetchState;
 use super::remote_scan::RemoteReplica;
-use super::{Options, ReadView, SetReads, Transaction};
+use super::{Options, ReadView, ScanRange, SetReads, Transaction};
 use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId};
 
@@ -99,7 +99,8 @@ impl Stream {
     /// Whether this stream reads ahead for these reads. If a forward scan is split into parts, each part's stream is
     /// recognized by its end key.
     fn serves(&self, reads: &SetReads) -> bool {
-        let is_other_part = matches!((&self.next, reads.ranges.first()), (ReadOp::Scan { end, reverse: false, .. }, Some(range)) if *end != range.end);
+        let has_other_end = |range: &ScanRange| self.next.span().end.as_ref() != Some(&range.end);
+        let is_other_part = !self.next.is_reverse() && reads.ranges.first().is_some_and(has_other_end);
         self.set == reads.set && !(is_other_part && self.extent == ReadAheadExtent::Range)
     }
 }
@@ -177,10 +178,7 @@ impl PrefetchedPage {
     /// The request for the following page, unless the range is complete.
     fn next_request(&self) -> Option<ReadOp> {
         let (ReadResult::Page { resume, .. } | ReadResult::Output { resume, .. }) = &self.result else { return None };
-        let mut read = self.read.clone();
-        let ReadOp::Scan { start, end, reverse, .. } = &mut read else { return None };
-        *(if *reverse { end } else { start }) = resume.clone()?;
-        Some(read)
+        self.read.resumed_at(resume.clone()?)
     }
 }
 
@@ -302,16 +300,8 @@ impl Transaction {
 
     /// The request for the first range, if its response does not depend on this transaction.
     fn prefetchable_read(&self, part_id: usize, reads: &SetReads) -> Option<ReadOp> {
-        let (range, part) = (reads.ranges.first().filter(|range| range.start < range.end)?, &self.parts[part_id]);
-        let (rows_max, bytes_max, pushdown) = match &range.pushdown {
-            Some(pushdown) if !part.writes.has_writes_in(&range.start, &range.end) => {
-                (pushdown.rows_max, pushdown.bytes_max, Some(pushdown.plan.clone()))
-            }
-            _ => (range.rows_max, range.bytes_max, None),
-        };
-        let (start, end) = (range.start.clone(), range.end.clone());
-        let read = ReadOp::Scan { start, end, reverse: range.reverse, rows_max: rows_max.max(1), bytes_max, pushdown };
-        (!part.has_staged(std::slice::from_ref(&read))).then_some(read)
+        let read = self.scan_op(part_id, reads.ranges.first().filter(|range| range.start < range.end)?);
+        (!self.parts[part_id].has_staged(std::slice::from_ref(&read))).then_some(read)
     }
 
     fn start_stream(
@@ -350,7 +340,7 @@ impl Transaction {
             }
         };
         let runtime = self.shared.config.background.clone().unwrap_or_else(Handle::current);
-        let task = runtime.spawn(Charge::current().drive(task)).abort_handle();
+        let task = runtime.spawn(quorate_budget::within_session_share(Charge::current().drive(task))).abort_handle();
         Stream { set, snapshot, next: read, extent, pages, buffer, task }
     }
 

@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 use super::{Options, Page, ReadCounters, ScanRange, Transaction};
 use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
-use crate::protocol::{LockedRow, LogIndex, Operation, SetId};
+use crate::protocol::{LeaderCheck, LockedRow, LogIndex, Operation, SetId};
 
 /// A consistent state of the database, as of some instant between its first read and the end of [`ReadView::validate`].
 #[derive(Debug)]
@@ -36,6 +36,12 @@ impl ReadView {
     /// As [`Transaction::take_read_counters`].
     pub fn take_read_counters(&mut self) -> ReadCounters {
         self.0.take_read_counters()
+    }
+
+    /// Makes a view that has not begun independent of leases, and so of clocks.
+    pub fn refuse_leases(&mut self) {
+        assert!(!self.has_begun(), "the view's snapshot may already rest on a lease");
+        self.0.leader_check = LeaderCheck::Quorum;
     }
 
     /// Whether the view has a snapshot yet.
@@ -76,7 +82,7 @@ impl ReadView {
             reader.shared.request_with_retry(
                 &part.link,
                 txn,
-                Operation::Validate { txn, snapshot, spans, advance_to: None, quorum_check: true },
+                Operation::Validate { txn, snapshot, spans, advance_to: None, leader_check: LeaderCheck::Quorum },
             )
         });
         Box::pin(try_join_all(validations)).await.map(drop)
@@ -88,6 +94,19 @@ impl Transaction {
     pub fn read_view(&mut self) -> ReadView {
         let options = Options { inherited_age: Some(self.age()), batches: self.options.batches, ..Options::default() };
         ReadView(Box::new(Transaction::new(self.shared.clone(), options)))
+    }
+
+    /// A new read view for the client's own reads, on which nothing else depends. It may accept a lease.
+    pub fn client_read_view(&mut self) -> ReadView {
+        let mut view = self.read_view();
+        view.0.leader_check = self.view_leader_check;
+        view
+    }
+
+    /// Whether later views of the client may rely on a leader's short lease (rule 27, local snapshots and read leases).
+    /// Needs feature level 5.
+    pub fn accept_leases_in_views(&mut self, accepts: bool) {
+        self.view_leader_check = if accepts { LeaderCheck::Lease } else { LeaderCheck::Quorum };
     }
 
     /// The global read snapshot of `view`, or of the transaction if `view` is `None`. Such a snapshot never advances.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Transaction;
-use crate::protocol::{ReadOp, ReadResult};
+use crate::protocol::{ReadOp, ReadResult, Span};
 use crate::traits::{RemotePage, RemotePageRequest};
 
 /// A page's network and queueing delay may be 1/`OVERHEAD_DIVISOR` of the time that the replica took to read it.
@@ -42,12 +42,14 @@ pub(super) struct RemoteReplica {
 impl Transaction {
     /// The remote replica for this page of a scan and the following ones. `None` routes the scan as usual.
     pub(super) fn remote_replica(&self, part_id: usize, read: &ReadOp) -> Option<RemoteReplica> {
-        let ReadOp::Scan { start, end, pushdown: Some(_), .. } = read else { return None };
+        read.pushdown()?;
         let link = &self.parts[part_id].link;
         if link.remote_scans_paused_until.lock().is_some_and(|until| Instant::now() < until) {
             return None;
         }
-        let instance = self.shared.router.scan_instance(link.set, start, end)?;
+        // A join is large if any of its tables is.
+        let instance_for = |Span { start, end }| self.shared.router.scan_instance(link.set, &start, &end?);
+        let instance = read.spans().find_map(instance_for)?;
         Some(RemoteReplica { instance, allowances: Mutex::new((DELAY_ALLOWANCE, BYTES_ALLOWANCE)) })
     }
 
@@ -83,7 +85,7 @@ impl Transaction {
 }
 
 fn bytes_left(allowance: usize, read: &ReadOp, page: &RemotePage) -> usize {
-    let (ReadOp::Scan { pushdown: Some(plan), .. }, ReadResult::Output { examined, .. }) = (read, &page.result) else {
+    let (Some(plan), ReadResult::Output { examined, .. }) = (read.pushdown(), &page.result) else {
         return 0;
     };
     (allowance + BYTES_PER_ROW * *examined as usize).saturating_sub(plan.len() + page.result.bytes())

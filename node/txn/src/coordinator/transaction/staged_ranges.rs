@@ -45,8 +45,15 @@ impl StagedRanges {
     pub(super) fn overlaps(&self, read: &ReadOp) -> bool {
         match read {
             ReadOp::Get { key } => self.contains(key),
-            ReadOp::Scan { start, end, .. } => self.0.iter().any(|(low, high)| start <= high && low < end),
+            ReadOp::Scan { start, end, .. } => self.overlaps_range(start, end),
+            // A join does not see its transaction's writes.
+            ReadOp::Join(_) => false,
         }
+    }
+
+    /// Whether a key of `[start, end)` may be staged.
+    pub(super) fn overlaps_range(&self, start: &Bytes, end: &Bytes) -> bool {
+        self.0.iter().any(|(low, high)| start <= high && low < end)
     }
 }
 

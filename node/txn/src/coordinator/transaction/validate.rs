@@ -9,7 +9,7 @@ use crate::coordinator::error::TxnError;
 use crate::coordinator::link::SetLink;
 use crate::coordinator::shared::{CoordinatorState, unexpected};
 use crate::protocol::{
-    LogIndex, NO_INDEX, Operation, PredicateRead, Reply, SetId, Span, TxnId, ValidatePredicate, WaitPolicy,
+    LeaderCheck, LogIndex, NO_INDEX, Operation, PredicateRead, Reply, SetId, Span, TxnId, ValidatePredicate, WaitPolicy,
 };
 
 const SPANS_PER_REQUEST: usize = 4096;
@@ -33,17 +33,23 @@ pub(super) struct Validation<'a> {
     pub(super) shared: &'a CoordinatorState,
     pub(super) txn: Option<TxnId>,
     pub(super) snapshot: Timestamp,
-    /// The timestamp to advance the snapshot to. If `None`, the leaders do a quorum check instead.
+    /// The timestamp to advance the snapshot to. If `None`, the leaders confirm their leadership instead.
     pub(super) advance_to: Option<Timestamp>,
+    pub(super) leader_check: LeaderCheck,
 }
 
 impl Validation<'_> {
+    fn request(self, spans: Vec<Span>) -> Operation {
+        let Validation { txn, snapshot, advance_to, leader_check, .. } = self;
+        let leader_check = leader_check.only_if(advance_to.is_none());
+        Operation::Validate { txn, snapshot, spans, advance_to, leader_check }
+    }
+
     /// Returns the response's log index, if it has one.
     pub(super) async fn validate_spans(self, link: &SetLink, spans: &[Span]) -> Result<Option<LogIndex>, TxnError> {
-        let (Validation { shared, txn, snapshot, advance_to }, mut covering) = (self, None);
+        let (Validation { shared, txn, .. }, mut covering) = (self, None);
         for spans in spans.chunks(SPANS_PER_REQUEST).map(<[Span]>::to_vec) {
-            let validate = Operation::Validate { txn, snapshot, spans, advance_to, quorum_check: advance_to.is_none() };
-            match shared.request_with_retry(link, txn, validate).await? {
+            match shared.request_with_retry(link, txn, self.request(spans)).await? {
                 Reply::Valid { index } => covering = Some(index).filter(|index| *index != NO_INDEX),
                 other => return Err(unexpected("Valid", &other)),
             }
@@ -57,7 +63,7 @@ impl Validation<'_> {
         predicate_read: &PredicateRead,
         wait_policy: WaitPolicy,
     ) -> Result<(LogIndex, PredicateChanges), TxnError> {
-        let Validation { shared, txn, snapshot, advance_to } = self;
+        let Validation { shared, txn, snapshot, advance_to, .. } = self;
         let mut request = ValidatePredicate {
             wait_policy,
             snapshot,
@@ -89,11 +95,9 @@ impl Validation<'_> {
     /// Validates the parts (the transaction's state in each set) that have few spans and no predicate reads. Sends one
     /// message per instance.
     async fn validate_small_parts(self, mut parts: Vec<&mut TxnPart>) -> Result<(), TxnError> {
-        let Validation { shared, txn, snapshot, advance_to } = self;
+        let Validation { shared, txn, advance_to, .. } = self;
         let spans: Vec<Vec<Span>> = parts.iter_mut().map(|part| self.spans_of(part)).collect();
-        let validate =
-            |spans| Operation::Validate { txn, snapshot, spans, advance_to, quorum_check: advance_to.is_none() };
-        let calls: Vec<_> = parts.iter().zip(spans).map(|(part, spans)| (&*part.link, validate(spans))).collect();
+        let calls: Vec<_> = parts.iter().zip(spans).map(|(part, spans)| (&*part.link, self.request(spans))).collect();
         let replies = shared.request_all(txn, &calls, true).await?;
         for (part, reply) in parts.into_iter().zip(replies) {
             let Reply::Valid { index } = reply else { return Err(unexpected("Valid", &reply)) };
@@ -148,7 +152,13 @@ impl Transaction {
             return Ok(());
         };
         let wait_policy = self.wait_policy(self.shared.config.lock_timeout);
-        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, advance_to: None };
+        let validation = Validation {
+            shared: &self.shared,
+            txn: self.txn(),
+            snapshot,
+            advance_to: None,
+            leader_check: self.leader_check,
+        };
         let parts = self.parts.iter_mut().filter(|part| sets.contains(&part.link.set));
         try_join_all(parts.map(|part| validation.validate_part(part, wait_policy))).await.map(drop)
     }
@@ -183,7 +193,8 @@ impl Transaction {
         }
         self.round_trips += u64::from(self.parts.iter().any(|part| !part.read_set.is_empty()));
         let wait_policy = self.wait_policy(self.shared.config.lock_timeout);
-        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, advance_to };
+        let validation =
+            Validation { shared: &self.shared, txn: self.txn(), snapshot, advance_to, leader_check: self.leader_check };
         let batches = self.options.batches && self.parts.len() >= self.shared.config.batch_sets_min;
         let (mut small, mut others) = (Vec::new(), Vec::new());
         for part in &mut self.parts {

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use quorate_budget::Charge;
 use tokio::task::JoinSet;
 
-use super::batching::{ordinary_batches, take_file_batches};
+use super::batching::{RunPrefix, ordinary_batches, take_file_batches};
 use super::validate::Validation;
 use super::{LockParams, Transaction, TxnPart};
 use crate::coordinator::RetryCause;
@@ -19,7 +19,7 @@ use crate::coordinator::link::{LockRegistration, SetLink};
 use crate::coordinator::shared::{CoordinatorState, DeliveryResult};
 use crate::failpoint;
 use crate::protocol::stamped::is_unstamped;
-use crate::protocol::{LockMode, Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write, is_system_key};
+use crate::protocol::{LeaderCheck, LockMode, Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write, is_system_key};
 
 /// Staging starts when the stageable writes fill this many batches for each set.
 const BATCHES_BUFFERED: usize = 4;
@@ -42,7 +42,7 @@ impl Transaction {
         }
         let (part_id, savepoint) = (self.part(set), self.active_savepoint());
         if !(self.marks.is_empty() || insert && matches!(self.parts[part_id].writes.get(&key), Some(Some(_)))) {
-            self.save_images(set, &key);
+            self.save_images(set, &key, size);
         }
         if self.parts[part_id].writes.put(key.clone(), value, insert, savepoint).is_err() {
             return Err(Box::pin(self.validate_before_error(TxnError::Duplicate { key })).await);
@@ -51,6 +51,13 @@ impl Transaction {
             self.parts[part_id].unchecked_inserts.push(key);
         }
         self.stage_if_needed().await
+    }
+
+    /// Tells that the buffered keys with this prefix are new, and have no stored keys between them. They may then be
+    /// staged as a sorted file, although the transaction has staged keys of their table on both sides.
+    pub fn note_run(&mut self, set: SetId, prefix: RunPrefix) {
+        let part_id = self.part(set);
+        self.parts[part_id].runs.insert(prefix);
     }
 
     /// Sets whether [`Transaction::check_inserts`] covers later inserts.
@@ -93,13 +100,19 @@ impl Transaction {
     async fn stage_if_needed(&mut self) -> Result<(), TxnError> {
         let limit = self.shared.config.transaction_memory;
         if self.image_bytes() > 0 {
-            if self.buffered_bytes() + self.image_bytes() <= limit {
+            // Savepoints are given up before marks, but no earlier than they would be without marks.
+            let has_savepoint = self.active_savepoint().is_some();
+            let extra = if has_savepoint { self.image_bytes().min(limit / 2) } else { 0 };
+            if self.buffered_bytes() + self.image_bytes() <= limit + extra {
                 return Ok(());
             }
             Box::pin(self.stage(0)).await?;
-            // Keys with a saved image cannot be staged (see `marks.rs`). Keep the images only if a quarter of the limit
-            // is now free. Otherwise every further write would be staged on its own.
-            if self.buffered_bytes() + self.image_bytes() <= limit / 4 * 3 {
+            if has_savepoint && self.buffered_bytes() > limit {
+                self.make_savepoints_irreversible();
+                Box::pin(self.stage(0)).await?;
+            }
+            // Keys with a saved image cannot be staged (see `marks.rs`).
+            if self.buffered_bytes() + self.image_bytes() <= limit - limit / super::marks::FREE_FRACTION {
                 return Ok(());
             }
             self.lose_marks();
@@ -143,7 +156,9 @@ impl Transaction {
         self.file_rounds = if may_grow { self.file_rounds + 1 } else { 0 };
         let delivery = async move {
             let shared = &*shared;
-            let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to: None });
+            let (advance_to, leader_check) = (None, LeaderCheck::Quorum);
+            let validation =
+                snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to, leader_check });
             try_join_all(tasks.into_iter().map(|task| task.deliver(shared, txn, validation))).await.map(drop)
         };
         // Run under the session's memory charge, because memory is credited to the task that frees it.
@@ -191,8 +206,9 @@ impl TxnPart {
         }
         let (first, mut writes) = (self.staged, self.writes.take(keep_buffered));
         let reads = self.read_set.take_points(writes.iter().map(|write| &write.key));
+        let runs = std::mem::take(&mut self.runs);
         let mut batches =
-            if sends_files { take_file_batches(&mut writes, self.staged_keys.as_ref()) } else { Vec::new() };
+            if sends_files { take_file_batches(&mut writes, self.staged_keys.as_ref(), &runs) } else { Vec::new() };
         let has_files = !batches.is_empty();
         batches.extend(ordinary_batches(writes, batch_bytes));
         self.staged += batches.len() as u32;

@@ -4,7 +4,7 @@
 use quorate_levels::Feature;
 
 use super::*;
-use crate::protocol::Outcome;
+use crate::protocol::{LeaderCheck, Outcome};
 use crate::rng::Rng;
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -41,7 +41,12 @@ impl TestSet {
             let [start, end] = range.clone();
             let reads = vec![ReadOp::Scan { start, end, reverse, rows_max, bytes_max: 1 << 20, pushdown: None }];
             let read = self
-                .call(Operation::Read { at: Some(at), quorum_check: false, wait_policy: wait_policy(None), reads })
+                .call(Operation::Read {
+                    at: Some(at),
+                    leader_check: LeaderCheck::Skip,
+                    wait_policy: wait_policy(None),
+                    reads,
+                })
                 .await;
             let Ok(Reply::Read { mut results, .. }) = read else { panic!("{read:?}") };
             let ReadResult::Page { rows, resume } = results.remove(0) else { panic!("no page") };
@@ -148,7 +153,12 @@ async fn snapshots_are_independent_of_install_progress() {
                 );
                 let reads = vec![ReadOp::Get { key: key(start) }];
                 let read = set
-                    .call(Operation::Read { at: Some(*at), quorum_check: false, wait_policy: wait_policy(None), reads })
+                    .call(Operation::Read {
+                        at: Some(*at),
+                        leader_check: LeaderCheck::Skip,
+                        wait_policy: wait_policy(None),
+                        reads,
+                    })
                     .await;
                 let wanted = [ReadResult::Value(rows.get(&key(start)).cloned())];
                 assert!(
@@ -204,7 +214,7 @@ async fn page_with_own_staged_writes_scans_a_bounded_part_of_the_backlog() {
         let read = set
             .call(Operation::Read {
                 at: None,
-                quorum_check: false,
+                leader_check: LeaderCheck::Skip,
                 wait_policy: wait_policy(Some(2)),
                 reads: vec![scan],
             })

@@ -7,7 +7,7 @@ use quorate_levels::Feature;
 
 use super::*;
 use crate::command::Command;
-use crate::protocol::{LockMode, LockRequest, NO_INDEX, Outcome, SetReplacement};
+use crate::protocol::{LeaderCheck, LockMode, LockRequest, NO_INDEX, Outcome, SetReplacement};
 
 fn lock(txn: u64, keys: &[&'static str]) -> Operation {
     let keys = keys.iter().copied().map(b).collect();
@@ -21,7 +21,13 @@ fn lock(txn: u64, keys: &[&'static str]) -> Operation {
 }
 
 fn validate(snapshot: Timestamp) -> Operation {
-    Operation::Validate { txn: Some(id(2)), snapshot, spans: spans(&["a"]), advance_to: None, quorum_check: true }
+    Operation::Validate {
+        txn: Some(id(2)),
+        snapshot,
+        spans: spans(&["a"]),
+        advance_to: None,
+        leader_check: LeaderCheck::Quorum,
+    }
 }
 
 fn update(term: Term, snapshot: Timestamp) -> Operation {

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use quorate_levels::Feature;
 
 use super::*;
-use crate::protocol::{BACKFILL_WRITES_MAX, Backfill, EpochOperation, EpochReply, Hold, Outcome};
+use crate::protocol::{BACKFILL_WRITES_MAX, Backfill, EpochOperation, EpochReply, Hold, LeaderCheck, Outcome};
 use crate::rng::Rng;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::split_indirect;
@@ -58,8 +58,9 @@ impl TestSet {
         loop {
             let [start, end] = range.clone();
             let reads = vec![ReadOp::Scan { start, end, reverse, rows_max, bytes_max: 1 << 20, pushdown: None }];
-            let read =
-                self.call(Operation::Read { at, quorum_check: false, wait_policy: wait_policy(txn), reads }).await;
+            let read = self
+                .call(Operation::Read { at, leader_check: LeaderCheck::Skip, wait_policy: wait_policy(txn), reads })
+                .await;
             let Ok(Reply::Read { mut results, .. }) = read else { panic!("{read:?}") };
             let ReadResult::Page { rows, resume } = results.remove(0) else { panic!("no page") };
             all.extend(rows);
@@ -202,8 +203,12 @@ async fn an_aborted_load_can_be_repeated_and_is_compacted_away() {
     assert_eq!((set.indirect_versions(), set.rows_for(None, None, false, 5000).await.len()), (200, 200));
 }
 
-#[tokio::test]
-async fn an_incremental_backup_finds_a_load_in_the_journal() {
+/// The pages of an increment with a load, which has one file before 1,900 older rows and `later_files` after them.
+async fn pages_of_increment(later_files: usize) -> usize {
+    let key = |number: usize| Bytes::from(format!("keys{number:05}"));
+    let rows = |numbers: Range<usize>, value| {
+        Vec::from_iter(numbers.map(|number| Write { key: key(number), value: Some(b(value)), insert: false }))
+    };
     let set = TestSet::with_files(options()).await;
     set.stage_batch(1, 0, rows(100..2000, "old")).await.unwrap();
     set.commit_batches(1, 1, Vec::new()).await;
@@ -213,8 +218,10 @@ async fn an_incremental_backup_finds_a_load_in_the_journal() {
     set.epoch_operation(EpochOperation::Hold(7, hold)).await;
     // The journal begins with the hold.
     let since = set.epoch(2).await;
-    set.stage_batch(2, 1, rows(2000..2100, "new")).await.unwrap();
-    set.commit_batches(2, 2, Vec::new()).await;
+    for (batch, file) in (1..).zip(rows(2000..2100, "new").chunks(100 / later_files)) {
+        set.stage_batch(2, batch, file.to_vec()).await.unwrap();
+    }
+    set.commit_batches(2, 1 + later_files as u32, Vec::new()).await;
     let (at, mut from, mut changed, mut pages) = (set.epoch(3).await, Some(b("k")), Vec::new(), 0);
     while let Some(start) = from {
         let changes = EpochOperation::Changes { since: Some(since), at, start, end: b("l") };
@@ -224,7 +231,15 @@ async fn an_incremental_backup_finds_a_load_in_the_journal() {
         (from, pages) = (page.resume, pages + 1);
     }
     assert_eq!(changed, Vec::from_iter((0..100).chain(2000..2100).map(key)));
+    pages
+}
+
+#[tokio::test]
+async fn an_incremental_backup_finds_a_load_in_the_journal() {
+    let pages = pages_of_increment(1).await;
     assert!((2..20).contains(&pages), "a scan of all rows takes one page, and the journal {pages}");
+    let pages = pages_of_increment(2).await;
+    assert!(pages > 100, "merged ranges include the older rows, and no request examines many: {pages} pages");
 }
 
 #[tokio::test]

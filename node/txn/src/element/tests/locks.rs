@@ -1,7 +1,7 @@
 //! Tests locks through the leader: the values that they return, silent gateways, and the ends of transactions.
 
 use super::*;
-use crate::protocol::{LockMode, LockOptions, LockRequest, Outcome};
+use crate::protocol::{LeaderCheck, LockMode, LockOptions, LockRequest, Outcome};
 
 const SYSTEM: &str = "\0\0\0table";
 
@@ -248,7 +248,7 @@ async fn system_key_holder_conflicts_only_with_prepares_that_commit() {
             snapshot,
             spans: spans(&["row"]),
             advance_to: None,
-            quorum_check: false,
+            leader_check: LeaderCheck::Skip,
         };
         if validates {
             // Apply the prepare, since a plain validation ignores proposals in flight.

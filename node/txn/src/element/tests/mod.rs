@@ -28,8 +28,8 @@ use super::{InjectedFaults, Options, ReplicaSet};
 use crate::apply::AppliedEntry;
 use crate::clock::{Clock, TimeSource, Timestamp};
 use crate::protocol::{
-    Failure, GatewayId, GatewayStatus, LogIndex, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response,
-    Sender, SenderVote, SetId, Span, Term, TxnId, TxnStatus, WaitPolicy, Write,
+    Failure, GatewayId, GatewayStatus, LeaderCheck, LogIndex, Operation, ReadOp, ReadResult, Refusal, Reply, Request,
+    Response, Sender, SenderVote, SetId, Span, Term, TxnId, TxnStatus, WaitPolicy, Write,
 };
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
@@ -284,7 +284,7 @@ impl TestSet {
     }
 
     pub(super) async fn snapshot(&self) -> (Timestamp, LogIndex) {
-        match self.call(Operation::Snapshot { at: None, quorum_check: true }).await {
+        match self.call(Operation::Snapshot { at: None, leader_check: LeaderCheck::Quorum }).await {
             Ok(Reply::Snapshot { snapshot, index }) => (snapshot, index),
             other => panic!("{other:?}"),
         }
@@ -355,7 +355,12 @@ pub(super) fn wait_policy(txn: Option<u64>) -> WaitPolicy {
 }
 
 pub(super) fn read(at: Option<Timestamp>, key: &'static str) -> Operation {
-    Operation::Read { at, quorum_check: true, wait_policy: wait_policy(None), reads: vec![ReadOp::Get { key: b(key) }] }
+    Operation::Read {
+        at,
+        leader_check: LeaderCheck::Quorum,
+        wait_policy: wait_policy(None),
+        reads: vec![ReadOp::Get { key: b(key) }],
+    }
 }
 
 pub(super) fn writes(writes: &[(&'static str, Option<&'static str>)]) -> Vec<Write> {

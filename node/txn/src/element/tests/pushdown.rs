@@ -1,7 +1,10 @@
 //! Tests scans with pushdown plans: their output, where pages end, and how an error affects the page.
 
+use std::ops::ControlFlow;
+
 use super::*;
-use crate::traits::{PushdownEngine, PushdownRunner};
+use crate::protocol::{JoinRead, LeaderCheck, Outcome};
+use crate::traits::{JoinedRows, PushdownEngine, PushdownRunner};
 
 /// A plan that outputs the rows' keys. It skips a row with the value `-`, fails on `!`, and ends the page after `.`.
 struct KeyFilterEngine;
@@ -28,6 +31,15 @@ impl PushdownRunner for KeyFilter {
         }
     }
 
+    /// Outputs the values of the rows whose keys begin with this row's value.
+    fn push_driving_row(&mut self, _: &[u8], value: &[u8], joined: &mut dyn JoinedRows) -> Result<bool, Bytes> {
+        let is_read = joined.look_up(0, value, &mut |found| {
+            self.keys.extend_from_slice(found);
+            ControlFlow::Continue(())
+        });
+        if is_read { Ok(false) } else { Err(b("unread")) }
+    }
+
     fn finish(self: Box<Self>) -> Result<Bytes, Bytes> {
         Ok(self.keys.into())
     }
@@ -38,8 +50,12 @@ type PageOutput = (Result<Bytes, Bytes>, Option<Bytes>);
 async fn scan_page(set: &TestSet, start: &'static str, end: &'static str, reverse: bool, rows_max: u32) -> PageOutput {
     let pushdown = Some(b("keep"));
     let read = ReadOp::Scan { start: b(start), end: b(end), reverse, rows_max, bytes_max: 1 << 20, pushdown };
-    let operation =
-        Operation::Read { at: None, quorum_check: false, wait_policy: wait_policy(None), reads: vec![read] };
+    let operation = Operation::Read {
+        at: None,
+        leader_check: LeaderCheck::Skip,
+        wait_policy: wait_policy(None),
+        reads: vec![read],
+    };
     match set.call(operation).await {
         Ok(Reply::Read { mut results, .. }) => match results.remove(0) {
             ReadResult::Output { result, resume, .. } => (result, resume),
@@ -93,11 +109,65 @@ async fn failed_pushdown_still_waits_for_intents() {
     let pushdown = Some(b("keep"));
     let read = ReadOp::Scan { start: b("a"), end: b("z"), reverse: false, rows_max: 9, bytes_max: 1 << 20, pushdown };
     let reads = vec![read];
-    let reading =
-        set.send(Operation::Read { at: Some(snapshot), quorum_check: false, wait_policy: wait_policy(None), reads });
+    let reading = set.send(Operation::Read {
+        at: Some(snapshot),
+        leader_check: LeaderCheck::Skip,
+        wait_policy: wait_policy(None),
+        reads,
+    });
     set.run_until_idle().await;
     assert!(!reading.is_finished(), "the row may be another one");
-    set.call(Operation::Resolve { txn: id(9), outcome: crate::protocol::Outcome::Committed(prepared) }).await.unwrap();
+    set.call(Operation::Resolve { txn: id(9), outcome: Outcome::Committed(prepared) }).await.unwrap();
     set.run_until_idle().await;
     assert!(reading.is_finished());
+}
+
+/// Joins the rows below `m` with those of `[m1, m4)`.
+fn join_at(at: Option<Timestamp>) -> Operation {
+    let (plan, joined) = (b("keep"), vec![(b("m1"), b("m4"))]);
+    let join = JoinRead { start: b("a"), end: b("m"), rows_max: 9, bytes_max: 1 << 20, plan, joined };
+    Operation::Read {
+        at,
+        leader_check: LeaderCheck::Skip,
+        wait_policy: wait_policy(None),
+        reads: vec![ReadOp::Join(Box::new(join))],
+    }
+}
+
+fn output_of(reply: Result<Reply, Failure>) -> Bytes {
+    match reply {
+        Ok(Reply::Read { mut results, .. }) => match results.remove(0) {
+            ReadResult::Output { result: Ok(output), .. } => output,
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_join_looks_up_rows_within_its_range_and_at_its_snapshot() {
+    let rows =
+        [("a", "m2"), ("b", "m1"), ("c", "m4"), ("m1", "x"), ("m2", "y"), ("m2z", "z"), ("m3", "-"), ("m4", "-")];
+    let set = set_with_rows(&rows).await;
+    let (snapshot, _) = set.snapshot().await;
+    set.put(20, "m1", "X").await;
+    set.put(21, "m1a", "!").await;
+    assert_eq!(output_of(set.call(join_at(Some(snapshot))).await), "yzx");
+    assert_eq!(output_of(set.call(join_at(None)).await), "yzX!");
+}
+
+#[tokio::test]
+async fn a_join_waits_for_an_intent_on_a_joined_row_whose_version_is_then_uncertain() {
+    let set = set_with_rows(&[("a", "m1"), ("m1", "x")]).await;
+    let prepared = match set.call(prepare(1, 9, Timestamp::ZERO, &[], &[("m1", Some("y"))])).await {
+        Ok(Reply::Prepared(at)) => at,
+        other => panic!("{other:?}"),
+    };
+    let (snapshot, _) = set.snapshot().await;
+    let reading = set.send(join_at(Some(snapshot)));
+    set.run_until_idle().await;
+    assert!(!reading.is_finished());
+    set.call(Operation::Resolve { txn: id(9), outcome: Outcome::Committed(prepared) }).await.unwrap();
+    assert!(matches!(set.call(join_at(Some(snapshot))).await, Ok(Reply::Uncertain(_))));
+    assert_eq!(output_of(set.call(join_at(None)).await), "y");
 }

@@ -1,7 +1,7 @@
 //! Tests the rules of `docs/internals/transactions.md` that a replica set implements.
 
 use super::*;
-use crate::protocol::{LockMode, LockRequest, NO_INDEX, Outcome};
+use crate::protocol::{LeaderCheck, LockMode, LockRequest, NO_INDEX, Outcome};
 
 fn prepared(result: Result<Reply, Failure>) -> Timestamp {
     match result {
@@ -98,8 +98,13 @@ async fn rule_3_a_version_prepared_before_a_snapshot_and_known_after_it_is_uncer
     };
     assert!(moved > snapshot && moved >= outcome);
     // R's earlier read of A2 is outdated, so its snapshot cannot advance.
-    let raise =
-        Operation::Validate { txn: None, snapshot, spans: spans(&["A2"]), advance_to: Some(moved), quorum_check: true };
+    let raise = Operation::Validate {
+        txn: None,
+        snapshot,
+        spans: spans(&["A2"]),
+        advance_to: Some(moved),
+        leader_check: LeaderCheck::Quorum,
+    };
     assert!(is_conflict(&a.call(raise).await));
     // The leader itself advances the snapshot of a reader that has read nothing yet.
     assert_eq!(a.get("A1").await, Some(b("T1")));
@@ -136,7 +141,7 @@ async fn rule_4_nothing_above_the_horizon_is_promised() {
     let set = TestSet::new();
     set.hold_proposals(true);
     let foreign = Timestamp::from_ms(START_MS + 60_000);
-    let waiting = set.send(Operation::Snapshot { at: Some(foreign), quorum_check: false });
+    let waiting = set.send(Operation::Snapshot { at: Some(foreign), leader_check: LeaderCheck::Skip });
     set.run_until_idle().await;
     assert!(!waiting.is_finished(), "the horizon has to be replicated first");
     set.apply_proposals().await;
@@ -148,7 +153,7 @@ async fn rule_4_a_horizon_that_was_lost_within_a_term_is_proposed_again() {
     let set = TestSet::new();
     set.hold_proposals(true);
     let foreign = Timestamp::from_ms(START_MS + 60_000);
-    let waiting = set.send(Operation::Snapshot { at: Some(foreign), quorum_check: false });
+    let waiting = set.send(Operation::Snapshot { at: Some(foreign), leader_check: LeaderCheck::Skip });
     set.run_until_idle().await;
     set.lose_proposals();
     set.hold_proposals(false);
@@ -181,7 +186,7 @@ async fn rejected_proposal_blocks_no_writer_and_can_be_resent() {
 async fn rule_5_a_foreign_snapshot_advances_the_clock() {
     let set = TestSet::new();
     let foreign = Timestamp::from_ms(START_MS + 60_000);
-    assert!(set.call(Operation::Snapshot { at: Some(foreign), quorum_check: false }).await.is_ok());
+    assert!(set.call(Operation::Snapshot { at: Some(foreign), leader_check: LeaderCheck::Skip }).await.is_ok());
     assert_eq!(set.get_at(foreign, "k").await, Ok(None));
     assert!(set.put(1, "k", "v").await > foreign);
     assert_eq!(set.get_at(foreign, "k").await, Ok(None));
@@ -213,7 +218,7 @@ async fn rule_5_a_writer_waits_only_for_entries_that_concern_its_keys_or_the_sys
             set.send(Operation::LockRows(Box::new(lock))),
             set.send(Operation::Read {
                 at,
-                quorum_check: false,
+                leader_check: LeaderCheck::Skip,
                 wait_policy,
                 reads: vec![ReadOp::Get { key: b("k") }],
             }),
@@ -222,7 +227,7 @@ async fn rule_5_a_writer_waits_only_for_entries_that_concern_its_keys_or_the_sys
                 snapshot,
                 spans: spans(&["k"]),
                 advance_to: at,
-                quorum_check: false,
+                leader_check: LeaderCheck::Skip,
             }),
         ];
         let reader = set.send(read(at, "k"));
@@ -278,17 +283,17 @@ async fn rule_7_requests_fail_if_their_quorum_check_fails() {
     let (snapshot, _) = set.snapshot().await;
     set.put(9, "there", "v").await;
     set.confirms_leadership(false);
-    let validate = |quorum_check| Operation::Validate {
+    let validate = |is_checked| Operation::Validate {
         txn: None,
         snapshot,
         spans: spans(&["k"]),
         advance_to: None,
-        quorum_check,
+        leader_check: LeaderCheck::Quorum.only_if(is_checked),
     };
     let not_leader = Err(Failure::NotLeader { hint: None });
     assert_eq!(set.call(validate(true)).await, not_leader);
     assert!(set.call(validate(false)).await.is_ok());
-    assert_eq!(set.call(Operation::Snapshot { at: None, quorum_check: true }).await, not_leader);
+    assert_eq!(set.call(Operation::Snapshot { at: None, leader_check: LeaderCheck::Quorum }).await, not_leader);
     assert_eq!(set.call(read(None, "k")).await, not_leader);
     // A duplicate-key refusal depends on data, so it needs the quorum check too.
     let write = vec![insert("there", "v")];
@@ -471,8 +476,13 @@ async fn rule_12_reads_and_validations_below_the_threshold_are_refused() {
     let too_old = Failure::Refused(Refusal::SnapshotTooOld);
     assert_eq!(set.get_at(old, "k").await, Err(Err(too_old.clone())));
     assert_eq!(set.call(commit(1, 3, old, &["k"], &[("k", Some("3"))])).await, Err(too_old.clone()));
-    let validate =
-        Operation::Validate { txn: None, snapshot: old, spans: spans(&["k"]), advance_to: None, quorum_check: false };
+    let validate = Operation::Validate {
+        txn: None,
+        snapshot: old,
+        spans: spans(&["k"]),
+        advance_to: None,
+        leader_check: LeaderCheck::Skip,
+    };
     assert_eq!(set.call(validate).await, Err(too_old));
     assert_eq!(set.get("k").await, Some(b("2")));
     let before = set.proposed();
@@ -494,9 +504,14 @@ async fn rule_13_locks_refuse_commits_and_lock_holders_time_out_on_intents() {
     let mut waiting = wait_policy(Some(1));
     waiting.holds_locks = true;
     let reads = vec![ReadOp::Get { key: b("p") }];
-    let reading =
-        set.send(Operation::Read { at: None, quorum_check: false, wait_policy: waiting, reads: reads.clone() });
-    let patient = set.send(Operation::Read { at: None, quorum_check: false, wait_policy: wait_policy(None), reads });
+    let reading = set.send(Operation::Read {
+        at: None,
+        leader_check: LeaderCheck::Skip,
+        wait_policy: waiting,
+        reads: reads.clone(),
+    });
+    let patient =
+        set.send(Operation::Read { at: None, leader_check: LeaderCheck::Skip, wait_policy: wait_policy(None), reads });
     set.run_until_idle().await;
     // A prepared transaction cannot be in a deadlock, so the wait for it is longer.
     set.advance(900);
@@ -524,7 +539,7 @@ async fn rule_15_timestamps_keep_increasing_with_a_wrong_clock() {
     set.time.physical.store(0, Ordering::Relaxed);
     assert!(set.put(4, "k", "4").await > higher);
     assert_eq!(set.get("k").await, Some(b("4")));
-    let absurd = Operation::Snapshot { at: Some(Timestamp(u64::MAX)), quorum_check: false };
+    let absurd = Operation::Snapshot { at: Some(Timestamp(u64::MAX)), leader_check: LeaderCheck::Skip };
     assert!(matches!(set.call(absurd).await, Err(Failure::Refused(Refusal::Limit(_)))));
 }
 
@@ -549,7 +564,13 @@ async fn validation_finds_changed_keys_and_ranges_in_memory_and_below_its_floor(
         let (snapshot, _) = set.snapshot().await;
         set.put(2, "c", "2").await;
         set.put(3, "z", "2").await;
-        let validate = |spans| Operation::Validate { txn: None, snapshot, spans, advance_to: None, quorum_check: true };
+        let validate = |spans| Operation::Validate {
+            txn: None,
+            snapshot,
+            spans,
+            advance_to: None,
+            leader_check: LeaderCheck::Quorum,
+        };
         assert!(is_conflict(&set.call(validate(vec![Span::range(b("b"), b("d"))])).await));
         assert!(is_conflict(&set.call(validate(spans(&["c"]))).await));
         assert!(set.call(validate(vec![Span::range(b("a"), b("c"))])).await.is_ok());
@@ -560,7 +581,7 @@ async fn validation_finds_changed_keys_and_ranges_in_memory_and_below_its_floor(
             snapshot,
             spans: spans(&["b", "d"]),
             advance_to: Some(later.plus(Duration::from_millis(500))),
-            quorum_check: true,
+            leader_check: LeaderCheck::Quorum,
         };
         assert!(set.call(raise).await.is_ok());
         assert!(set.put(4, "b", "3").await > later.plus(Duration::from_millis(500)), "what was raised stays true");

@@ -2,7 +2,7 @@
 //! other writers at once, are invisible to other readers until prepared, and are removed when the transaction ends.
 
 use super::*;
-use crate::protocol::Outcome;
+use crate::protocol::{LeaderCheck, Outcome};
 
 fn stage(term: Term, txn: u64, batch: u32, writes: Vec<Write>) -> Operation {
     Operation::Stage { term, txn: id(txn), batch, writes: Arc::new(writes) }
@@ -26,7 +26,7 @@ fn commit_at(txn: u64, at: Timestamp) -> Operation {
 
 fn scan(at: Option<Timestamp>, own: Option<u64>, rows_max: u32, reverse: bool) -> Operation {
     let read = ReadOp::Scan { start: b("a"), end: b("z"), reverse, rows_max, bytes_max: 1 << 20, pushdown: None };
-    Operation::Read { at, quorum_check: false, wait_policy: wait_policy(own), reads: vec![read] }
+    Operation::Read { at, leader_check: LeaderCheck::Skip, wait_policy: wait_policy(own), reads: vec![read] }
 }
 
 async fn keys(set: &TestSet, operation: Operation) -> (Vec<Bytes>, Option<Bytes>) {
@@ -161,8 +161,12 @@ async fn own_staged_writes_keep_key_order_across_pages() {
     let mut start = b("a");
     while left {
         let read = ReadOp::Scan { start, end: b("z"), reverse: false, rows_max: 1, bytes_max: 1 << 20, pushdown: None };
-        let one =
-            Operation::Read { at: None, quorum_check: false, wait_policy: wait_policy(Some(3)), reads: vec![read] };
+        let one = Operation::Read {
+            at: None,
+            leader_check: LeaderCheck::Skip,
+            wait_policy: wait_policy(Some(3)),
+            reads: vec![read],
+        };
         let (page, resume) = keys(&set, one).await;
         found.extend(page);
         left = resume.is_some();
@@ -213,7 +217,8 @@ async fn validation_sees_prepared_staged_writes() {
     let set = TestSet::new();
     let (snapshot, _) = set.snapshot().await;
     set.call(stage(1, 3, 0, writes(&[("k", Some("new"))]))).await.unwrap();
-    let validate = |spans| Operation::Validate { txn: None, snapshot, spans, advance_to: None, quorum_check: true };
+    let validate =
+        |spans| Operation::Validate { txn: None, snapshot, spans, advance_to: None, leader_check: LeaderCheck::Quorum };
     assert!(set.call(validate(spans(&["k"]))).await.is_ok());
     prepared(set.call(prepare_staged(1, 3, 1)).await);
     assert!(is_conflict(&set.call(validate(spans(&["k"]))).await));
@@ -326,8 +331,13 @@ async fn validation_detects_rows_that_are_being_installed() {
     batch.put(crate::store::kv::Family::Rows, b("k"), head.encode(Some(b"new")));
     batch.delete(crate::store::kv::Family::Staged, b("k"));
     set.element.store.write(batch).unwrap();
-    let validate =
-        Operation::Validate { txn: None, snapshot, spans: spans(&["k"]), advance_to: None, quorum_check: true };
+    let validate = Operation::Validate {
+        txn: None,
+        snapshot,
+        spans: spans(&["k"]),
+        advance_to: None,
+        leader_check: LeaderCheck::Quorum,
+    };
     assert!(is_conflict(&set.call(validate).await), "it has been read before");
     assert!(is_conflict(&set.call(commit(1, 4, snapshot, &["k"], &[("other", Some("v"))])).await));
     set.hold_proposals(false);

@@ -2,13 +2,14 @@
 //! moment. Meanwhile clients run, and the production code that moves slots ([`Mover`]) is killed and restarted. A set
 //! that is declared lost may keep running, and each router learns of the loss at a different time.
 //!
-//! `client` has the sessions, `checks` the checker, `feed` a change feed, and `backfill` an index build.
-//! `QUORATE_MOVES_SEED` runs one seed. `QUORATE_RUNS` and `QUORATE_FIRST` apply here too.
+//! `client` has the sessions, `checks` the checker, `feed` a change feed, `backfill` an index build, and `slot_copy`
+//! directed tests. `QUORATE_MOVES_SEED` runs one seed. `QUORATE_RUNS` and `QUORATE_FIRST` apply here too.
 
 mod backfill;
 mod checks;
 mod client;
 mod feed;
+mod slot_copy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,6 +85,8 @@ struct Grid {
     traces: Mutex<BTreeMap<u32, AccessTrace>>,
     /// How far a replica may lag and still revive its set.
     retention: Duration,
+    /// If false, all rows are copied under locks, as below feature level 5.
+    can_backfill: bool,
     drivers: Mutex<JoinSet<()>>,
     feed: Mutex<feed::Feed>,
 }
@@ -131,6 +134,10 @@ impl Schema for Manager {
         Ok(())
     }
 
+    fn can_backfill(&self) -> bool {
+        self.0.can_backfill
+    }
+
     fn extents(&self, _: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
         let extent = |first: u8, slot_of| Extent { start: vec![first].into(), end: vec![first + 1].into(), slot_of };
         let rows = [extent(b'd', None), extent(b'k', Some(Box::new(|key, _| Ok(key[1].into()))))];
@@ -163,6 +170,7 @@ impl Grid {
         let catalog = Arc::new(CatalogSnapshot { version: 0, table: None, map: initial_map.clone() });
         Arc::new(Grid {
             retention: Duration::from_secs(*world.rng.pick(&[0, 3600, 3600])),
+            can_backfill: !seed.is_multiple_of(5),
             model: Mutex::new(Model { slots, version: 1, live_sets, assigned, stable_sets, ..Model::default() }),
             catalogs: [Mutex::new(catalog.clone()), Mutex::new(catalog)],
             traces: Mutex::default(),
@@ -402,7 +410,7 @@ fn a_filling_set_without_slots_is_removed_after_all_owners_are_lost() {
         // prepared under earlier leaders. That wait matters only to explicit locks.
         let mut faults = SimFaults::default();
         faults.element.ignore_lost_locks = true;
-        let grid = Grid::new(7369, &faults, None);
+        let grid = Grid::new(531, &faults, None);
         let result = grid.run(&[Resize, Resize, Evict, Revive]).await;
         grid.drivers.lock().abort_all();
         let event_log = grid.model.lock().event_log.clone();
@@ -420,21 +428,21 @@ fn every_disabled_resharding_and_loss_rule_is_detected() {
     use {Feature::*, OperatorAction::*};
     type Canary = (&'static str, u64, &'static [Feature], &'static [OperatorAction], fn(&mut SimFaults));
     let canaries: [Canary; 12] = [
-        ("16: writes go to the target too", 5, &[], &[Resize], |f| f.skip_target_writes = true),
-        ("16: scans skip moved rows", 1, &[], &[Resize], |f| f.return_moved_rows = true),
+        ("16: writes go to the target too", 7, &[], &[Resize], |f| f.skip_target_writes = true),
+        ("16: scans skip moved rows", 12, &[], &[Resize], |f| f.return_moved_rows = true),
         ("16: every transaction notices a change", 1, &[], &[Resize], |f| f.mover.skip_version_bump = true),
-        ("16: copied rows are read again", 20, &[], &[Resize], |f| f.mover.copy_without_rereading = true),
+        ("16: copied rows are read again", 14, &[], &[Resize], |f| f.mover.copy_without_rereading = true),
         ("16: old rows are purged before slots arrive", 4, &[], &[Resize, Evict], |f| f.mover.skip_purge = true),
-        ("16: a mover reads the map too", 91, &[Slow], &[Resize], |f| f.mover.skip_map_check = true),
-        ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |f| {
+        ("16: a mover reads the map too", 196, &[Slow], &[Resize], |f| f.mover.skip_map_check = true),
+        ("16: a set stays until its outcomes are known", 988, &[Lossy], &[Resize], |f| {
             f.mover.skip_outcome_wait = true
         }),
-        ("17: a snapshot covers the filling sets", 337, &[GlobalSnapshots, Slow], &[Resize], |f| {
+        ("17: a snapshot covers the filling sets", 107, &[GlobalSnapshots, Slow], &[Resize], |f| {
             f.snapshots_skip_filling_sets = true
         }),
-        ("18: an orphan's state is fixed", 342, &[Lossy], &[Evict, Revive], |f| f.element.ignore_orphans = true),
+        ("18: an orphan's state is fixed", 1571, &[Lossy], &[Evict, Revive], |f| f.element.ignore_orphans = true),
         ("18: all survivors respond", 366, &[Lossy], &[Evict], |f| f.element.resolve_orphans_early = true),
-        ("19: commits are kept for copies that lag", 35, &[], &[Revive], |f| f.element.forget_outcomes_early = true),
+        ("19: commits are kept for copies that lag", 6, &[], &[Revive], |f| f.element.forget_outcomes_early = true),
         ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |f| {
             f.element.skip_stamped_wait = true
         }),

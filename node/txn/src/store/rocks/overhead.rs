@@ -29,8 +29,12 @@ impl Overhead {
         Overhead { state: Mutex::new((cache, 0)), cache_bytes }
     }
 
+    pub(super) fn stores(&self) -> usize {
+        self.state.lock().1
+    }
+
     pub(super) fn bytes(&self) -> usize {
-        self.state.lock().1 * STORE_BYTES
+        self.stores() * STORE_BYTES
     }
 
     pub(super) fn reserve(self: &Arc<Self>) -> Reservation {

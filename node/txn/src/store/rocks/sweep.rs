@@ -23,10 +23,16 @@ const FAMILIES: [Family; 4] = [Family::Rows, Family::History, Family::Staged, Fa
 const MERGED_FILES_MIN: usize = 4;
 /// When files are chosen for a merge, a smaller file counts as having this size.
 const FILE_BYTES_MIN: u64 = 64 << 10;
+/// A merge writes every byte again, and would double the cost of a load. So while a store has few files of rows, it
+/// merges only those that are this small together.
+const EAGER_MERGE_BYTES: u64 = 1 << 20;
+const FEW_FILES_MAX: usize = 1024;
 /// A range is compacted when at least one in this many bytes is garbage.
 const GARBAGE_ONE_IN: u64 = 3;
 /// One call examines this many ranges of a family, each about as wide as a file of the lowest level.
 const RANGES_PER_CALL: usize = 8;
+/// Smaller files share a range, up to the full size of a file divided by this.
+const RANGES_PER_FILE: u64 = 4;
 /// A range is split into about this many pieces of equal size on disk, and the first entries of each are read.
 const PIECES: u64 = 16;
 const ENTRIES_SAMPLED: u64 = 32;
@@ -78,6 +84,18 @@ fn mergeable_files(files: &[File], bytes_max: u64) -> Option<&[File]> {
     })
 }
 
+/// The file that ends the next range: the first one of the lowest level, or a later one if they are all within `bytes`.
+fn last_of_range<'a>(files: impl Iterator<Item = &'a File>, bytes: u64) -> Option<&'a File> {
+    let mut files = Vec::from_iter(files);
+    files.sort_unstable_by_key(|file| (-file.level, &file.last));
+    let (&first, mut sum) = (files.first()?, 0);
+    let fits = |file: &&File| {
+        sum += file.bytes;
+        file.level == first.level && sum <= bytes
+    };
+    Some(files.iter().copied().take_while(fits).last().unwrap_or(first))
+}
+
 impl RocksKv {
     /// See [`Kv::sweep`](crate::store::kv::Kv::sweep).
     pub(super) fn sweep_once(&self, may_write: &dyn Fn(u64) -> bool) -> Result<bool, StoreError> {
@@ -106,6 +124,12 @@ impl RocksKv {
         self.db.compact_range_cf_opt(self.family(family), Some(first), Some(last), &options);
     }
 
+    /// The number of files that are cheap to keep open. The stores of a process share one limit on open files.
+    fn few_files(&self) -> usize {
+        let open_files = usize::try_from(self.memory.open_files).unwrap_or(0);
+        (4 * open_files / self.memory.overhead.stores().max(8)).min(FEW_FILES_MAX)
+    }
+
     fn merge_small_files(&self, family: Family, may_write: &dyn Fn(u64) -> bool) -> Result<(), StoreError> {
         for _ in 0..RANGES_PER_CALL {
             let mut files = self.files(family)?;
@@ -113,7 +137,9 @@ impl RocksKv {
             // Consider only the lowest level. Compacting a file of a higher level would also rewrite all overlapping
             // files below it, and RocksDB merges such files eventually.
             let lowest = files.partition_point(|file| Some(file.level) < files.last().map(|last| last.level));
-            let Some([first, .., last]) = mergeable_files(&files[lowest..], self.memory.file_bytes) else { break };
+            let are_few = family == Family::Rows && files.len() <= self.few_files();
+            let bytes_max = if are_few { EAGER_MERGE_BYTES } else { self.memory.file_bytes };
+            let Some([first, .., last]) = mergeable_files(&files[lowest..], bytes_max) else { break };
             if !may_write(disk_space_needed(&files, (&first.first, &last.last), None)) {
                 break;
             }
@@ -122,7 +148,7 @@ impl RocksKv {
         Ok(())
     }
 
-    /// Examines the range from `start` to the end of the next file of the lowest level. Returns the first key after
+    /// Examines the range from `start` to the end of the next files of the lowest level. Returns the first key after
     /// that range.
     fn remove_garbage(
         &self,
@@ -132,7 +158,9 @@ impl RocksKv {
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let files = self.files(family)?;
         let remaining = || files.iter().filter(|file| file.last >= start);
-        let Some(lowest) = remaining().min_by_key(|file| (-file.level, &file.last)) else { return Ok(None) };
+        let Some(lowest) = last_of_range(remaining(), self.memory.file_bytes / RANGES_PER_FILE) else {
+            return Ok(None);
+        };
         let first = remaining().map(|file| &file.first).min().map_or(&start, |first| first.max(&start));
         let range = first.clone()..next_key(&lowest.last).into();
         let bytes = self.bytes_in(family, &range);
@@ -254,6 +282,29 @@ mod tests {
             }
             assert!(kv.files(family).unwrap().len() < 2 * MERGED_FILES_MIN, "{family:?}");
         }
+    }
+
+    #[test]
+    fn the_files_of_a_load_are_merged_only_when_they_become_many() {
+        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::default().with_open_files(20));
+        let kv = RocksKv::open(&folder.path().join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        let files_after_loading = |files: Range<u32>| {
+            for file in files {
+                let rows = Vec::from_iter((file * 1000..(file + 1) * 1000).map(|it| (key(it), version(1, Some(it)))));
+                let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
+                kv.ingest(&kv.build_file(&[], &mut rows).unwrap()).unwrap();
+            }
+            sweep(&kv);
+            kv.files(Family::Rows).unwrap().len()
+        };
+        assert_eq!([files_after_loading(0..10), files_after_loading(10..11)], [10, 1]);
+    }
+
+    #[test]
+    fn small_files_of_the_lowest_level_share_a_range() {
+        let file = |(level, last): (i32, u8)| File { level, first: vec![last], last: vec![last], bytes: 10 };
+        let files = [(0, 9), (6, 3), (6, 1), (5, 0), (6, 2)].map(file);
+        assert_eq!([5, 25, 99].map(|bytes| last_of_range(files.iter(), bytes).unwrap().last[0]), [1, 2, 3]);
     }
 
     #[test]

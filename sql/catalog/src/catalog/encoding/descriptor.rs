@@ -273,6 +273,7 @@ fn part_tag(part: Part) -> (u32, u32) {
         Part::Policy(id) => (6, id),
         Part::Query => (7, 0),
         Part::Membership(id) => (8, id),
+        Part::LargeObject(oid) => (9, oid),
     }
 }
 
@@ -287,6 +288,7 @@ fn part_of(kind: u32, id: u32) -> Result<Part, Error> {
         6 => Part::Policy(id),
         7 => Part::Query,
         8 => Part::Membership(id),
+        9 => Part::LargeObject(id),
         _ => return Err(damaged("the kind of a part is unknown")),
     })
 }

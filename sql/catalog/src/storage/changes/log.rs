@@ -9,7 +9,7 @@ use quorate_levels::Feature;
 use super::{CHUNK_BYTES, Entry, FORMAT, RecordId, RecordKey, chunk_key, history_key, placement_of};
 use crate::catalog::{Catalog, oids};
 use crate::error::{Error, SqlState};
-use crate::storage::{Placement, Transaction};
+use crate::storage::{Placement, RowKind, Transaction};
 
 /// The state of the log at a savepoint.
 struct Mark {
@@ -100,7 +100,7 @@ impl ChangeLog {
 pub async fn append(transaction: &mut dyn Transaction, entry: &Entry) -> Result<(), Error> {
     transaction.change_log().push(entry)?;
     while transaction.change_log().tail.len() >= CHUNK_BYTES {
-        let id = transaction.change_log().id.unwrap_or_else(|| transaction.new_row_id());
+        let id = transaction.change_log().id.unwrap_or_else(|| transaction.new_row_id(RowKind::ChangeRecord));
         if let Some((placement, key, chunk)) = transaction.change_log().take_chunk(id) {
             transaction.put(placement, key, Some(chunk), false).await?;
         }

@@ -37,6 +37,8 @@ impl Reader<'_> {
             Ok(target(self.table_name()?, name))
         } else if self.word("DATABASE") {
             Ok(CommentTarget::Database(self.identifier()?))
+        } else if self.words(&["LARGE", "OBJECT"]) {
+            Ok(CommentTarget::LargeObject(self.large_object()?))
         } else if self.word("SCHEMA") {
             Ok(CommentTarget::Schema(self.identifier()?))
         } else if self.peek_word("TYPE") || self.peek_word("DOMAIN") {

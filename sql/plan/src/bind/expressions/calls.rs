@@ -270,6 +270,9 @@ impl Binder<'_> {
             };
             arguments.push(self.coerce(value, target, CastContext::Implicit)?);
         }
+        if let Some(procedure) = procedure.filter(|_| crate::functions::is_large_object_function(name)) {
+            return self.large_object_call(procedure, function, arguments);
+        }
         // A configuration that is chosen at run time must be read from the current catalog.
         self.dependencies.shows_catalog |= (name.contains("to_ts") || name == "ts_headline")
             && !matches!(arguments.first(), Some(Expr::Constant(Value::Datum(_))))

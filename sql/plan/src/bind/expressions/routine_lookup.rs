@@ -534,6 +534,7 @@ impl Binder<'_> {
         let (resolved, arguments) = loop {
             bound = match bound {
                 Expr::Call(callee, arguments) => match &**callee {
+                    Callee::Routine(resolved) if resolved.routine.is_built_in() => return None,
                     Callee::Routine(resolved) => break (resolved, arguments),
                     Callee::Aggregate(fold) => return Some((self.routine_name(&fold.routine)?, Vec::new())),
                     _ => arguments.first()?,

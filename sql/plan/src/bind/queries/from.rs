@@ -166,7 +166,13 @@ impl Binder<'_> {
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
             let mut relation = Relation::of_columns(name.name.clone(), columns);
             (relation.schema, relation.system_oid) = (Some(system.schema().to_owned()), Some(system.class()));
-            return Ok((BoundSource::Virtual(system, Vec::new()), relation));
+            let source = match self.catalog.large_object_table(system.name()) {
+                Some(_) if is_locked => return Err(Error::unsupported("locking rows of a system table", "")),
+                // A view must not depend on the internal table.
+                Some(table) if !self.mode.records_names => self.large_object_rows(system, table),
+                _ => BoundSource::Virtual(system, Vec::new()),
+            };
+            return Ok((source, relation));
         }
         if let Some(sequence) = found.and_then(|found| self.catalog.sequence_by_id(found.oid())) {
             return self.sequence_source(sequence, None);

@@ -167,7 +167,8 @@ impl<'a> Definition<'a> {
                 change => binder.row_change(change)?.and_then(|body| body.columns()),
             };
             result.map(|result| binder.routine_result(result, columns.as_deref())).transpose()?;
-            let called = BTreeMap::from_iter(binder.dependencies.routines.iter().map(|routine| (routine.id, routine)));
+            let called = binder.dependencies.routines.iter().filter(|routine| !routine.is_built_in());
+            let called = BTreeMap::from_iter(called.map(|routine| (routine.id, routine)));
             let routines = called.into_values().map(|it| pin(Some(&it.schema.name), &it.name, it.id)).collect();
             let (positions, resolved_literals) = (string_positions(text)?, binder.recorded.literals);
             let literals =

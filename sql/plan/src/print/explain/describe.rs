@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::advice::TableScan;
 use super::grow_stack;
 use super::node::{Actual, Child, PlanNode};
+use super::replica_joins::add_join_details;
 use super::scans::{lock_options, own_row};
 use crate::catalog::{Column as TableColumn, Distribution, Table};
 use crate::context::EvalContext;
@@ -84,6 +85,8 @@ pub(super) struct Describer<'a> {
     pub work_tables: HashMap<usize, Vec<Field>>,
     /// The subplans of the expressions shown since the last [`Describer::attach_subplans`].
     pub subplans: Vec<Child>,
+    /// The addresses of the plans that are part of a join at the replicas.
+    pub joined_plans: Vec<*const SelectPlan>,
     /// The CTEs of the statement whose references have been shown.
     referenced_ctes: Vec<usize>,
     /// The number of references shown, by the name of their CTE.
@@ -110,6 +113,7 @@ pub(super) fn statement(
             chunks: HashMap::new(),
             work_tables: HashMap::new(),
             subplans: Vec::new(),
+            joined_plans: Vec::new(),
             referenced_ctes: Vec::new(),
             cte_scans: HashMap::new(),
             subplan_count: 0,
@@ -223,10 +227,16 @@ impl Describer<'_> {
         let chunked = self.chunked_input(plan);
         // Chunks, and a subquery without a filter, are not steps of their own.
         let is_step = chunked.is_none() && (!matches!(plan.source, Source::Subquery(..)) || plan.filter.is_some());
+        let join = self.join_at_replicas(plan);
         let (mut node, mut row) = chunked.unwrap_or_else(|| grow_stack(|| self.source(plan)));
+        if let Some(join) = &join {
+            add_join_details(&mut node, join);
+            node.actual = self.actual(id, Stage::Source);
+            self.rows_read(&mut node, id);
+        }
         let width = width_of(plan.columns.iter().map(|column| &column.ty).chain(&plan.hidden));
         if is_step {
-            node.actual = self.actual(id, Stage::Source);
+            node.actual = self.actual(id, Stage::Source).filter(|_| !self.is_joined_at_replicas(plan));
             node.width = if plan.grouping.is_some() { row_width(&row) } else { width };
             if source.total > 0.0 || node.children.is_empty() {
                 node.estimate = source;

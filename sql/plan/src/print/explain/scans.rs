@@ -82,6 +82,9 @@ impl Describer<'_> {
     pub(super) fn scan_filter(&mut self, node: &mut PlanNode, plan: &SelectPlan, access: &Access) {
         let row = own_row(access);
         let pushed = pushdown(plan, self.context.grid_semantics(), &mut |_| Some(Value::Null));
+        if self.is_joined_at_replicas(plan) {
+            return self.filter(node, conditions(&plan.filter), &row);
+        }
         let (remote, local) = conditions(&plan.filter).split_at(pushed.as_ref().map_or(0, |pushed| pushed.conditions));
         if !remote.is_empty() {
             node.labelled("Filter (at the replicas)", "Replica Filter", self.conjunction(remote, &row));

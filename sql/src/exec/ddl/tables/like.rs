@@ -10,7 +10,7 @@ use crate::parse::ddl::{
     ColumnDefinition, ConstraintDefinition, CreateTable, IndexDefinition, IndexElement, Indexed, Like, LikeOption,
     Rule, SequenceOptions, ValueSource,
 };
-use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::privileges::Privileges;
 use crate::parse::type_references;
 
 /// Each LIKE clause with the table that it names.
@@ -25,7 +25,7 @@ impl Editor<'_> {
         let (mut columns, mut sources, mut written) = (Vec::new(), Vec::new(), 0);
         for like in &create.likes {
             let source = self.table(self.find_table_or_view(&like.source)?);
-            self.rights.require(&source.acl, Privileges::SELECT, ObjectKind::Table, &source.name)?;
+            self.require_on_table(&source, Privileges::SELECT)?;
             columns.extend_from_slice(&create.columns[written..like.columns_before]);
             written = like.columns_before;
             columns.extend(source.columns.iter().map(|column| ColumnDefinition {

@@ -21,20 +21,36 @@ use crate::storage::{Placement, ReadMode, RowLock, StoredRow, Transaction};
 
 /// After a page of whole rows, the next one has whole rows too if at least one in this many has matched.
 const DENSE_SHARE: usize = 4;
-/// The same after a filtered page with this many matches. It is unknown how many rows such a page has examined.
+/// A page of whole rows is tried once filtered pages have had this many matches. It is unknown how many rows they have
+/// examined, because a busy replica ends a page early. The number doubles after each try that finds too few matches.
 const DENSE_MATCHES_MIN: usize = 1024;
 
 /// Decides for each page of a scan whether the replicas filter it.
 pub(super) struct PageFilter {
     key_search: Option<KeySearch>,
     is_dense: bool,
+    /// The matches of filtered pages since the last page of whole rows.
+    matches: usize,
+    matches_before_try: usize,
 }
 
 impl PageFilter {
     pub(super) fn new(reader: &TableReader, search: Option<&CandidateScan>, frame: &Frame<'_>) -> PageFilter {
         let is_long = matches!(reader, TableReader::Scan(range) if !range.scan.short);
         let key_search = search.filter(|_| is_long).and_then(|it| KeySearch::new(&it.access, &it.filter, frame));
-        PageFilter { key_search, is_dense: false }
+        PageFilter { key_search, is_dense: false, matches: 0, matches_before_try: DENSE_MATCHES_MIN }
+    }
+
+    /// Notes the matches of a page, and the number of its rows if it had whole rows.
+    fn note_page(&mut self, matches: usize, whole_rows: Option<usize>) {
+        let Some(rows) = whole_rows else {
+            self.matches += matches;
+            self.is_dense = self.matches >= self.matches_before_try;
+            return;
+        };
+        (self.is_dense, self.matches) = (matches > rows / DENSE_SHARE, 0);
+        self.matches_before_try =
+            if self.is_dense { DENSE_MATCHES_MIN } else { self.matches_before_try.saturating_mul(2) };
     }
 }
 
@@ -53,7 +69,7 @@ pub(super) async fn next_locked(
     // The caller may read the next page itself.
     range.scan.pushdown = None;
     let Some(page) = page? else { return Ok(None) };
-    let dense_matches = if page.output.is_some() { DENSE_MATCHES_MIN } else { page.rows.len() / DENSE_SHARE + 1 };
+    let whole_rows = page.output.is_none().then_some(page.rows.len());
     let found = match key_search.zip(page.output) {
         Some((key_search, output)) => {
             let seen = key_search.matching_rows(&output, &search.access, &search.filter, run)?;
@@ -62,7 +78,7 @@ pub(super) async fn next_locked(
         }
         None => lock_stored_rows(page.rows, plan, search, run, meter, transaction).await?,
     };
-    page_filter.is_dense = found.len() >= dense_matches;
+    page_filter.note_page(found.len(), whole_rows);
     Ok(Some(found))
 }
 
@@ -114,4 +130,24 @@ async fn lock_stored_rows(
     }
     found.append(&mut reread);
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_filtered_pages_add_up_and_failed_tries_become_rare() {
+        let mut filter =
+            PageFilter { key_search: None, is_dense: false, matches: 0, matches_before_try: DENSE_MATCHES_MIN };
+        let mut pages_until_try = |matches_of_try| {
+            let pages = (1..).find(|_| {
+                filter.note_page(256, None);
+                filter.is_dense
+            });
+            filter.note_page(matches_of_try, Some(4096));
+            (pages, filter.is_dense)
+        };
+        assert_eq!([9, 9, 4096].map(&mut pages_until_try), [(Some(4), false), (Some(8), false), (Some(16), true)]);
+    }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join;
+use serde::{Deserialize, Serialize};
 
 use super::{ExternalSort, RowPage, RowScan, shadow_records};
 use crate::cancel::yield_now;
@@ -22,14 +23,26 @@ use crate::logical::expression::Scope;
 use crate::logical::target::{BoundIndex, Record, Target, codec};
 use crate::physical::access::Access;
 use crate::row::RowCodec;
-use crate::storage::{Placement, Scan, ScanCursor, StoredRow};
+use crate::storage::{BuildSize, Database, Placement, Scan, ScanCursor, SetLayout, StoredRow};
+use crate::table_statistics::Purpose;
 use crate::value::Value;
 
 /// Rows that need the locking path.
-type RowKeys = Vec<(Placement, Bytes)>;
+pub(crate) type RowKeys = Vec<(Placement, Bytes)>;
 
 /// The chunks of the sort that are loaded together while no other session writes. They give each set a sorted file.
 const IDLE_CHUNKS: usize = 4;
+
+/// A build of fewer rows is not divided among the replica sets.
+const DIVIDED_ROWS_MIN: usize = 16_384;
+
+/// The rows of one replica set.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct TablePart {
+    /// See [`SetLayout::routing`].
+    pub(crate) routing: u64,
+    pub(crate) slot: u16,
+}
 
 /// The kind of records that a build derives from each row.
 enum Output {
@@ -45,6 +58,9 @@ enum Output {
 /// One pass of the bulk path. It derives entries from one snapshot, and loads them in ascending key order.
 pub(crate) struct BulkLoad {
     row_scan: RowScan,
+    scan: Scan,
+    /// Whether the disk space is still to be checked, which needs a page and the table's statistics.
+    checks_space: bool,
     context: StatementContext,
     output: Output,
     /// The table whose placement the entries follow.
@@ -60,9 +76,38 @@ pub(crate) struct BulkLoad {
 }
 
 impl Build {
-    /// Begins a pass of at most `runs_max` sorted runs. `None` if storage cannot load the entries in bulk at present.
+    /// The replica sets, if the table is large and every entry stays in the set of its row. Entries that cross sets
+    /// must be sorted together, or else the files that each set receives would overlap.
+    pub(crate) async fn parts(&self, database: &dyn Database) -> Result<Option<SetLayout>, Error> {
+        let Some(RowScan { table, mut transaction }) = self.begin_row_scan(database).await? else { return Ok(None) };
+        let is_local = match (table.index(self.index), &table.shadow_table) {
+            (Some(index), _) => !index.is_global(&table),
+            (None, Some(shadow)) => {
+                shadow.placement.is_none()
+                    && !table.hash_columns().contains(&shadow.column)
+                    && !shadow.indexes.iter().any(|index| index.is_global(&table))
+            }
+            (None, None) => false,
+        };
+        let can_divide = is_local && Placement::of_all(&table) == Placement::AllSlots;
+        let Some(layout) = transaction.index_builds().set_layout().filter(|it| can_divide && it.slots.len() > 1) else {
+            return Ok(None);
+        };
+        // The scan also finds out whether the layout is outdated.
+        let (mut pages, mut rows) = (Scan::of_all(&table, table.storage_id).pages(), 0);
+        while rows < DIVIDED_ROWS_MIN
+            && let Some(page) = pages.next(&mut *transaction).await?
+        {
+            rows += page.len();
+        }
+        Ok((rows >= DIVIDED_ROWS_MIN).then_some(layout))
+    }
+
+    /// Begins a pass of at most `runs_max` sorted runs over the table, or over one part of it. `None` if storage cannot
+    /// load the entries in bulk at present, or the part no longer exists.
     pub(crate) async fn bulk_load(
         &self,
+        part: Option<TablePart>,
         runs_max: usize,
         context: &StatementContext,
     ) -> Result<Option<BulkLoad>, Error> {
@@ -83,9 +128,21 @@ impl Build {
         if !row_scan.transaction.index_builds().can_backfill(&destination) {
             return Ok(None);
         }
+        let mut scan = Scan::of_all(&table, table.storage_id);
+        if let Some(TablePart { routing, slot }) = part {
+            if row_scan.transaction.index_builds().set_layout().is_none_or(|layout| layout.routing != routing) {
+                // This refreshes the gateway's map, in case that is the outdated one.
+                return row_scan.transaction.catalog().is_current().await.map(|_| None);
+            }
+            scan.placement = Placement::Slot(slot);
+        }
         let (codec, sort, next_records) = (codec(&table), ExternalSort::new(&context, runs_max), Vec::new());
+        let is_automatic = table.shadow_table.as_ref().is_some_and(|it| it.is_automatic());
         Ok(Some(BulkLoad {
             row_scan,
+            scan,
+            // Later passes would count the entries that are already written.
+            checks_space: (self.process_id > 0 || is_automatic) && self.rows_done == 0 && runs_max == usize::MAX,
             context,
             output,
             destination,
@@ -116,11 +173,14 @@ impl BulkLoad {
     /// Adds the entries of a page to the sort. Returns the rows that need the locking path, and where the scan resumes.
     pub(crate) async fn read_page(&mut self, from: Option<Bytes>) -> Result<RowPage, Error> {
         let RowScan { table, transaction } = &mut self.row_scan;
-        let page = transaction.scan(&Scan::of_all(table, table.storage_id), from.map(ScanCursor)).await?;
+        let page = transaction.scan(&self.scan, from.map(ScanCursor)).await?;
         let (mut row, mut failed) = (vec![Value::Null; table.columns.len()], Vec::new());
-        self.rows += page.rows.len() as u64;
+        let rows = page.rows.len();
+        self.rows += rows as u64;
+        let (mut row_bytes, mut entry_bytes) = (0, 0);
         for stored in page.rows {
             let key = stored.key.clone();
+            row_bytes += key.len() + stored.value.len();
             let entries = match &self.output {
                 Output::Entries { bound, columns } => {
                     self.codec.decode_into(&self.codec.view(&stored.value)?, columns, &mut row)?;
@@ -133,11 +193,23 @@ impl BulkLoad {
             match entries {
                 Ok(entries) => {
                     self.entries_left += entries.len() as u64;
+                    entry_bytes += entries.iter().map(|it| it.key.len() + it.value.len()).sum::<usize>();
                     entries.iter().for_each(|it| self.sort.push(it.placement, &it.key, &it.value, it.exclusive));
                 }
                 // The row may have been corrected since the snapshot.
                 Err(_) => failed.push((Placement::of_key(table, &key)?, key)),
             }
+        }
+        // The first rows say little about the entries of a partial index.
+        let is_partial = matches!(&self.output, Output::Entries { bound, .. } if bound.index.predicate.is_some());
+        let statistics = &self.context.database.gateways().session_registry().table_statistics;
+        if (self.checks_space && row_bytes > 0 && !is_partial)
+            && let Some(known) = statistics.get(table.storage_id, Purpose::Display)
+        {
+            self.checks_space = false;
+            let per = |count: f64| entry_bytes as f64 / count;
+            let size = BuildSize { ratio: per(row_bytes as f64), bytes: per(rows as f64) * known.rows };
+            transaction.index_builds().require_space(table, &self.destination, size)?;
         }
         yield_now().await;
         Ok((failed, page.next.map(|cursor| cursor.0)))

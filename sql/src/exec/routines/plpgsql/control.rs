@@ -10,7 +10,8 @@ use crate::parse::plpgsql::{Block, Branch, LoopKind, Query, Slot, SqlId, Stateme
 use crate::types::Type;
 use crate::value::{Array, Dimension, Value};
 
-const ITERATIONS_PER_YIELD: u32 = 1024;
+/// An iteration may run several statements, and other sessions of the thread wait until the next yield.
+const ITERATIONS_PER_YIELD: u32 = 64;
 
 /// Where execution continues after a statement.
 #[derive(Clone, Copy)]

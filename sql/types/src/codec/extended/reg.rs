@@ -15,7 +15,7 @@ use crate::value::{Array, Datum, Dimension, Value};
 
 pub(super) const CODECS: Codecs = &[
     (&[Extended::Regproc, Extended::Regprocedure, Extended::Regnamespace, Extended::Regrole], Codec::of::<NamedOid>()),
-    (&[Extended::Regoperator, Extended::Regdictionary], Codec::of::<NamedOid>()),
+    (&[Extended::Regoper, Extended::Regoperator, Extended::Regdictionary], Codec::of::<NamedOid>()),
     (&[Extended::Int2Vector, Extended::OidVector], Codec::of::<Vector>()),
 ];
 
@@ -79,7 +79,7 @@ impl Encoding for NamedOid {
 
     fn write_text(&self, _: &FormatSettings, out: &mut BytesMut) {
         match (&self.name[..], self.oid) {
-            ("", 0) => out.put_u8(b'-'),
+            ("", 0) if !matches!(self.kind, Extended::Regoper | Extended::Regoperator) => out.put_u8(b'-'),
             ("", oid) => write!(out, "{oid}").expect("a growing buffer takes any text"),
             (name, _) => out.put_slice(name.as_bytes()),
         }

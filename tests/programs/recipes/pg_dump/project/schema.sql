@@ -184,3 +184,8 @@ INSERT INTO shop.latest (sensor, unit) VALUES (1, 'KG');
 CREATE AGGREGATE mean(float8) (SFUNC = float8_accum, STYPE = float8[], FINALFUNC = float8_avg, INITCOND = '{0,0,0}');
 CREATE VIEW ranking AS
     SELECT rank(1) WITHIN GROUP (ORDER BY a.sensor DESC) FROM shop.latest a JOIN shop.latest b ON a *= b;
+
+SELECT lo_create(4001), lo_from_bytea(4002, convert_to(repeat('page', 10000), 'UTF8'));
+ALTER LARGE OBJECT 4002 OWNER TO dump_owner;
+GRANT SELECT ON LARGE OBJECT 4002 TO dump_reader;
+COMMENT ON LARGE OBJECT 4002 IS 'A scan';

@@ -57,6 +57,7 @@ fn a_database_is_unusable_until_its_restore_succeeds() {
         has_ordered_sequences: false,
         has_auto_placement: false,
         spreads_by_size: false,
+        slots: None,
     };
     assert_eq!([change(&mut model, "demo", create()), change(&mut model, "copy", create())], [Err(6), Ok(true)]);
     let open = |model: &mut Model| {
@@ -152,6 +153,7 @@ fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the
         has_ordered_sequences: false,
         has_auto_placement: false,
         spreads_by_size: false,
+        slots: None,
     };
     change(&mut model, "demo_restored", create).unwrap();
     assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));

@@ -155,3 +155,10 @@ fn rows_are_not_moved_at_durability_0() {
     all_report(&mut model, Status::Loaded);
     assert_eq!(change(&mut model, Change::Set(0)), Err(44));
 }
+
+#[test]
+fn a_set_with_a_damaged_copy_syncs_its_writes() {
+    let mut model = Model { level: 5, ..relaxed() };
+    testing::report(&mut model, 2, &[(5, Status::Loaded, "damaged: Corruption")]);
+    assert_eq!(relaxed_on(&model, 1), 1);
+}

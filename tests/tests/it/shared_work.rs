@@ -1,0 +1,170 @@
+//! Large joins, index builds and restores run on the instances that hold the rows.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::sql::Session;
+use quorate_tests::wait::eventually;
+
+use crate::backups::{destroy, open, take_backup};
+use crate::probes::{listen, metric};
+
+const ORDERS: i64 = 20_000;
+const JOIN: &str =
+    "SELECT region, count(*), sum(price + total) FROM orders JOIN items USING (id) GROUP BY 1 ORDER BY 1";
+const BULK_LOADED: &str = "quorate_bulk_loaded_rows_total";
+
+async fn load_orders(session: &mut Session) {
+    for sql in [
+        "CREATE TABLE orders (id int PRIMARY KEY, region int, total int, note text) DISTRIBUTE BY HASH (id)",
+        "CREATE TABLE items (id int, line int, price int, PRIMARY KEY (id, line)) DISTRIBUTE BY HASH (id)",
+        &format!("INSERT INTO orders SELECT i, i % 5, i % 100, md5(i::text) FROM generate_series(1, {ORDERS}) i"),
+        "INSERT INTO items SELECT id, line, id % 10 FROM orders, generate_series(1, 2) line",
+        "ANALYZE",
+    ] {
+        session.batch(sql).await.unwrap();
+    }
+}
+
+/// Three instances with one unreplicated set each, so that all traffic between them is rows or requests.
+async fn unreplicated_grid() -> Grid {
+    Grid::start_with(Options { k: 1, proxied: true, ..Options::slow_elections() }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_colocated_join_sends_no_rows_to_the_gateway() {
+    let grid = unreplicated_grid().await;
+    let mut session = grid.session(1);
+    load_orders(&mut session).await;
+    let bytes_of = async |sql: &str| {
+        let (mut session, before) = (grid.session(1), grid.network().bytes_sent());
+        let rows = session.rows(sql).await.unwrap();
+        (rows, grid.network().bytes_sent() - before)
+    };
+    let (wanted, at_gateway) = bytes_of(&format!("SET quorate.join_pushdown = off; {JOIN}")).await;
+    // Each instance also samples the new tables once, in the background.
+    eventually("only groups travel", SETTLE, async || {
+        let (rows, bytes) = bytes_of(JOIN).await;
+        assert_eq!(rows, wanted);
+        let plan = grid.session(1).rows(&format!("EXPLAIN ANALYZE {JOIN}")).await?;
+        ensure!(format!("{plan:?}").contains("scan items, look up orders"), "{plan:?}");
+        ensure!(bytes < 30_000 && at_gateway > 5 * bytes, "{bytes} bytes, and {at_gateway} for a join at the gateway");
+        Ok(())
+    })
+    .await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_serializable_join_conflicts_with_a_change_of_a_joined_row() {
+    let grid = Grid::start_with(Options::slow_elections()).await;
+    let (mut reader, mut writer) = (grid.session(1), grid.session(2));
+    load_orders(&mut reader).await;
+    reader.batch("CREATE TABLE totals (n bigint)").await.unwrap();
+    let join = "SELECT sum(total) FROM orders JOIN items USING (id) WHERE region = 1";
+    let plan = reader.rows(&format!("EXPLAIN ANALYZE {join}")).await.unwrap();
+    assert!(format!("{plan:?}").contains("scan items, look up orders"), "{plan:?}");
+    for (id, conflicts) in [(11, true), (12, false)] {
+        reader.batch(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO totals {join}")).await.unwrap();
+        writer.batch(&format!("UPDATE orders SET total = total + 1 WHERE id = {id}")).await.unwrap();
+        let failure = reader.batch("COMMIT").await.err();
+        assert_eq!(failure.as_ref().and_then(|it| it.code()), conflicts.then_some("40001"), "order {id}");
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joins_stay_right_beside_own_writes_and_while_slots_move() {
+    let grid = Grid::start_with(Options::slow_elections()).await;
+    let mut session = grid.session(1);
+    load_orders(&mut session).await;
+    let wanted = session.rows(JOIN).await.unwrap();
+    // Enough rows to be staged, and then too few.
+    for change in ["UPDATE orders SET total = -1, note = repeat(note, 9)", "DELETE FROM orders WHERE id = 5"] {
+        session.batch(&format!("BEGIN; {change}")).await.unwrap();
+        let changed = session.rows(JOIN).await.unwrap();
+        assert_ne!(changed, wanted);
+        assert_eq!(session.rows(&format!("SET LOCAL quorate.join_pushdown = off; {JOIN}")).await.unwrap(), changed);
+        session.batch("ROLLBACK").await.unwrap();
+    }
+    let (moved, done) = (grid.admin().must("dbDistribute demo -replicaSets 4 -apply"), std::cell::Cell::new(false));
+    let read = async {
+        while !done.get() {
+            match session.rows(JOIN).await {
+                Err(failure) if failure.is_retryable() => {}
+                rows => assert_eq!(rows.unwrap(), wanted),
+            }
+        }
+    };
+    tokio::join!(read, async { (moved.await, done.set(true)) });
+    assert_eq!(grid.session(3).rows(JOIN).await.unwrap(), wanted);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_leader_builds_its_part_of_an_index_and_loads_a_share_of_a_restore() {
+    let (mut grid, folder) = (Grid::start_with(Options::slow_elections()).await, tempfile::tempdir().unwrap());
+    let (addresses, location) = (listen(&mut grid).await, folder.path().display());
+    grid.await_leaders_spread().await;
+    let (mut session, loaded) = (grid.session(1), async || metric(&addresses, BULK_LOADED).await.unwrap());
+    load_orders(&mut session).await;
+    session.batch("CREATE INDEX ON orders (note)").await.unwrap();
+    let built = loaded().await;
+    assert!(built.iter().all(|count| (ORDERS as u64 / 4..ORDERS as u64 / 2).contains(count)), "{built:?}");
+    assert_eq!(session.refused("CREATE UNIQUE INDEX ON items (id, price)").await, "23505");
+    assert_eq!(session.refused("CREATE INDEX ON orders ((1 / (id - 777)))").await, "22012");
+    grid.verify().await;
+
+    // Rows that do not compress, so that the backup has several shares.
+    let noise = vec!["md5(random()::text)"; 32].join(" || ");
+    session.batch(&format!("CREATE TABLE wide AS SELECT id, {noise} AS v FROM orders")).await.unwrap();
+    let digest = "SELECT count(*), sum(hashtext(v || note)) FROM wide JOIN orders USING (id)";
+    let wanted = session.rows(digest).await.unwrap();
+    take_backup(&grid, &format!("dbBackup demo -to {location}")).await;
+    session.batch("DELETE FROM items WHERE id > 10").await.unwrap();
+    take_backup(&grid, &format!("dbBackup demo -to {location} -incremental")).await;
+    destroy(&grid).await;
+    let before = loaded().await;
+    grid.admin().must(&format!("dbRestore demo -from {location} -replicaSets 3")).await;
+    open(&grid).await;
+    let loaders = loaded().await.iter().zip(&before).filter(|(after, before)| after > before).count();
+    assert!(loaders >= 2, "{loaders} instances have loaded rows");
+    assert_eq!(grid.session(2).rows(digest).await.unwrap(), wanted);
+    assert_eq!(grid.session(2).number("SELECT count(*) FROM items").await.unwrap(), 20);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_divided_build_survives_the_death_of_a_worker_and_of_its_session() {
+    for victim in [2, 1] {
+        let mut grid = Grid::start().await;
+        grid.await_leaders_spread().await;
+        let mut session = grid.session(1);
+        load_orders(&mut session).await;
+        // Each part takes a few seconds.
+        let gate = "CREATE FUNCTION gate(id int) RETURNS int IMMUTABLE LANGUAGE sql AS
+            'SELECT $1 FROM (SELECT CASE WHEN $1 % 5000 < 20 THEN pg_sleep(0.1) END) s'";
+        session.batch(gate).await.unwrap();
+        let mut watcher = grid.session(3);
+        let build = tokio::spawn(async move { session.batch("CREATE INDEX i ON orders (gate(id))").await });
+        eventually("the build has begun", SETTLE, async || {
+            let begun = "SELECT count(*) FROM pg_stat_progress_create_index WHERE tuples_done > 0";
+            ensure!(grid.session(3).number(begun).await? == 1);
+            Ok(())
+        })
+        .await;
+        grid.kill(victim);
+        assert!(build.await.unwrap().is_ok() || victim == 1);
+        eventually("the index is valid", Duration::from_secs(120), async || {
+            let valid = "SELECT count(*) FROM pg_index WHERE indexrelid = 'i'::regclass AND indisvalid";
+            ensure!(grid.session(3).number(valid).await? == 1);
+            Ok(())
+        })
+        .await;
+        assert_eq!(watcher.number("SELECT id FROM orders WHERE gate(id) = 12345").await.unwrap(), 12345);
+        grid.restart(victim);
+        grid.settled().await;
+        grid.finish().await;
+    }
+}

@@ -1,0 +1,34 @@
+CREATE ROLE clerk CREATEDB;
+CREATE SCHEMA s;
+CREATE TYPE mood AS ENUM ('sad', 'glad');
+CREATE TYPE pair AS (a int, b text);
+CREATE DOMAIN positive AS int NOT NULL DEFAULT 1 CHECK (VALUE > 0);
+CREATE TABLE s.maker (id serial PRIMARY KEY, name text COLLATE "C" UNIQUE DEFERRABLE);
+CREATE TABLE part (
+    id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    maker int NOT NULL REFERENCES s.maker ON DELETE CASCADE,
+    price numeric(8, 2) DEFAULT 0 CHECK (price >= 0),
+    twice numeric GENERATED ALWAYS AS (price * 2) STORED
+);
+CREATE UNIQUE INDEX part_price ON part (price DESC, (maker + 1)) INCLUDE (id) WHERE maker > 0;
+CREATE TABLE sale (day int, part int REFERENCES part, PRIMARY KEY (day, part)) PARTITION BY RANGE (day);
+CREATE TABLE sale_early PARTITION OF sale FOR VALUES FROM (0) TO (10);
+CREATE TABLE sale_default PARTITION OF sale DEFAULT;
+CREATE TABLE "Odd.Name" (a int);
+CREATE TABLE child () INHERITS ("Odd.Name");
+CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN NEW;
+END $$;
+CREATE FUNCTION s.add(a int, b int DEFAULT 1) RETURNS int LANGUAGE sql AS 'SELECT a + b';
+CREATE TRIGGER touched BEFORE UPDATE ON part FOR EACH ROW EXECUTE FUNCTION touch();
+CREATE TRIGGER unused BEFORE INSERT ON part FOR EACH ROW EXECUTE FUNCTION touch();
+ALTER TABLE part DISABLE TRIGGER unused;
+ALTER TABLE part ENABLE ROW LEVEL SECURITY;
+CREATE POLICY cheap ON part FOR UPDATE TO clerk USING (price < 10) WITH CHECK (price < 20);
+GRANT SELECT, UPDATE (price) ON part TO clerk;
+CREATE VIEW costly AS SELECT id, price FROM part WHERE price > 100 WITH CHECK OPTION;
+CREATE MATERIALIZED VIEW totals AS SELECT maker, sum(price) FROM part GROUP BY maker;
+CREATE PUBLICATION parts FOR TABLE part;
+COMMENT ON SCHEMA s IS 'Makers';
+COMMENT ON COLUMN part.price IS 'In euros';

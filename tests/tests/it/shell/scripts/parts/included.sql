@@ -1,0 +1,3 @@
+\set included yes
+\q
+\set included no
