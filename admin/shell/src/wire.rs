@@ -1,4 +1,4 @@
-//! One connection to a gateway: the simple query protocol, cancelling, and the list of servers to choose from.
+//! One connection to a gateway: logging in, the simple query protocol, and cancelling.
 //!
 //! The shell speaks the protocol itself, through `postgres-protocol`'s messages, since it needs what drivers hide: the
 //! command tags, the transaction's state in ReadyForQuery, column types of simple queries, and COPY inside scripts. One
@@ -8,30 +8,26 @@
 //! Errors of statements are [`Event::Error`], not failures.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::fmt;
-use std::os::unix::ffi::OsStringExt as _;
-use std::str::FromStr;
 use std::task::Poll;
-use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::FutureExt;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{self, ChannelBinding};
-use postgres_protocol::message::backend::{DataRowBody, ErrorFields, Message, RowDescriptionBody};
+use postgres_protocol::message::backend::{DataRowBody, Message, RowDescriptionBody};
 use postgres_protocol::message::frontend;
 use quorate_tls::Stream;
-use quorate_tls::postgres::SslMode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_postgres::config::Host;
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
-use crate::{encoding, libpq, printable};
+pub use self::report::Report;
+pub(crate) use self::target::take_written_parameter;
+pub use self::target::{Server, Target};
+use crate::encoding;
 
-/// How long one server may take to accept a connection, unless the URL has `connect_timeout`.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+mod report;
+mod target;
 
 /// The free space in the input buffer before each read.
 const READ_BYTES: usize = 64 * 1024;
@@ -57,212 +53,6 @@ impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Failure {
         Failure::Lost(error.to_string())
     }
-}
-
-/// One server to connect to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Server {
-    /// Name or address.
-    pub host: String,
-    /// TCP port.
-    pub port: u16,
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
-    }
-}
-
-/// The connection parameters from a URL.
-#[derive(Clone, Debug)]
-pub struct Target {
-    /// The servers in the order of the URL; never empty.
-    pub servers: Vec<Server>,
-    /// The user.
-    pub user: String,
-    /// The database.
-    pub database: String,
-    /// The URL has a database name; otherwise `database` is a default.
-    pub names_database: bool,
-    /// `options` for the server (`-c name=value`).
-    pub options: Option<String>,
-    /// The `application_name` that is sent to the server.
-    pub application_name: String,
-    /// Limit for one attempt.
-    pub connect_timeout: Duration,
-    /// `sslmode` and `sslrootcert`.
-    pub ssl_mode: SslMode,
-    /// `channel_binding=require`.
-    pub requires_binding: bool,
-    /// From the URL, else from the variable `PGPASSWORD`.
-    password: Option<Password>,
-    /// Also answer requests for an MD5 or cleartext password, which only PostgreSQL servers make.
-    pub allows_legacy_passwords: bool,
-    /// Asks for a session that can also stream logical replication.
-    pub is_replication: bool,
-    /// The TLS parameters, as libpq's environment variables.
-    tls_variables: Vec<(&'static str, String)>,
-}
-
-impl Target {
-    /// Replaces the password.
-    pub fn set_password(&mut self, password: Vec<u8>) {
-        self.password = Some(Password(password));
-    }
-
-    /// Drops the URL's password, which was meant for another user or server.
-    pub(crate) fn forget_password(&mut self) {
-        self.password = Password::from_environment();
-    }
-
-    /// The environment in which a libpq program makes the same connection to `server`. It includes the password.
-    pub fn libpq_environment(&self, server: &Server) -> Vec<(&'static str, OsString)> {
-        let mut variables = vec![
-            ("PGHOST", server.host.clone()),
-            ("PGPORT", server.port.to_string()),
-            ("PGUSER", self.user.clone()),
-            ("PGDATABASE", self.database.clone()),
-            ("PGOPTIONS", self.options.clone().unwrap_or_default()),
-            ("PGCHANNELBINDING", if self.requires_binding { "require" } else { "prefer" }.to_owned()),
-        ];
-        variables.extend(self.tls_variables.iter().cloned());
-        let password = self.password.clone().map(|password| ("PGPASSWORD", OsString::from_vec(password.0)));
-        variables.into_iter().map(|(name, value)| (name, value.into())).chain(password).collect()
-    }
-}
-
-#[derive(Clone)]
-struct Password(Vec<u8>);
-
-impl Password {
-    fn from_environment() -> Option<Password> {
-        Some(Password(std::env::var("PGPASSWORD").ok()?.into_bytes()))
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Password")
-    }
-}
-
-/// Removes a parameter that the library does not fully support from a URL. Falls back to libpq's environment variable.
-fn take_parameter(url: &mut String, name: &str) -> Option<String> {
-    take_written_parameter(url, name).or_else(|| {
-        let query = url.split_once('?').filter(|(base, _)| base.starts_with("postgres")).map_or(&**url, |url| url.1);
-        // A parameter that is written in another way is left to the library.
-        std::env::var(format!("PG{}", name.replace('_', "").to_uppercase())).ok().filter(|_| !query.contains(name))
-    })
-}
-
-/// Removes `name=value` from a URL, and returns the value.
-pub(crate) fn take_written_parameter(url: &mut String, name: &str) -> Option<String> {
-    let (base, query, between) = match url.split_once('?') {
-        Some((base, query)) if base.starts_with("postgres") => (format!("{base}?"), query, "&"),
-        _ => (String::new(), url.as_str(), " "),
-    };
-    let (own, others): (Vec<&str>, _) = query
-        .split(between)
-        .partition(|pair| pair.split_once('=').is_some_and(|(own, value)| own == name && !value.is_empty()));
-    let (_, value) = own.last()?.split_once('=')?;
-    let value = percent_encoding::percent_decode_str(value.trim_matches('\'')).decode_utf8_lossy().into_owned();
-    *url = base + &others.join(between);
-    Some(value)
-}
-
-impl FromStr for Target {
-    type Err = Failure;
-
-    fn from_str(url: &str) -> Result<Target, Failure> {
-        let mut rest = url.to_owned();
-        libpq::take_options(&mut rest)?;
-        let [mode, authorities, certificate, key] =
-            ["sslmode", "sslrootcert", "sslcert", "sslkey"].map(|name| take_parameter(&mut rest, name));
-        if certificate.is_some() != key.is_some() {
-            return Err(Failure::Usage("sslcert and sslkey must be given together".to_owned()));
-        }
-        let negotiation = take_parameter(&mut rest, "sslnegotiation");
-        let binding = take_parameter(&mut rest, "channel_binding");
-        // libpq's `allow` accepts a connection with or without TLS, as `prefer` does.
-        let mode = mode.map(|mode| if mode == "allow" { "prefer".to_owned() } else { mode });
-        let own = certificate.as_ref().map(AsRef::as_ref).zip(key.as_ref().map(AsRef::as_ref));
-        // No error shows a password.
-        let url = if url.contains('@') || url.contains("password") { "…" } else { url };
-        let config: tokio_postgres::Config = rest.parse().map_err(|error| {
-            let error = libpq::explain(&error);
-            Failure::Usage(format!("\"{url}\" is not a database URL, postgres://HOST:PORT/DATABASE: {error}"))
-        })?;
-        let ports = config.get_ports();
-        let mut servers = Vec::new();
-        for (at, host) in config.get_hosts().iter().enumerate() {
-            let port = match ports {
-                [] => 5432,
-                [one] => *one,
-                many => many.get(at).copied().unwrap_or(5432),
-            };
-            match host {
-                Host::Tcp(host) => servers.push(Server { host: host.clone(), port }),
-                #[cfg(unix)]
-                Host::Unix(path) => {
-                    return Err(Failure::Usage(format!("Unix sockets are not supported: {}", path.display())));
-                }
-            }
-        }
-        if servers.is_empty() {
-            return Err(Failure::Usage(format!("\"{url}\" names no host")));
-        }
-        let otherwise = match config.get_ssl_mode() {
-            _ if authorities.as_deref() == Some(quorate_tls::postgres::SYSTEM_ROOTS) => "verify-full",
-            tokio_postgres::config::SslMode::Disable => "disable",
-            tokio_postgres::config::SslMode::Prefer => "prefer",
-            _ => "require",
-        };
-        let tls_variables = [
-            ("PGSSLMODE", Some(mode.as_deref().unwrap_or(otherwise))),
-            ("PGSSLROOTCERT", authorities.as_deref()),
-            ("PGSSLCERT", certificate.as_deref()),
-            ("PGSSLKEY", key.as_deref()),
-            ("PGSSLNEGOTIATION", negotiation.as_deref()),
-        ];
-        Ok(Target {
-            tls_variables: tls_variables.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect(),
-            allows_legacy_passwords: false,
-            is_replication: false,
-            names_database: config.get_dbname().is_some(),
-            servers,
-            user: config.get_user().map(str::to_string).unwrap_or_else(default_user),
-            database: config.get_dbname().unwrap_or("demo").to_string(),
-            options: config.get_options().map(str::to_string),
-            application_name: config.get_application_name().unwrap_or("quorate sql").to_string(),
-            connect_timeout: config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT),
-            ssl_mode: SslMode::new(mode.as_deref().unwrap_or(otherwise), authorities.as_ref().map(AsRef::as_ref), own)
-                .and_then(|mode| mode.with_negotiation(negotiation.as_deref().unwrap_or("postgres")))
-                .map_err(Failure::Usage)?,
-            requires_binding: binding.as_deref() == Some("require")
-                || config.get_channel_binding() == tokio_postgres::config::ChannelBinding::Require,
-            password: config
-                .get_password()
-                .map(|password| Password(password.into()))
-                .or_else(Password::from_environment),
-        })
-    }
-}
-
-fn missing_password() -> Failure {
-    Failure::Refused("the server asks for a password: set the variable PGPASSWORD".to_owned())
-}
-
-fn default_user() -> String {
-    ["PGUSER", "USER"]
-        .into_iter()
-        .flat_map(std::env::var)
-        .find(|user| !user.is_empty())
-        .unwrap_or_else(|| "quorate".to_string())
 }
 
 /// State of the session's transaction, from ReadyForQuery.
@@ -309,91 +99,6 @@ impl DataRow {
     pub fn to_text(&self) -> Row {
         self.values().map(|value| Some(String::from_utf8_lossy(value?).into_owned())).collect()
     }
-}
-
-/// An error or a notice.
-#[derive(Clone, Debug, Default)]
-pub struct Report {
-    fields: BTreeMap<u8, String>,
-}
-
-impl Report {
-    /// A field by its protocol letter.
-    pub fn field(&self, letter: u8) -> Option<&str> {
-        self.fields.get(&letter).map(String::as_str)
-    }
-
-    /// SQLSTATE.
-    pub fn code(&self) -> &str {
-        self.field(b'C').unwrap_or("XX000")
-    }
-
-    /// As psql shows it: severity and message, the place in `statement`, detail and hint.
-    pub fn render(&self, statement: &str) -> String {
-        let mut text = format!("{}:  {}\n", self.field(b'S').unwrap_or("ERROR"), self.field(b'M').unwrap_or(""));
-        if let Some(position) = self.field(b'P').and_then(|position| position.parse().ok()) {
-            text.push_str(&render_position(statement, position));
-        }
-        // The context would follow each message of a routine's RAISE NOTICE.
-        let is_error = matches!(self.field(b'S'), None | Some("ERROR" | "FATAL" | "PANIC"));
-        for (letter, label) in [(b'D', "DETAIL"), (b'H', "HINT"), (b'W', "CONTEXT")] {
-            if let Some(value) = self.field(letter).filter(|_| letter != b'W' || is_error) {
-                text.push_str(&format!("{label}:  {value}\n"));
-            }
-        }
-        printable::text(&text)
-    }
-
-    /// Every field, for `\errverbose`.
-    pub fn render_verbose(&self, statement: &str) -> String {
-        let mut text = self.render(statement);
-        text.push_str(&format!("SQLSTATE:  {}\n", self.code()));
-        for (letter, label) in [
-            (b's', "SCHEMA NAME"),
-            (b't', "TABLE NAME"),
-            (b'c', "COLUMN NAME"),
-            (b'd', "DATATYPE NAME"),
-            (b'n', "CONSTRAINT NAME"),
-        ] {
-            if let Some(value) = self.field(letter) {
-                text.push_str(&format!("{label}:  {value}\n"));
-            }
-        }
-        printable::text(&text)
-    }
-
-    fn from_fields(mut fields: ErrorFields<'_>) -> std::io::Result<Report> {
-        let mut report = Report::default();
-        while let Some(field) = fields.next()? {
-            report.fields.insert(field.type_(), String::from_utf8_lossy(field.value_bytes()).into_owned());
-        }
-        Ok(report)
-    }
-}
-
-/// The line of `statement` that holds the 1-based character `position`, and a caret under it. Long lines are cut around
-/// the place.
-fn render_position(statement: &str, position: usize) -> String {
-    const SHOWN: usize = 60;
-    let Some(index) = position.checked_sub(1) else { return String::new() };
-    let characters: Vec<char> = statement.chars().collect();
-    if index > characters.len() {
-        return String::new();
-    }
-    let start = characters[..index].iter().rposition(|&c| c == '\n').map_or(0, |at| at + 1);
-    let end = characters[index..].iter().position(|&c| c == '\n').map_or(characters.len(), |at| index + at);
-    let number = characters[..index].iter().filter(|&&c| c == '\n').count() + 1;
-    let (mut from, mut to) = (start, end);
-    if end - start > SHOWN {
-        from = index.saturating_sub(SHOWN / 2).clamp(start, end - SHOWN);
-        to = from + SHOWN;
-    }
-    let clean = |range: &[char]| range.iter().map(|&c| if c.is_control() { ' ' } else { c }).collect::<String>();
-    let lead = format!("LINE {number}: {}", if from > start { "..." } else { "" });
-    let before = clean(&characters[from..index]);
-    let caret =
-        unicode_width::UnicodeWidthStr::width(lead.as_str()) + unicode_width::UnicodeWidthStr::width(before.as_str());
-    format!("{lead}{}{}\n{}^\n", clean(&characters[from..to]), if to < end { "..." } else { "" }, " ".repeat(caret))
 }
 
 /// A message from the server while a query runs.
@@ -559,10 +264,10 @@ impl Connection {
 
     /// Sends the password: hashed with MD5 if there is a salt, otherwise as it is.
     async fn send_password(&mut self, target: &Target, salt: Option<[u8; 4]>) -> Result<(), Failure> {
-        let password = &target.password.as_ref().ok_or_else(missing_password)?.0;
+        let password = target.password()?;
         let hashed = salt.map(|salt| md5_hash(target.user.as_bytes(), password, salt).into_bytes());
         let mut message = BytesMut::new();
-        frontend::password_message(hashed.as_ref().unwrap_or(password), &mut message)?;
+        frontend::password_message(hashed.as_deref().unwrap_or(password), &mut message)?;
         self.send(&message).await
     }
 
@@ -579,7 +284,7 @@ impl Connection {
             Some(_) => (sasl::SCRAM_SHA_256, ChannelBinding::unrequested()),
             None => (sasl::SCRAM_SHA_256, ChannelBinding::unsupported()),
         };
-        let password = quorate_password::for_scram_client(&target.password.as_ref().ok_or_else(missing_password)?.0);
+        let password = quorate_password::for_scram_client(target.password()?);
         let mut scram = sasl::ScramSha256::new(&password, binding);
         let mut message = BytesMut::new();
         frontend::sasl_initial_response(mechanism, scram.message(), &mut message)?;
@@ -760,46 +465,4 @@ impl Connection {
 
 fn columns(body: &RowDescriptionBody) -> std::io::Result<Vec<Column>> {
     body.fields().map(|field| Ok(Column { name: field.name().to_string(), type_oid: field.type_oid() })).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_with_several_hosts_gives_servers_in_order() {
-        let target: Target = "postgres://ann@h1:5001,h2:5002/bank".parse().expect("a URL");
-        assert_eq!(target.servers.iter().map(Server::to_string).collect::<Vec<_>>(), ["h1:5001", "h2:5002"]);
-        assert_eq!((target.user.as_str(), target.database.as_str()), ("ann", "bank"));
-        assert!("postgres://h1/bank?sslmode=allow".parse::<Target>().is_ok());
-        assert!(matches!("postgres://".parse::<Target>(), Err(Failure::Usage(_))));
-        assert!(matches!("nonsense".parse::<Target>(), Err(Failure::Usage(_))));
-    }
-
-    #[test]
-    fn control_characters_in_errors_are_escaped() {
-        let fields = [(b'M', "no \x1b[2J"), (b'D', "one\n\ttwo\u{9b}H"), (b't', "\x07")];
-        let report = Report { fields: fields.map(|(letter, text)| (letter, text.to_string())).into() };
-        assert_eq!(report.render(""), "ERROR:  no \\x1B[2J\nDETAIL:  one\n        two\\x9BH\n");
-        assert!(report.render_verbose("").ends_with("TABLE NAME:  \\x07\n"));
-    }
-
-    #[test]
-    fn the_error_position_is_shown_in_its_line() {
-        assert_eq!(render_position("select 1,\n  bad x", 13), "LINE 2:   bad x\n          ^\n");
-        assert_eq!(render_position("select", 7), "LINE 1: select\n              ^\n");
-        assert_eq!(render_position("select", 9), "");
-        assert_eq!(render_position("", 0), "");
-    }
-
-    #[test]
-    fn a_long_line_is_cut_around_the_error() {
-        let statement = format!("select {} bad {}", "a,".repeat(80), "b,".repeat(80));
-        let position = statement.find("bad").expect("it is there") + 1;
-        let text = render_position(&statement, position);
-        let (line, caret) = text.split_once('\n').expect("two lines");
-        assert!(line.starts_with("LINE 1: ...") && line.ends_with("..."), "{line}");
-        let at = caret.find('^').expect("a caret");
-        assert_eq!(&line[at..at + 3], "bad");
-    }
 }
