@@ -34,8 +34,20 @@ fn direction(text: &str) -> Option<(usize, Token<'_>)> {
     None
 }
 
-/// Whether a statement is a `COPY … FROM STDIN`.
-pub(crate) fn reads_stdin(statement: &str) -> bool {
+/// The number of `COPY … FROM STDIN` statements in a query.
+pub(crate) fn count_stdin_copies(query: &str) -> usize {
+    let (mut start, mut end, mut count) = (0, 0, 0);
+    for token in Lexer::default().tokens(query) {
+        end += token.text.len();
+        if token.is(";") || end == query.len() {
+            count += usize::from(reads_stdin(&query[start..end]));
+            start = end;
+        }
+    }
+    count
+}
+
+fn reads_stdin(statement: &str) -> bool {
     let starts_with = |text, word| lexer::significant(text).next().is_some_and(|token| token.is(word));
     starts_with(statement, "copy")
         && direction(statement).is_some_and(|(at, word)| word.is("from") && starts_with(&statement[at + 4..], "stdin"))

@@ -44,8 +44,8 @@ struct Shell {
     terminal: Option<Terminal>,
     /// The files that are running, the innermost last.
     files: Vec<Source>,
-    /// The current statement has read its COPY data from the script.
-    has_read_inline_data: bool,
+    /// The blocks of COPY data that follow the current query in the script, and that no COPY has read yet.
+    unread_data_blocks: usize,
     /// The key of `\restrict`.
     restriction: Option<String>,
 
@@ -88,7 +88,7 @@ pub(crate) async fn run(args: Args, input: Source, mut output: Output) -> i32 {
         input,
         terminal: None,
         files: Vec::new(),
-        has_read_inline_data: false,
+        unread_data_blocks: 0,
         restriction: None,
         variables,
         layout,

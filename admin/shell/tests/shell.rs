@@ -400,6 +400,25 @@ async fn restricted_and_skipped_lines_run_no_program() {
 }
 
 #[tokio::test]
+async fn the_data_of_a_refused_copy_is_skipped_however_the_copy_is_sent() {
+    let (refused, accepted) = ("COPY missing FROM STDIN", "COPY t FROM STDIN");
+    let (skipped, stored) = ("\\echo ran\n\\.\n", "1\n\\.\n");
+    for (lines, rows) in [
+        (format!("{refused} \\g\n{skipped}\\g\n{skipped}"), 0),
+        (format!("{refused} \\g (format=wrong)\n{skipped}"), 0),
+        (format!("{refused} \\gset\n{skipped}"), 0),
+        (format!("SELECT ';' \\; {refused} \\; {accepted};\n{skipped}{skipped}"), 0),
+        (format!("{accepted} \\; {refused};\n{stored}{skipped}"), 0),
+        (format!("VALUES ('{refused}'), ('{accepted}') \\gexec\n{skipped}{stored}"), 1),
+        (format!("\\if false\n{accepted} \\g\n{skipped}SELECT 1 \\g\n\\endif\n"), 0),
+    ] {
+        let text = format!("CREATE TABLE t (v int);\n{lines}SELECT 'rows: ' || count(*) FROM t;\n");
+        let (_, results, messages) = run_script(&server().await, &text, true).await;
+        assert!(results.contains(&format!("rows: {rows}")) && !results.contains("ran"), "{lines}{results}{messages}");
+    }
+}
+
+#[tokio::test]
 async fn a_failed_copy_stores_nothing_and_its_data_is_skipped() {
     let server = server().await;
     let data = "x\n".repeat(200_000);

@@ -146,7 +146,9 @@ impl Shell {
                 Err(error) => exchange.error = Some(error),
             }
         }
-        self.has_read_inline_data |= matches!(exchange.copy_input, CopyInput::Inline);
+        if matches!(exchange.copy_input, CopyInput::Inline) {
+            self.unread_data_blocks = self.unread_data_blocks.saturating_sub(1);
+        }
         // A server that has already refused the COPY ignores this message.
         let failure = exchange.error.as_ref().map(|_| "the client has stopped sending");
         self.connection()?.copy_end(failure).await?;

@@ -8,6 +8,7 @@ use super::commands::open_destination;
 use super::script::Script;
 use super::statement::Mode;
 use crate::arguments::Arguments;
+use crate::copy_command::count_stdin_copies;
 use crate::error::{Error, Stop};
 use crate::output::layout::{Expanded, Pager};
 use crate::variables::Variables;
@@ -34,7 +35,7 @@ impl Shell {
         self.last_statement.clone()
     }
 
-    fn buffer_text(&self, script: &Script) -> String {
+    pub(super) fn buffer_text(&self, script: &Script) -> String {
         let pending = Some(script.splitter.pending()).filter(|text| !text.is_empty());
         pending.or(self.last_statement.as_deref()).map(|text| format!("{text}\n")).unwrap_or_default()
     }
@@ -107,8 +108,10 @@ impl Shell {
             if self.variables.has_value("ECHO", "all") {
                 self.output.print(format!("{value}\n"));
             }
+            self.unread_data_blocks += count_stdin_copies(&value);
             let result = self.execute(&value, Mode::Print).await;
             self.conclude(result.map(drop)).await?;
+            self.skip_unread_data().await?;
         }
         Ok(())
     }

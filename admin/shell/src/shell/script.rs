@@ -1,7 +1,7 @@
 //! Runs the lines of a file, standard input or the terminal.
 //!
-//! Invariant: the data of a plain `COPY …;` or `\copy` never runs as statements or commands, even if it fails or is
-//! skipped. A `COPY` that is sent by `\g` or `\gexec`, or follows `\;`, is recognized only once the server accepts it.
+//! Invariant: the data of a `COPY` or `\copy` never runs as statements or commands, even if it fails or is skipped.
+//! The exception is a `COPY` that a `\gexec` would have generated, had its query run.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::Shell;
 use super::statement::Mode;
 use crate::arguments::split_name;
 use crate::conditionals::Conditionals;
-use crate::copy_command::{self, CopyCommand, Place};
+use crate::copy_command::{CopyCommand, Place, count_stdin_copies};
 use crate::error::{Error, Stop};
 use crate::source::Source;
 use crate::splitter::{Piece, Splitter};
@@ -36,16 +36,6 @@ fn from_bare_word(line: &str) -> Option<&'static str> {
         "help" => Some("\\?"),
         "exit" | "quit" => Some("\\q"),
         _ => None,
-    }
-}
-
-fn has_inline_data(piece: &Piece) -> bool {
-    match piece {
-        Piece::Statement(statement) => copy_command::reads_stdin(statement),
-        Piece::Command(command) => match split_name(command) {
-            ("copy", line) => CopyCommand::parse(line).is_ok_and(|copy| copy.is_from && copy.place == Place::Inline),
-            _ => false,
-        },
     }
 }
 
@@ -195,7 +185,7 @@ impl Shell {
     }
 
     async fn run_piece(&mut self, piece: Piece, script: &mut Script) -> Result<(), Stop> {
-        self.has_read_inline_data = false;
+        self.unread_data_blocks = self.count_data_blocks(&piece, script);
         let result = match &piece {
             Piece::Command(command) => self.run_command(command, script).await,
             Piece::Statement(_) if !script.conditionals.is_active() => Ok(()),
@@ -208,7 +198,27 @@ impl Shell {
             script.splitter.end_line();
         }
         self.conclude(result).await?;
-        if !self.has_read_inline_data && has_inline_data(&piece) {
+        self.skip_unread_data().await
+    }
+
+    /// The blocks of COPY data that follow a piece in the script.
+    fn count_data_blocks(&self, piece: &Piece, script: &mut Script) -> usize {
+        let (name, line) = match piece {
+            Piece::Statement(query) => return count_stdin_copies(query),
+            Piece::Command(command) => split_name(command),
+        };
+        match name {
+            "copy" => CopyCommand::parse(line).is_ok_and(|copy| copy.is_from && copy.place == Place::Inline).into(),
+            "g" | "gx" | "gset" | "gexec" | "watch" if script.conditionals.is_active() => {
+                count_stdin_copies(&self.buffer_text(script))
+            }
+            "g" | "gx" | "gset" | "gexec" | "watch" => script.splitter.finish().map_or(0, |it| count_stdin_copies(&it)),
+            _ => 0,
+        }
+    }
+
+    pub(super) async fn skip_unread_data(&mut self) -> Result<(), Stop> {
+        for _ in 0..std::mem::take(&mut self.unread_data_blocks) {
             match self.prompt_terminal() {
                 Some(terminal) => terminal.discard_pasted(),
                 None => {
