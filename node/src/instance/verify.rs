@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use quorate_data::{Elements, Router};
 use quorate_management::model::{Database, ReplicaSet};
 use quorate_management::service::{ReportProgress, SetHashes};
@@ -109,16 +110,25 @@ fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
 struct Hashing {
     running: Arc<Services>,
     database: u32,
-    /// The instance, set and nonce of each hash.
-    jobs: Vec<(InstanceNumber, SetId, u64)>,
+    /// The instance, set and nonce of each hash, from before its mark is sent.
+    jobs: Mutex<Vec<(InstanceNumber, SetId, u64)>>,
 }
 
 impl Hashing {
+    /// Replaces the jobs of a set by those for a mark, or by none.
+    fn set_jobs(&self, model: &Model, set: &ReplicaSet, nonce: Option<u64>) {
+        let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
+        let mut jobs = self.jobs.lock();
+        jobs.retain(|(_, other, _)| *other != set.id);
+        jobs.extend(instances.filter_map(|instance| Some((instance, set.id, nonce?))));
+    }
+
     /// Reports the progress of the slowest copy that tells it.
     async fn report_forever(&self, report: ReportProgress<'_>) -> Infallible {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
-            let fractions = self.jobs.iter().map(|&(instance, set, nonce)| {
+            let jobs = self.jobs.lock().clone();
+            let fractions = jobs.into_iter().map(|(instance, set, nonce)| {
                 let asked =
                     ask::<f64>(&self.running, instance, request(self.database, set, nonce, Some(ASKS_FRACTION)));
                 tokio::time::timeout(REPORT_INTERVAL, asked)
@@ -132,7 +142,7 @@ impl Hashing {
 impl Drop for Hashing {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        for (instance, set, nonce) in self.jobs.drain(..) {
+        for (instance, set, nonce) in self.jobs.get_mut().drain(..) {
             let (running, message) = (self.running.clone(), request(self.database, set, nonce, Some(CANCELS)));
             runtime.spawn(async move {
                 drop(tokio::time::timeout(MARK_TIMEOUT, ask::<()>(&running, instance, message)).await);
@@ -148,16 +158,14 @@ pub(crate) async fn verify(
     database: &Database,
     report: ReportProgress<'_>,
 ) -> Vec<SetHashes> {
-    let marks = join_all(database.sets.iter().map(|set| async move { (set, mark(router, set.id, 0).await) })).await;
-    let mut hashing = Hashing { running: running.clone(), database: database.number, jobs: Vec::new() };
-    for (set, nonce) in marks.iter().filter_map(|(set, nonce)| Some((set, *nonce.as_ref().ok()?))) {
-        let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
-        hashing.jobs.extend(instances.map(|instance| (instance, set.id, nonce)));
-    }
-    let collected = join_all(marks.into_iter().map(|(set, nonce)| async move {
-        match nonce {
+    let hashing = &Hashing { running: running.clone(), database: database.number, jobs: Mutex::default() };
+    let collected = join_all(database.sets.iter().map(|set| async move {
+        match mark(router, set.id, 0, |nonce| hashing.set_jobs(model, set, Some(nonce))).await {
             Ok(nonce) => collect_hashes(running, model, database.number, set, nonce).await,
-            Err(message) => SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message },
+            Err(message) => {
+                hashing.set_jobs(model, set, None);
+                SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message }
+            }
         }
     }));
     let hashes = tokio::select! {
@@ -165,7 +173,7 @@ pub(crate) async fn verify(
         hashes = collected => hashes,
         never = hashing.report_forever(report) => match never {},
     };
-    hashing.jobs.clear();
+    hashing.jobs.lock().clear();
     hashes
 }
 
@@ -177,7 +185,7 @@ pub(super) async fn scrub_set(
     database: u32,
     set: &ReplicaSet,
 ) -> Result<(), String> {
-    let nonce = mark(router, set.id, SCRUB_NONCE_BITS).await?;
+    let nonce = mark(router, set.id, SCRUB_NONCE_BITS, drop).await?;
     let SetHashes { index, hashes, .. } = collect_hashes(running, model, database, set, nonce).await;
     let Some(outvoted) = outvoted(&hashes) else {
         let database = &model.databases[&database].name;
@@ -225,11 +233,13 @@ async fn collect_hashes(running: &Services, model: &Model, database: u32, set: &
 }
 
 /// Appends a mark to a set's log, retrying through an election, and returns its nonce, which has `bits` set.
-async fn mark(router: &Arc<Router>, set: SetId, bits: u64) -> Result<u64, String> {
+/// `announce` gets the nonce of each attempt before it is sent.
+async fn mark(router: &Arc<Router>, set: SetId, bits: u64, announce: impl Fn(u64)) -> Result<u64, String> {
     let until = Instant::now() + MARK_TIMEOUT;
     loop {
         // Each attempt has a new nonce, because the previous one may be in the log too.
         let nonce = rand::random::<u64>() | bits;
+        announce(nonce);
         let operation = Operation::Checkpoint { nonce };
         let request = Request::new(Sender::Set(set), Timestamp::ZERO, operation);
         let failure = match router.call(set, request).await.map(|response| response.result) {

@@ -44,7 +44,7 @@ mod tests;
 mod txn_bitmap;
 mod validate;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -202,6 +202,8 @@ pub struct ReplicaSet {
     log: OnceLock<Arc<dyn ReplicaLog>>,
     router: OnceLock<Arc<dyn SetRouter>>,
     hashes: Arc<Mutex<BTreeMap<u64, HashJob>>>,
+    /// The nonces of `Checkpoint` commands that were cancelled before they were applied. Locked after `hashes`.
+    hashes_cancelled_early: Mutex<VecDeque<u64>>,
     raft_state: Mutex<RaftState>,
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
@@ -245,6 +247,7 @@ impl ReplicaSet {
             log: OnceLock::new(),
             router: OnceLock::new(),
             hashes: Arc::default(),
+            hashes_cancelled_early: Mutex::default(),
             raft_state: Mutex::new(RaftState { written: raft_state.clone(), flushed: raft_state }),
             violations: AtomicU64::new(0),
             target_level: AtomicU32::new(0),

@@ -69,9 +69,14 @@ impl ReplicaSet {
         (done as f64 / all.max(1) as f64).min(1.0)
     }
 
-    /// Stops hashing for a `Checkpoint` command whose result nobody needs any more.
+    /// Stops hashing for a `Checkpoint` command whose result nobody needs any more, even if it is not applied here yet.
     pub fn cancel_checkpoint_hash(&self, nonce: u64) {
-        self.hashes.lock().remove(&nonce);
+        let mut hashes = self.hashes.lock();
+        if hashes.remove(&nonce).is_none() {
+            let mut cancelled = self.hashes_cancelled_early.lock();
+            cancelled.truncate(HASHES_MAX - 1);
+            cancelled.push_front(nonce);
+        }
     }
 
     /// Starts to hash the current rows in the background.
@@ -79,6 +84,9 @@ impl ReplicaSet {
         let is_scrub = |nonce: u64| nonce & SCRUB_NONCE_BITS == SCRUB_NONCE_BITS;
         {
             let mut hashes = self.hashes.lock();
+            if self.hashes_cancelled_early.lock().contains(&nonce) {
+                return;
+            }
             hashes.retain(|other, _| !(is_scrub(nonce) && is_scrub(*other)));
             hashes.insert(nonce, HashJob::default());
             if hashes.len() > HASHES_MAX {

@@ -279,3 +279,12 @@ fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
     let journal = KeyRange { start: Some(b"J"), end: Some(b"K"), reverse: false };
     store.kv().scan(Family::Meta, journal, &mut |key, _| panic!("{key:?} is left")).unwrap();
 }
+
+#[tokio::test]
+async fn a_hash_that_is_cancelled_before_its_checkpoint_is_never_computed() {
+    let set = TestSet::new();
+    set.element.cancel_checkpoint_hash(1);
+    assert_eq!(set.call(Operation::Checkpoint { nonce: 1 }).await, Ok(Reply::Checkpoint));
+    assert_eq!(set.element.checkpoint_rows_hash(1), None);
+    assert_eq!(set.hash(2).await.rows, 0);
+}
