@@ -186,7 +186,7 @@ async fn a_database_with_many_long_statements_of_any_kind_gets_no_more_cpu_than_
         // Equal shares for statements would give a sixth in every round. The shares count elapsed time, so other work
         // on the machine takes more CPU time from the side with the lower priority.
         let mut rounds = Vec::<(i64, i64)>::new();
-        while rounds.last().is_none_or(|(few, many)| few * 3 < *many) {
+        while rounds.last().is_none_or(|(few, many)| few.min(many) * 3 < *few.max(many)) {
             assert!(rounds.len() < 5, "CPU times of few joins and of many {sql}: {rounds:?}");
             let crowded = beside(&grid, ("other", 6 * cores), &sql, measure());
             rounds.push(beside(&grid, ("demo", cores), JOIN, crowded).await);

@@ -177,10 +177,14 @@ impl Task {
         may_run
     }
 
-    /// Divides a step that cannot yield. Blocks the thread while the task must pause.
+    /// Divides a step that cannot yield. Blocks the thread while the task must pause. The group is not charged for
+    /// `time_away`, in which the step had yielded its CPU to other threads.
     #[allow(clippy::disallowed_methods, reason = "the step cannot await a timer, and its thread serves no other task")]
-    pub(crate) fn pause_in_step(&self) {
-        self.enter(&mut self.state(), Some(Phase::Ready));
+    pub(crate) fn pause_in_step(&self, time_away: Duration) {
+        let mut state = self.state();
+        state.since += time_away;
+        self.enter(&mut state, Some(Phase::Ready));
+        drop(state);
         while !self.try_begin_step() {
             std::thread::sleep(RECHECK_INTERVAL);
         }

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::cpu_share::{CpuShare, Task, Turns};
+use crate::offload::{start_yielding, stop_yielding};
 
 tokio::task_local! {
     static SERVING: Arc<Serving>;
@@ -32,6 +33,19 @@ enum LongStep {
     Demoted(Arc<Task>),
     /// A step of a session that has not yielded, and so could not be demoted.
     Offloaded(Turns),
+}
+
+/// Ends a step, also by a panic.
+struct StepGuard<'a>(&'a Serving);
+
+impl Drop for StepGuard<'_> {
+    fn drop(&mut self) {
+        if self.0.has_step.load(Relaxed) {
+            self.0.has_step.store(false, Relaxed);
+            *self.0.step() = None;
+            stop_yielding();
+        }
+    }
 }
 
 impl Serving {
@@ -60,19 +74,15 @@ impl Serving {
         context: &mut Context<'_>,
         step: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
-        let result = match turns {
+        let _guard = StepGuard(self);
+        match turns {
             Some(turns) => {
                 *self.step() = Some(LongStep::Demoted(turns.task.clone()));
                 self.has_step.store(true, Relaxed);
                 turns.poll(context, step)
             }
             None => step(context),
-        };
-        if self.has_step.load(Relaxed) {
-            self.has_step.store(false, Relaxed);
-            *self.step() = None;
         }
-        result
     }
 
     /// A place in the session's share, if it has one.
@@ -114,6 +124,7 @@ impl NormalPriority {
         let serving = SERVING.try_with(Arc::clone).ok();
         let was_demoted = serving.as_ref().is_some_and(|serving| {
             serving.guards.fetch_add(1, Relaxed);
+            stop_yielding();
             serving.is_demoted.load(Relaxed)
         });
         let guard = NormalPriority { serving, was_demoted };
@@ -164,15 +175,15 @@ pub fn within_session_share<F: Future>(task: F) -> impl Future<Output = F::Outpu
     }
 }
 
-/// Blocks the thread while the current session, which is in a long step, exceeds its share.
-pub(crate) fn pause_if_over_share() {
+/// Makes the current session, which is in a long step, yield the CPU. Blocks while it exceeds its share.
+pub(crate) fn throttle_long_step() {
     let Some(serving) = SERVING.try_with(Arc::clone).ok().filter(|it| !it.needs_normal_priority()) else { return };
-    let mut step = serving.step();
+    let (mut step, time_away) = (serving.step(), start_yielding());
     if step.is_none() {
         *step = serving.turns().map(LongStep::Offloaded);
         serving.has_step.store(true, Relaxed);
     }
     if let Some(LongStep::Demoted(task) | LongStep::Offloaded(Turns { task, .. })) = &*step {
-        task.pause_in_step();
+        task.pause_in_step(time_away);
     }
 }
