@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::lexer::{self, Kind, Lexer, Token};
+use crate::splitter::{Piece, Splitter};
 
 /// Where the data comes from, or where it goes.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,15 +37,13 @@ fn direction(text: &str) -> Option<(usize, Token<'_>)> {
 
 /// The number of `COPY … FROM STDIN` statements in a query.
 pub(crate) fn count_stdin_copies(query: &str) -> usize {
-    let (mut start, mut end, mut count) = (0, 0, 0);
-    for token in Lexer::default().tokens(query) {
-        end += token.text.len();
-        if token.is(";") || end == query.len() {
-            count += usize::from(reads_stdin(&query[start..end]));
-            start = end;
-        }
+    // Most queries are not scanned a second time.
+    if !query.as_bytes().windows("stdin".len()).any(|word| word.eq_ignore_ascii_case(b"stdin")) {
+        return 0;
     }
-    count
+    let mut splitter = Splitter::default();
+    let pieces = splitter.push(query).into_iter().chain(splitter.finish().map(Piece::Statement));
+    pieces.filter(|piece| matches!(piece, Piece::Statement(statement) if reads_stdin(statement))).count()
 }
 
 fn reads_stdin(statement: &str) -> bool {

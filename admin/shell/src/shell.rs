@@ -16,7 +16,6 @@ use std::path::Path;
 use std::time::Instant;
 
 use self::monitor::Monitor;
-use self::statement::Mode;
 use crate::error::{Error, Stop};
 use crate::output::layout::{Expanded, Format, Layout, Pager};
 use crate::output::{Destination, Output};
@@ -167,10 +166,7 @@ impl Shell {
             let ended = match text.strip_prefix('\\') {
                 Some(_) => self.run_text(text).await,
                 // Sent as it is: several statements in one text are one transaction.
-                None => {
-                    let result = self.execute(text, Mode::Print).await;
-                    self.conclude(result.map(drop)).await
-                }
+                None => self.run_query_with_data(text).await,
             };
             match ended {
                 Err(Stop::Quit) => return self.commit_batch().await,

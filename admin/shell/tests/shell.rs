@@ -71,9 +71,9 @@ async fn shell(args: Args) -> (i32, String, String) {
 }
 
 /// [`shell`] with something on its standard input.
-async fn shell_with(args: Args, input: &'static str) -> (i32, String, String) {
+async fn shell_with(args: Args, input: &str) -> (i32, String, String) {
     let (results, messages) = (Sink::default(), Sink::default());
-    let input = Source::new(input.as_bytes());
+    let input = Source::new(std::io::Cursor::new(input.to_owned()));
     let run = run_with(args, input, Box::new(results.clone()), Box::new(messages.clone()));
     let code = tokio::time::timeout(Duration::from_secs(30), run).await.expect("the shell ends");
     (code, results.text(), messages.text())
@@ -406,6 +406,11 @@ async fn the_data_of_a_refused_copy_is_skipped_however_the_copy_is_sent() {
     for (lines, rows) in [
         (format!("{refused} \\g\n{skipped}\\g\n{skipped}"), 0),
         (format!("{refused} \\g (format=wrong)\n{skipped}"), 0),
+        (format!("\\restrict k\n{accepted} \\g\n{skipped}"), 0),
+        (format!("{accepted};\n{stored}\\restrict k\n\\g\n"), 1),
+        (format!("{accepted} \\g :'unclosed\n{skipped}"), 0),
+        (format!("\\copy missing from pstdin\n{skipped}\\copy t from pstdin\n{stored}"), 1),
+        (format!("CREATE PROCEDURE p() BEGIN ATOMIC SELECT 1; {accepted}; END;\n"), 0),
         (format!("{refused} \\gset\n{skipped}"), 0),
         (format!("SELECT ';' \\; {refused} \\; {accepted};\n{skipped}{skipped}"), 0),
         (format!("{accepted} \\; {refused};\n{stored}{skipped}"), 0),
@@ -413,9 +418,13 @@ async fn the_data_of_a_refused_copy_is_skipped_however_the_copy_is_sent() {
         (format!("\\if false\n{accepted} \\g\n{skipped}SELECT 1 \\g\n\\endif\n"), 0),
     ] {
         let text = format!("CREATE TABLE t (v int);\n{lines}SELECT 'rows: ' || count(*) FROM t;\n");
-        let (_, results, messages) = run_script(&server().await, &text, true).await;
+        let (_, results, messages) = shell_with(Args { keep_going: true, ..args(&server().await) }, &text).await;
         assert!(results.contains(&format!("rows: {rows}")) && !results.contains("ran"), "{lines}{results}{messages}");
     }
+    let server = server().await;
+    let commands = ["CREATE TABLE t (v int)", refused, accepted, "SELECT sum(v) FROM t"].map(str::to_owned).into();
+    let args = Args { commands, keep_going: true, tuples_only: true, no_align: true, ..args(&server) };
+    assert_eq!(shell_with(args, "7\n\\.\n1\n\\.\n").await.1, "1\n");
 }
 
 #[tokio::test]

@@ -146,7 +146,7 @@ impl Shell {
                 Err(error) => exchange.error = Some(error),
             }
         }
-        if matches!(exchange.copy_input, CopyInput::Inline) {
+        if !matches!(exchange.copy_input, CopyInput::Stream { .. }) {
             self.unread_data_blocks = self.unread_data_blocks.saturating_sub(1);
         }
         // A server that has already refused the COPY ignores this message.

@@ -8,7 +8,6 @@ use super::commands::open_destination;
 use super::script::Script;
 use super::statement::Mode;
 use crate::arguments::Arguments;
-use crate::copy_command::count_stdin_copies;
 use crate::error::{Error, Stop};
 use crate::output::layout::{Expanded, Pager};
 use crate::variables::Variables;
@@ -108,10 +107,7 @@ impl Shell {
             if self.variables.has_value("ECHO", "all") {
                 self.output.print(format!("{value}\n"));
             }
-            self.unread_data_blocks += count_stdin_copies(&value);
-            let result = self.execute(&value, Mode::Print).await;
-            self.conclude(result.map(drop)).await?;
-            self.skip_unread_data().await?;
+            self.run_query_with_data(&value).await?;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Runs the lines of a file, standard input or the terminal.
 //!
 //! Invariant: the data of a `COPY` or `\copy` never runs as statements or commands, even if it fails or is skipped.
-//! The exception is a `COPY` that a `\gexec` would have generated, had its query run.
+//! Two cases cannot be known: a `COPY` from the query of a `\gexec` that fails or is skipped, and the runs of a `\watch`
+//! after its first.
 
 use std::path::Path;
 
@@ -196,9 +197,17 @@ impl Shell {
         };
         if matches!((&piece, &result), (Piece::Command(_), Err(_))) {
             script.splitter.end_line();
+            // A COPY that stayed in the buffer would claim data a second time.
+            if self.unread_data_blocks > 0 {
+                script.splitter.finish();
+            }
         }
         self.conclude(result).await?;
         self.skip_unread_data().await
+    }
+
+    fn is_in_script(&self, place: &Place) -> bool {
+        *place == Place::Inline || (*place == Place::Standard && self.files.is_empty())
     }
 
     /// The blocks of COPY data that follow a piece in the script.
@@ -208,8 +217,10 @@ impl Shell {
             Piece::Command(command) => split_name(command),
         };
         match name {
-            "copy" => CopyCommand::parse(line).is_ok_and(|copy| copy.is_from && copy.place == Place::Inline).into(),
-            "g" | "gx" | "gset" | "gexec" | "watch" if script.conditionals.is_active() => {
+            "copy" => CopyCommand::parse(line).is_ok_and(|copy| copy.is_from && self.is_in_script(&copy.place)).into(),
+            "g" | "gx" | "gset" | "gexec" | "watch"
+                if script.conditionals.is_active() && self.restriction.is_none() =>
+            {
                 count_stdin_copies(&self.buffer_text(script))
             }
             "g" | "gx" | "gset" | "gexec" | "watch" => script.splitter.finish().map_or(0, |it| count_stdin_copies(&it)),
@@ -217,7 +228,15 @@ impl Shell {
         }
     }
 
-    pub(super) async fn skip_unread_data(&mut self) -> Result<(), Stop> {
+    /// Runs a query that is not part of the script, but takes its COPY data from there.
+    pub(super) async fn run_query_with_data(&mut self, query: &str) -> Result<(), Stop> {
+        self.unread_data_blocks = count_stdin_copies(query);
+        let result = self.execute(query, Mode::Print).await;
+        self.conclude(result.map(drop)).await?;
+        self.skip_unread_data().await
+    }
+
+    async fn skip_unread_data(&mut self) -> Result<(), Stop> {
         for _ in 0..std::mem::take(&mut self.unread_data_blocks) {
             match self.prompt_terminal() {
                 Some(terminal) => terminal.discard_pasted(),
