@@ -110,17 +110,40 @@ fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
 struct Hashing {
     running: Arc<Services>,
     database: u32,
-    /// The instance, set and nonce of each hash, from before its mark is sent.
-    jobs: Mutex<Vec<(InstanceNumber, SetId, u64)>>,
+    /// Each is recorded before its mark is sent. A set has several marks if an attempt has failed.
+    jobs: Mutex<Vec<HashJob>>,
+}
+
+#[derive(Clone, Copy)]
+struct HashJob {
+    instance: InstanceNumber,
+    set: SetId,
+    nonce: u64,
+    /// Its mark is known to be in the log, and its hash is being waited for.
+    is_awaited: bool,
 }
 
 impl Hashing {
-    /// Replaces the jobs of a set by those for a mark, or by none.
-    fn set_jobs(&self, model: &Model, set: &ReplicaSet, nonce: Option<u64>) {
-        let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
-        let mut jobs = self.jobs.lock();
-        jobs.retain(|(_, other, _)| *other != set.id);
-        jobs.extend(instances.filter_map(|instance| Some((instance, set.id, nonce?))));
+    async fn hash_set(&self, router: &Arc<Router>, model: &Model, set: &ReplicaSet) -> SetHashes {
+        let record = |nonce| {
+            let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
+            self.jobs.lock().extend(instances.map(|instance| HashJob {
+                instance,
+                set: set.id,
+                nonce,
+                is_awaited: false,
+            }));
+        };
+        let nonce = match mark(router, set.id, 0, record).await {
+            Ok(nonce) => nonce,
+            Err(message) => return SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message },
+        };
+        self.jobs.lock().iter_mut().for_each(|job| job.is_awaited |= job.nonce == nonce);
+        let hashes = collect_hashes(&self.running, model, self.database, set, nonce).await;
+        if hashes.hashes.values().all(Result::is_ok) {
+            self.jobs.lock().retain(|job| job.nonce != nonce);
+        }
+        hashes
     }
 
     /// Reports the progress of the slowest copy that tells it.
@@ -128,21 +151,22 @@ impl Hashing {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             let jobs = self.jobs.lock().clone();
-            let fractions = jobs.into_iter().map(|(instance, set, nonce)| {
-                let asked =
-                    ask::<f64>(&self.running, instance, request(self.database, set, nonce, Some(ASKS_FRACTION)));
-                tokio::time::timeout(REPORT_INTERVAL, asked)
-            });
+            let fractions =
+                jobs.into_iter().filter(|job| job.is_awaited).map(|HashJob { instance, set, nonce, .. }| {
+                    let asked =
+                        ask::<f64>(&self.running, instance, request(self.database, set, nonce, Some(ASKS_FRACTION)));
+                    tokio::time::timeout(REPORT_INTERVAL, asked)
+                });
             join_all(fractions).await.into_iter().flatten().flatten().reduce(f64::min).into_iter().for_each(report);
         }
     }
 }
 
-/// Stops the jobs of a verification that was cancelled, since each would read its whole store for nothing.
+/// Stops the jobs that a cancellation or a failure has left unfinished, since each would read its whole store for nothing.
 impl Drop for Hashing {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        for (instance, set, nonce) in self.jobs.get_mut().drain(..) {
+        for HashJob { instance, set, nonce, .. } in self.jobs.get_mut().drain(..) {
             let (running, message) = (self.running.clone(), request(self.database, set, nonce, Some(CANCELS)));
             runtime.spawn(async move {
                 drop(tokio::time::timeout(MARK_TIMEOUT, ask::<()>(&running, instance, message)).await);
@@ -158,23 +182,12 @@ pub(crate) async fn verify(
     database: &Database,
     report: ReportProgress<'_>,
 ) -> Vec<SetHashes> {
-    let hashing = &Hashing { running: running.clone(), database: database.number, jobs: Mutex::default() };
-    let collected = join_all(database.sets.iter().map(|set| async move {
-        match mark(router, set.id, 0, |nonce| hashing.set_jobs(model, set, Some(nonce))).await {
-            Ok(nonce) => collect_hashes(running, model, database.number, set, nonce).await,
-            Err(message) => {
-                hashing.set_jobs(model, set, None);
-                SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message }
-            }
-        }
-    }));
-    let hashes = tokio::select! {
+    let hashing = Hashing { running: running.clone(), database: database.number, jobs: Mutex::default() };
+    tokio::select! {
         biased;
-        hashes = collected => hashes,
+        hashes = join_all(database.sets.iter().map(|set| hashing.hash_set(router, model, set))) => hashes,
         never = hashing.report_forever(report) => match never {},
-    };
-    hashing.jobs.lock().clear();
-    hashes
+    }
 }
 
 /// Compares the running copies of a set at the pace of scrubs, and has those repaired that differ from a majority.

@@ -69,7 +69,7 @@ impl ReplicaSet {
         (done as f64 / all.max(1) as f64).min(1.0)
     }
 
-    /// Stops hashing for a `Checkpoint` command whose result nobody needs any more, even if it is not applied here yet.
+    /// Cancels the hash of a `Checkpoint` command, even if the command is not applied here yet.
     pub fn cancel_checkpoint_hash(&self, nonce: u64) {
         let mut hashes = self.hashes.lock();
         if hashes.remove(&nonce).is_none() {
