@@ -40,8 +40,11 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: quorate
-  # Tells the next helm upgrade whether it restarts the pods.
-  annotations: { checksum/pod: "e9016af0a9e1cd3cd6939ca35432c53cb4e552899be374485924fcd8c2340aa6" }
+  annotations:
+    # Tells the next helm upgrade whether it restarts the pods.
+    checksum/pod: "e9016af0a9e1cd3cd6939ca35432c53cb4e552899be374485924fcd8c2340aa6"
+    # As it was written, because Kubernetes normalizes the size in the claim template.
+    storage/size: "20Gi"
 spec:
   serviceName: quorate-peers
   replicas: 3

@@ -13,6 +13,12 @@ SECRET = "--set=certificates.secret=quorate-certificates"
 DEADLINE_SECONDS = 300
 
 
+def example(page: str, language: str, part: str) -> str:
+    """The code block of a page of the manual that contains `part`."""
+    blocks = (PACKAGING.parent / "docs" / page).read_text().split(f"```{language}\n")[1:]
+    return next(code for block in blocks if part in (code := block.split("```")[0]))
+
+
 def until(subject: str, holds: Callable[[], object]) -> None:
     deadline = time.monotonic() + DEADLINE_SECONDS
     while not holds():

@@ -1,11 +1,12 @@
-"""The changes that the chart refuses. No pod runs in this namespace: the test sets their readiness."""
+"""The chart's values, and the changes that it refuses. No pod runs in this namespace: the test sets their readiness."""
 
 import functools
+import json
 from pathlib import Path
 
 from harness.process import run
 
-from .checks import CHART, MANIFEST, SECRET, expect, expect_refusal, until
+from .checks import CHART, MANIFEST, SECRET, example, expect, expect_refusal, until
 from .control_plane import Api, Object
 
 NAMESPACE = "guards"
@@ -106,6 +107,50 @@ def check_create_job(api: Api) -> None:
         run(["helm", "uninstall", "single", f"--namespace={NAMESPACE}"])
 
 
+def check_pod_values(api: Api, folder: Path) -> None:
+    shared = {
+        "imagePullSecrets": [{"name": "registry"}],
+        "tolerations": [{"key": "database", "operator": "Exists"}],
+        "priorityClassName": "system-cluster-critical",
+    }
+    volume, mount = {"name": "rules", "emptyDir": {}}, {"name": "rules", "mountPath": "/rules"}
+    own = {"serviceAccountName": "backups", "podAnnotations": {"team": "data"}}
+    file = folder / "values.json"
+    file.write_text(json.dumps(shared | own | {"extraVolumes": [volume], "extraVolumeMounts": [mount]}))
+    run(["helm", "install", "custom", CHART, f"--namespace={NAMESPACE}", SECRET, f"--values={file}"])
+    pod = api.call("GET", f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/custom")["spec"]["template"]
+    job = api.call("GET", f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs?labelSelector=creates=custom")["items"][0]
+    for spec in (pod["spec"], job["spec"]["template"]["spec"]):
+        expect(shared.items() <= spec.items(), f"the shared fields in {spec}")
+    expect(pod["spec"]["serviceAccountName"] == "backups", "the service account")
+    expect(pod["metadata"]["annotations"] == own["podAnnotations"], "the annotations")
+    expect(volume in pod["spec"]["volumes"] and mount in pod["spec"]["containers"][0]["volumeMounts"], "the volume")
+
+
+def check_growing_volumes(api: Api) -> None:
+    """Runs the manual's commands. No storage driver acts on the claims."""
+    storage_class = {"metadata": {"name": "growing"}, "provisioner": "example.org/none", "allowVolumeExpansion": True}
+    api.call("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
+    helm("install", "grown", "storage.className=growing")
+    set_readiness(api, "grown", True, True, True)
+    claims = [f"{API}/persistentvolumeclaims/data-grown-{ordinal}" for ordinal in range(4)]
+    for claim in claims[:3]:
+        api.call("PATCH", f"{claim}/status", {"status": {"phase": "Bound"}})
+    expect_refusal(lambda: helm("upgrade", "grown", "storage.size=40Gi"), "Grow the volumes")
+
+    before = {pod["metadata"]["uid"] for pod in pods(api, "grown").values()}
+    script = example("operating/containers.md", "sh", "--cascade=orphan").replace("packaging/helm/quorate", "CHART")
+    script = script.replace("quorate", "grown").replace("CHART", str(CHART))
+    for program in ("kubectl", "helm upgrade"):
+        script = script.replace(f"{program} ", f"{program} --namespace={NAMESPACE} ")
+    run(["sh", "-ec", script])
+    helm("upgrade", "grown", "replicas=4")
+    until("a fourth pod is added", lambda: len(images(api, "grown")) == 4)
+    expect(before < {pod["metadata"]["uid"] for pod in pods(api, "grown").values()}, "no pod is restarted")
+    sizes = [api.call("GET", claim)["spec"]["resources"]["requests"]["storage"] for claim in claims]
+    expect(sizes == ["40Gi"] * 4, f"old and new claims have the new size, not {sizes}")
+
+
 def check_manifest(api: Api, folder: Path) -> None:
     """Applies it over a manifest that has rolling updates, as those up to release 0.4 do."""
     lines = MANIFEST.read_text().splitlines(keepends=True)
@@ -124,4 +169,6 @@ def check(api: Api, folder: Path) -> None:
     check_fixed_values()
     check_rollouts(api)
     check_create_job(api)
+    check_pod_values(api, folder)
+    check_growing_volumes(api)
     check_manifest(api, folder)

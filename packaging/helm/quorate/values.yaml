@@ -29,7 +29,7 @@ bootstrap:
   enabled: true
   k: 3
   superuser: postgres
-  # A secret with the key password. Default: the chart generates RELEASE-superuser.
+  # A secret with the key password. Default: the chart generates RELEASE-superuser. Required with helm template.
   passwordSecret: ""
   # Leave it empty for a grid into which you will restore.
   database: app
@@ -39,6 +39,7 @@ bootstrap:
 rebuildIfEmpty: true
 
 storage:
+  # To raise it later, follow "Grow the volumes" in the manual.
   size: 20Gi
   className: ""
 memoryLimit: 1GiB
@@ -50,6 +51,16 @@ resources:
 # Further flags of quorate start, and sources of environment variables, such as the credentials for backups.
 extraArgs: []
 envFrom: []
+
+# These have the meaning of the pod's fields. The first three also apply to the pods of Jobs.
+imagePullSecrets: []
+tolerations: []
+priorityClassName: ""
+# An existing account, such as one with a cloud role for the backups' bucket.
+serviceAccountName: ""
+podAnnotations: {}
+extraVolumes: []
+extraVolumeMounts: []
 
 backup:
   # A bucket that the pods can reach, such as s3://bucket/quorate. Empty for no backups.

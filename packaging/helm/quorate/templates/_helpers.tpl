@@ -31,13 +31,19 @@
 {{- end }}
 {{- end }}
 
-{{- define "quorate.podSecurity" -}}
+{{/* The fields that all pods of the release share. */}}
+{{- define "quorate.podFields" -}}
 automountServiceAccountToken: false
 securityContext:
   runAsNonRoot: true
   fsGroup: 7500
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
+{{- range $field, $value := pick .Values "imagePullSecrets" "tolerations" "priorityClassName" }}
+{{- with $value }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "quorate.containerSecurity" -}}
@@ -73,7 +79,7 @@ securityContext:
 {{- $root := index . 0 -}}
 spec:
   restartPolicy: Never
-  {{- include "quorate.podSecurity" $root | nindent 2 }}
+  {{- include "quorate.podFields" $root | nindent 2 }}
   containers:
     - name: admin
       image: {{ include "quorate.image" $root }}

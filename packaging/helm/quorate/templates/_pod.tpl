@@ -6,9 +6,15 @@
 {{- $bootstrap := $root.Values.bootstrap -}}
 metadata:
   labels: {{ include "quorate.labels" . }}
+  {{- with $root.Values.podAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  {{- with $root.Values.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
   terminationGracePeriodSeconds: 90
-  {{- include "quorate.podSecurity" $root | nindent 2 }}
+  {{- include "quorate.podFields" $root | nindent 2 }}
   {{- with $root.Values.zones }}
   nodeSelector: { topology.kubernetes.io/zone: {{ index . $index | quote }} }
   {{- end }}
@@ -93,7 +99,13 @@ spec:
         {{- if $root.Values.backup.keySecret }}
         - { name: backup-key, mountPath: /backup-key, readOnly: true }
         {{- end }}
+        {{- range $root.Values.extraVolumeMounts }}
+        - {{ toJson . }}
+        {{- end }}
   volumes:
+    {{- range $root.Values.extraVolumes }}
+    - {{ toJson . }}
+    {{- end }}
     {{- include "quorate.certificatesVolume" $root | nindent 4 }}
     {{- with $root.Values.backup.keySecret }}
     - name: backup-key

@@ -31,7 +31,7 @@ spec:
       template:
         spec:
           restartPolicy: Never
-          {{- include "quorate.podSecurity" $ | nindent 10 }}
+          {{- include "quorate.podFields" $ | nindent 10 }}
           {{- if not $backup.every }}
           {{- $take := concat $command (list "-keep" (toString (int $backup.keep))) }}
           initContainers:

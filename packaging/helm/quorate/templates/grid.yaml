@@ -53,8 +53,11 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $set }}
-  # Tells the next helm upgrade whether it restarts the pods.
-  annotations: { checksum/pod: {{ sha256sum $pod | quote }} }
+  annotations:
+    # Tells the next helm upgrade whether it restarts the pods.
+    checksum/pod: {{ sha256sum $pod | quote }}
+    # As it was written, because Kubernetes normalizes the size in the claim template.
+    storage/size: {{ quote $.Values.storage.size }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ div $.Values.replicas (len $sets) }}

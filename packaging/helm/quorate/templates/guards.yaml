@@ -18,6 +18,11 @@
 {{- fail (printf "%s. Use the values of the running StatefulSet %s, or restore a backup into a new release" $fixed $set) }}
 {{- end }}
 
+{{- $size := dig "metadata" "annotations" "storage/size" "" $present }}
+{{- if and $size (ne $size (toString $.Values.storage.size)) }}
+{{- fail (printf "storage.size is %s, and Kubernetes cannot change it in the StatefulSet %s. Follow \"Grow the volumes\" in the manual's page on containers" $size $set) }}
+{{- end }}
+
 {{- $checksum := dig "metadata" "annotations" "checksum/pod" "" $present }}
 {{- if and (not $checksum) (gt $pods (int $present.spec.replicas)) }}
 {{- fail "upgrade to this chart first, and raise replicas in a second upgrade: a rollback to the earlier chart would remove the new pods with their data" }}
