@@ -13,12 +13,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import psycopg
+from psycopg.conninfo import conninfo_to_dict
 
 from harness.process import HarnessError, exit_on_signals, run
 
 from . import control_plane, guards
 from .bank import Bank
-from .checks import CHART, DEADLINE_SECONDS, MANIFEST, SECRET, expect, expect_refusal, until
+from .checks import CHART, DEADLINE_SECONDS, MANIFEST, SECRET, example, expect, expect_refusal, until
 from .control_plane import Api
 from .kubelet import API, NAMESPACE, Image, Kubelet, prepare_network
 
@@ -26,6 +27,7 @@ MANIFEST_HEAD = """\
 # Three instances that wait for gridCreate, for clusters without Helm. See docs/operating/containers.md.
 # Generated from helm/quorate by: make test-cluster ARGS=--update
 """
+HOME_LEADER = "SELECT split_part(instance, '.', 1) FROM quorate_replicas WHERE replica_set = 1 AND state = 'leader'"
 PAUSE_MAX = 3
 PODS = ["quorate-0", "quorate-1", "quorate-2"]
 
@@ -129,6 +131,26 @@ class Release:
 
         until(f"the grid has {count} instances", is_settled)
 
+    def find_leader(self) -> None:
+        """Connects as the manual says, before and after the leader's pod is deleted."""
+        address = f"{self.address} {example('getting-started/connect-to-leader.md', 'conninfo', 'host=')}"
+        hosts, leaders = str(conninfo_to_dict(address)["host"]).split(","), []
+
+        def reaches_leader(first: int) -> bool:
+            rotated = ",".join(hosts[first:] + hosts[:first])
+            with contextlib.suppress(psycopg.OperationalError), psycopg.connect(address, host=rotated) as sql:
+                leaders.append(sql.info.host.split(".")[0])
+                return sql.execute(HOME_LEADER).fetchall() == [(leaders[-1],)]
+            return False
+
+        until("every order of hosts leads to the leader", lambda: all(map(reaches_leader, range(3))))
+        deleted = self._kubelet.running()[leaders[-1]]
+        run(["kubectl", "delete", "pod", deleted.name])
+        until("the leader's pod ends", lambda: deleted.is_gone)
+        until("every order of hosts leads to the next leader", lambda: all(map(reaches_leader, range(3))))
+        until("all are ready", lambda: [pod.is_ready for pod in self._kubelet.running().values()] == [True] * 3)
+        self.expect_instances(3)
+
     def restart_all(self) -> None:
         before = set(self._kubelet.running().values())
         self.helm("upgrade", "--set=extraArgs={--max-connections=150}")
@@ -221,6 +243,7 @@ def check(arguments: argparse.Namespace, folder: Path) -> bool:
         bank, pauses = Bank(release.address), []
         print("helm install: passes", flush=True)
         steps: list[tuple[str, Callable[[], None]]] = [
+            ("sessions at the leader", release.find_leader),
             ("rolling upgrade", release.restart_all),
             ("lost volume and eviction", release.lose_volume_and_evict),
             ("3 to 5 pods", lambda: release.scale(5)),
