@@ -162,7 +162,7 @@ impl Hashing {
     }
 }
 
-/// Stops the jobs that a cancellation or a failure has left unfinished, since each would read its whole store for nothing.
+/// Stops the jobs that a cancellation or a failure has left, since each would read its whole store for nothing.
 impl Drop for Hashing {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };

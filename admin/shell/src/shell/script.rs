@@ -1,8 +1,8 @@
 //! Runs the lines of a file, standard input or the terminal.
 //!
 //! Invariant: the data of a `COPY` or `\copy` never runs as statements or commands, even if it fails or is skipped.
-//! Two cases cannot be known: a `COPY` from the query of a `\gexec` that fails or is skipped, and the runs of a `\watch`
-//! after its first.
+//! Two cases cannot be known: a `COPY` from the query of a `\gexec` that fails or is skipped, and the runs of a
+//! `\watch` after its first.
 
 use std::path::Path;
 
