@@ -43,7 +43,7 @@ metadata:
   annotations:
     # Tells the next helm upgrade whether it restarts the pods.
     checksum/pod: "e9016af0a9e1cd3cd6939ca35432c53cb4e552899be374485924fcd8c2340aa6"
-    # As it was written, because Kubernetes normalizes the size in the claim template.
+    # storage.size verbatim, because Kubernetes normalizes the size in the claim template.
     storage/size: "20Gi"
 spec:
   serviceName: quorate-peers

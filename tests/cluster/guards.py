@@ -128,7 +128,7 @@ def check_pod_values(api: Api, folder: Path) -> None:
 
 
 def check_growing_volumes(api: Api) -> None:
-    """Runs the manual's commands. No storage driver acts on the claims."""
+    """Runs the manual's command. No storage driver acts on the claims."""
     storage_class = {"metadata": {"name": "growing"}, "provisioner": "example.org/none", "allowVolumeExpansion": True}
     api.call("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
     helm("install", "grown", "storage.className=growing")
@@ -138,17 +138,12 @@ def check_growing_volumes(api: Api) -> None:
         api.call("PATCH", f"{claim}/status", {"status": {"phase": "Bound"}})
     expect_refusal(lambda: helm("upgrade", "grown", "storage.size=40Gi"), "Grow the volumes")
 
-    before = {pod["metadata"]["uid"] for pod in pods(api, "grown").values()}
-    script = example("operating/containers.md", "sh", "--cascade=orphan").replace("packaging/helm/quorate", "CHART")
-    script = script.replace("quorate", "grown").replace("CHART", str(CHART))
-    for program in ("kubectl", "helm upgrade"):
-        script = script.replace(f"{program} ", f"{program} --namespace={NAMESPACE} ")
-    run(["sh", "-ec", script])
+    script = example("operating/containers.md", "sh", "kubectl patch").replace("app=quorate", "app=grown")
+    run(["sh", "-ec", script.replace("kubectl ", f"kubectl --namespace={NAMESPACE} ")])
     helm("upgrade", "grown", "replicas=4")
     until("a fourth pod is added", lambda: len(images(api, "grown")) == 4)
-    expect(before < {pod["metadata"]["uid"] for pod in pods(api, "grown").values()}, "no pod is restarted")
     sizes = [api.call("GET", claim)["spec"]["resources"]["requests"]["storage"] for claim in claims]
-    expect(sizes == ["40Gi"] * 4, f"old and new claims have the new size, not {sizes}")
+    expect(sizes == ["40Gi"] * 3 + ["20Gi"], f"an upgrade keeps the enlarged claims, not {sizes}")
 
 
 def check_manifest(api: Api, folder: Path) -> None:

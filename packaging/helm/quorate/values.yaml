@@ -39,7 +39,7 @@ bootstrap:
 rebuildIfEmpty: true
 
 storage:
-  # To raise it later, follow "Grow the volumes" in the manual.
+  # Cannot be changed later. See "Grow the volumes" in the manual.
   size: 20Gi
   className: ""
 memoryLimit: 1GiB
@@ -52,11 +52,12 @@ resources:
 extraArgs: []
 envFrom: []
 
-# These have the meaning of the pod's fields. The first three also apply to the pods of Jobs.
+# Fields of all pods, including those of Jobs.
 imagePullSecrets: []
 tolerations: []
 priorityClassName: ""
-# An existing account, such as one with a cloud role for the backups' bucket.
+
+# Fields of the instances' pods only. The account must exist, and may have a cloud role for the backups' bucket.
 serviceAccountName: ""
 podAnnotations: {}
 extraVolumes: []

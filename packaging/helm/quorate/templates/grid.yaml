@@ -56,7 +56,7 @@ metadata:
   annotations:
     # Tells the next helm upgrade whether it restarts the pods.
     checksum/pod: {{ sha256sum $pod | quote }}
-    # As it was written, because Kubernetes normalizes the size in the claim template.
+    # storage.size verbatim, because Kubernetes normalizes the size in the claim template.
     storage/size: {{ quote $.Values.storage.size }}
 spec:
   serviceName: {{ $name }}-peers

@@ -19,8 +19,8 @@
 {{- end }}
 
 {{- $size := dig "metadata" "annotations" "storage/size" "" $present }}
-{{- if and $size (ne $size (toString $.Values.storage.size)) }}
-{{- fail (printf "storage.size is %s, and Kubernetes cannot change it in the StatefulSet %s. Follow \"Grow the volumes\" in the manual's page on containers" $size $set) }}
+{{- if and $size (kindIs "string" $.Values.storage.size) (ne $size (toString $.Values.storage.size)) }}
+{{- fail (printf "storage.size cannot be changed. Keep the value of the StatefulSet %s, which is %s, and enlarge the volume claims instead: see \"Grow the volumes\" in the manual" $set $size) }}
 {{- end }}
 
 {{- $checksum := dig "metadata" "annotations" "checksum/pod" "" $present }}
