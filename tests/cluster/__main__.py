@@ -134,6 +134,7 @@ class Release:
     def find_leader(self) -> None:
         """Connects as the manual says, before and after the leader's pod is deleted."""
         address = f"{self.address} {example('getting-started/connect-to-leader.md', 'conninfo', 'host=')}"
+        address = address.replace("=pods/", f"={self._folder}/pods/")
         hosts, leaders = str(conninfo_to_dict(address)["host"]).split(","), []
 
         def reaches_leader(first: int) -> bool:
