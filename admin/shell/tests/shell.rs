@@ -403,14 +403,18 @@ async fn restricted_and_skipped_lines_run_no_program() {
 async fn the_data_of_a_refused_copy_is_skipped_however_the_copy_is_sent() {
     let (refused, accepted) = ("COPY missing FROM STDIN", "COPY t FROM STDIN");
     let (skipped, stored) = ("\\echo ran\n\\.\n", "1\n\\.\n");
+    let file = script("\\copy missing from pstdin\n\\if false\n\\copy t from pstdin\n\\endif\n\\copy t from pstdin\n");
     for (lines, rows) in [
         (format!("{refused} \\g\n{skipped}\\g\n{skipped}"), 0),
         (format!("{refused} \\g (format=wrong)\n{skipped}"), 0),
         (format!("\\restrict k\n{accepted} \\g\n{skipped}"), 0),
-        (format!("{accepted};\n{stored}\\restrict k\n\\g\n"), 1),
+        (format!("{accepted};\n{stored}\\restrict k\n\\g\n{skipped}"), 1),
         (format!("{accepted} \\g :'unclosed\n{skipped}"), 0),
         (format!("\\copy missing from pstdin\n{skipped}\\copy t from pstdin\n{stored}"), 1),
         (format!("CREATE PROCEDURE p() BEGIN ATOMIC SELECT 1; {accepted}; END;\n"), 0),
+        (format!("INSERT INTO t VALUES (1);\n{refused} \\g 'unclosed\n{skipped}\\g\n{skipped}"), 1),
+        (format!("INSERT INTO t VALUES (1)\n\\copy missing from stdin\n{skipped};\n"), 1),
+        (format!("\\i {}\n{skipped}{stored}", file.path().display()), 1),
         (format!("{refused} \\gset\n{skipped}"), 0),
         (format!("SELECT ';' \\; {refused} \\; {accepted};\n{skipped}{skipped}"), 0),
         (format!("{accepted} \\; {refused};\n{stored}{skipped}"), 0),

@@ -80,6 +80,11 @@ async fn read_lines(source: &mut Source) -> std::io::Result<(BytesMut, bool)> {
     Ok((chunk, false))
 }
 
+pub(super) async fn skip_data_block(source: &mut Source) -> std::io::Result<()> {
+    while !read_lines(source).await?.1 {}
+    Ok(())
+}
+
 impl Shell {
     /// `\copy`.
     pub(super) async fn copy(&mut self, line: &str) -> Result<(), Error> {
@@ -111,11 +116,6 @@ impl Shell {
         }
         let closed = self.output.once.take().map_or(Ok(()), Destination::close);
         result.and(closed)
-    }
-
-    pub(super) async fn skip_inline_data(&mut self) -> std::io::Result<()> {
-        while !read_lines(self.source()).await?.1 {}
-        Ok(())
     }
 
     fn is_typing_data(&self, input: &CopyInput) -> bool {

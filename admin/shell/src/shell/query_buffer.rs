@@ -29,7 +29,7 @@ fn watch_options(words: &[String]) -> Option<(Duration, u64)> {
 }
 
 impl Shell {
-    fn take_buffer(&mut self, script: &mut Script) -> Option<String> {
+    pub(super) fn take_buffer(&mut self, script: &mut Script) -> Option<String> {
         self.last_statement = script.splitter.finish().or(self.last_statement.take());
         self.last_statement.clone()
     }

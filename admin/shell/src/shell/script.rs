@@ -1,14 +1,14 @@
 //! Runs the lines of a file, standard input or the terminal.
 //!
 //! Invariant: the data of a `COPY` or `\copy` never runs as statements or commands, even if it fails or is skipped.
-//! Two cases cannot be known: a `COPY` from the query of a `\gexec` that fails or is skipped, and the runs of a
-//! `\watch` after its first.
+//! The shell cannot count the data of a `\gexec` whose query has not run, or of the later runs of a `\watch`.
 
 use std::path::Path;
 
 use futures::future::BoxFuture;
 
 use super::Shell;
+use super::copy::skip_data_block;
 use super::statement::Mode;
 use crate::arguments::split_name;
 use crate::conditionals::Conditionals;
@@ -38,6 +38,18 @@ fn from_bare_word(line: &str) -> Option<&'static str> {
         "exit" | "quit" => Some("\\q"),
         _ => None,
     }
+}
+
+fn sends_buffer(piece: &Piece) -> bool {
+    matches!(piece, Piece::Command(command) if matches!(split_name(command).0, "g" | "gx" | "gset" | "gexec" | "watch"))
+}
+
+/// The place of the data of a `\copy … from stdin` or `pstdin`.
+fn copy_command_input(piece: &Piece) -> Option<Place> {
+    let Piece::Command(command) = piece else { return None };
+    let ("copy", line) = split_name(command) else { return None };
+    let copy = CopyCommand::parse(line).ok()?;
+    (copy.is_from && matches!(copy.place, Place::Inline | Place::Standard)).then_some(copy.place)
 }
 
 impl Shell {
@@ -186,7 +198,13 @@ impl Shell {
     }
 
     async fn run_piece(&mut self, piece: Piece, script: &mut Script) -> Result<(), Stop> {
-        self.unread_data_blocks = self.count_data_blocks(&piece, script);
+        let copy_input = copy_command_input(&piece);
+        self.unread_data_blocks = match &piece {
+            Piece::Statement(query) => count_stdin_copies(query),
+            _ if !sends_buffer(&piece) => copy_input.is_some().into(),
+            _ if script.conditionals.is_active() => count_stdin_copies(&self.buffer_text(script)),
+            _ => script.splitter.finish().map_or(0, |query| count_stdin_copies(&query)),
+        };
         let result = match &piece {
             Piece::Command(command) => self.run_command(command, script).await,
             Piece::Statement(_) if !script.conditionals.is_active() => Ok(()),
@@ -198,33 +216,19 @@ impl Shell {
         if matches!((&piece, &result), (Piece::Command(_), Err(_))) {
             script.splitter.end_line();
             // A COPY that stayed in the buffer would claim data a second time.
-            if self.unread_data_blocks > 0 {
-                script.splitter.finish();
+            if self.unread_data_blocks > 0 && sends_buffer(&piece) && script.conditionals.is_active() {
+                self.take_buffer(script);
             }
         }
         self.conclude(result).await?;
-        self.skip_unread_data().await
-    }
-
-    fn is_in_script(&self, place: &Place) -> bool {
-        *place == Place::Inline || (*place == Place::Standard && self.files.is_empty())
-    }
-
-    /// The blocks of COPY data that follow a piece in the script.
-    fn count_data_blocks(&self, piece: &Piece, script: &mut Script) -> usize {
-        let (name, line) = match piece {
-            Piece::Statement(query) => return count_stdin_copies(query),
-            Piece::Command(command) => split_name(command),
-        };
-        match name {
-            "copy" => CopyCommand::parse(line).is_ok_and(|copy| copy.is_from && self.is_in_script(&copy.place)).into(),
-            "g" | "gx" | "gset" | "gexec" | "watch"
-                if script.conditionals.is_active() && self.restriction.is_none() =>
-            {
-                count_stdin_copies(&self.buffer_text(script))
+        match (copy_input, self.files.is_empty()) {
+            (Some(Place::Standard), false) if script.conditionals.is_active() => self.skip_unread_data(false).await,
+            // A skipped line of a file has no data in standard input.
+            (Some(Place::Standard), false) => {
+                self.unread_data_blocks = 0;
+                Ok(())
             }
-            "g" | "gx" | "gset" | "gexec" | "watch" => script.splitter.finish().map_or(0, |it| count_stdin_copies(&it)),
-            _ => 0,
+            (_, is_standard_input) => self.skip_unread_data(!is_standard_input).await,
         }
     }
 
@@ -233,18 +237,22 @@ impl Shell {
         self.unread_data_blocks = count_stdin_copies(query);
         let result = self.execute(query, Mode::Print).await;
         self.conclude(result.map(drop)).await?;
-        self.skip_unread_data().await
+        self.skip_unread_data(!self.files.is_empty()).await
     }
 
-    async fn skip_unread_data(&mut self) -> Result<(), Stop> {
+    /// Skips data in the running file, or else in standard input. Never waits for a user to type it.
+    async fn skip_unread_data(&mut self, is_in_file: bool) -> Result<(), Stop> {
         for _ in 0..std::mem::take(&mut self.unread_data_blocks) {
-            match self.prompt_terminal() {
-                Some(terminal) => terminal.discard_pasted(),
-                None => {
-                    let skipped = self.skip_inline_data().await;
-                    skipped.map_err(|error| self.abandon_script(&format!("quorate sql: reading failed: {error}")))?;
+            let skipped = match &mut self.terminal {
+                _ if is_in_file => skip_data_block(self.source()).await,
+                None if self.output.terminals.input => Ok(()),
+                None => skip_data_block(&mut self.input).await,
+                Some(terminal) => {
+                    terminal.discard_pasted();
+                    Ok(())
                 }
-            }
+            };
+            skipped.map_err(|error| self.abandon_script(&format!("quorate sql: reading failed: {error}")))?;
         }
         Ok(())
     }
