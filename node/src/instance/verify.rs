@@ -81,7 +81,7 @@ fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
     }
     let element = elements.serving(database, set).ok_or_else(|| "the element is not loaded".to_owned())?;
     // Its snapshot may include the mark, and then it would never compute the hash.
-    if element.group().is_some_and(|group| !group.is_voter()) {
+    if message[..] != [CANCELS] && element.group().is_some_and(|group| !group.is_voter()) {
         return Err("the element is still joining its replica set".to_owned());
     }
     let response = if message[..] == [ASKS_PROGRESS] {
@@ -110,7 +110,7 @@ fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
 struct Hashing {
     running: Arc<Services>,
     database: u32,
-    /// Each is recorded before its mark is sent. A set has several marks if an attempt has failed.
+    /// The unfinished jobs. Each job is recorded before its mark is sent.
     jobs: Mutex<Vec<HashJob>>,
 }
 
@@ -119,31 +119,36 @@ struct HashJob {
     instance: InstanceNumber,
     set: SetId,
     nonce: u64,
-    /// Its mark is known to be in the log, and its hash is being waited for.
-    is_awaited: bool,
 }
 
 impl Hashing {
     async fn hash_set(&self, router: &Arc<Router>, model: &Model, set: &ReplicaSet) -> SetHashes {
-        let record = |nonce| {
+        let begin_attempt = |nonce| {
+            // The mark of a failed attempt may be in the log.
+            self.cancel(|job| job.set == set.id);
             let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
-            self.jobs.lock().extend(instances.map(|instance| HashJob {
-                instance,
-                set: set.id,
-                nonce,
-                is_awaited: false,
-            }));
+            self.jobs.lock().extend(instances.map(|instance| HashJob { instance, set: set.id, nonce }));
         };
-        let nonce = match mark(router, set.id, 0, record).await {
-            Ok(nonce) => nonce,
-            Err(message) => return SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message },
+        let hashes = match mark(router, set.id, 0, begin_attempt).await {
+            Ok(nonce) => collect_hashes(&self.running, model, self.database, set, nonce).await,
+            Err(message) => SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message },
         };
-        self.jobs.lock().iter_mut().for_each(|job| job.is_awaited |= job.nonce == nonce);
-        let hashes = collect_hashes(&self.running, model, self.database, set, nonce).await;
-        if hashes.hashes.values().all(Result::is_ok) {
-            self.jobs.lock().retain(|job| job.nonce != nonce);
+        if hashes.message.is_empty() && hashes.hashes.values().all(Result::is_ok) {
+            self.jobs.lock().retain(|job| job.set != set.id);
         }
+        self.cancel(|job| job.set == set.id);
         hashes
+    }
+
+    /// Stops jobs whose results are not needed, since each would read its whole store.
+    fn cancel(&self, is_obsolete: impl Fn(&HashJob) -> bool) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        for HashJob { instance, set, nonce } in self.jobs.lock().extract_if(.., |job| is_obsolete(job)) {
+            let (running, message) = (self.running.clone(), request(self.database, set, nonce, Some(CANCELS)));
+            runtime.spawn(async move {
+                drop(tokio::time::timeout(MARK_TIMEOUT, ask::<()>(&running, instance, message)).await);
+            });
+        }
     }
 
     /// Reports the progress of the slowest copy that tells it.
@@ -151,27 +156,19 @@ impl Hashing {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             let jobs = self.jobs.lock().clone();
-            let fractions =
-                jobs.into_iter().filter(|job| job.is_awaited).map(|HashJob { instance, set, nonce, .. }| {
-                    let asked =
-                        ask::<f64>(&self.running, instance, request(self.database, set, nonce, Some(ASKS_FRACTION)));
-                    tokio::time::timeout(REPORT_INTERVAL, asked)
-                });
+            let fractions = jobs.into_iter().map(|HashJob { instance, set, nonce }| {
+                let asked =
+                    ask::<f64>(&self.running, instance, request(self.database, set, nonce, Some(ASKS_FRACTION)));
+                tokio::time::timeout(REPORT_INTERVAL, asked)
+            });
             join_all(fractions).await.into_iter().flatten().flatten().reduce(f64::min).into_iter().for_each(report);
         }
     }
 }
 
-/// Stops the jobs that a cancellation or a failure has left, since each would read its whole store for nothing.
 impl Drop for Hashing {
     fn drop(&mut self) {
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        for HashJob { instance, set, nonce, .. } in self.jobs.get_mut().drain(..) {
-            let (running, message) = (self.running.clone(), request(self.database, set, nonce, Some(CANCELS)));
-            runtime.spawn(async move {
-                drop(tokio::time::timeout(MARK_TIMEOUT, ask::<()>(&running, instance, message)).await);
-            });
-        }
+        self.cancel(|_| true);
     }
 }
 
