@@ -15,11 +15,14 @@ async fn sessions_of_other_databases_can_be_seen_and_cancelled() {
     grid.session(1).batch("CREATE ROLE ann").await.unwrap();
     for (busy, watching) in [("demo", "postgres"), ("postgres", "demo"), ("postgres", "postgres")] {
         let (mut sleeper, mut watcher) = (session_in(&grid, busy, 2), session_in(&grid, watching, 1));
-        let found = format!("FROM pg_stat_activity WHERE datname = '{busy}' AND query = 'SELECT pg_sleep(600)'");
+        // The idle sleeper of the previous round may not have ended yet.
+        let found = format!(
+            "FROM pg_stat_activity WHERE datname = '{busy}' AND query = 'SELECT pg_sleep(600)' AND state = 'active'"
+        );
         let cancel = async {
             let pid = eventually("the statement is seen", SETTLE, async || {
                 let mut session = session_in(&grid, watching, 1);
-                let pid = session.number(&format!("SELECT coalesce(max(pid), 0) {found} AND state = 'active'")).await?;
+                let pid = session.number(&format!("SELECT coalesce(max(pid), 0) {found}")).await?;
                 ensure!(pid > 0);
                 Ok(pid)
             })
@@ -27,7 +30,8 @@ async fn sessions_of_other_databases_can_be_seen_and_cancelled() {
             let joined = format!("SELECT d.datname FROM pg_database d WHERE d.oid = (SELECT datid {found})");
             assert_eq!(watcher.value(&joined).await.unwrap(), busy);
             watcher.batch("SET ROLE ann").await.unwrap();
-            assert_eq!(watcher.number(&format!("SELECT count(*) {found}")).await.unwrap(), 0, "its text is hidden");
+            let shown = format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid} AND query LIKE '%sleep%'");
+            assert_eq!(watcher.number(&shown).await.unwrap(), 0, "its text is hidden");
             assert_eq!(watcher.refused(&format!("SELECT pg_cancel_backend({pid})")).await, "42501");
             watcher.batch("RESET ROLE").await.unwrap();
             assert_eq!(watcher.value(&format!("SELECT pg_cancel_backend({pid})")).await.unwrap(), "t");
