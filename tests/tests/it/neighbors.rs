@@ -123,7 +123,8 @@ async fn a_disk_quota_stops_the_growth_of_one_database_until_it_shrinks_or_the_q
     root.batch("ALTER DATABASE demo OWNER TO ann; ALTER DATABASE demo SET quorate.disk_quota = '2MB'").await.unwrap();
     let await_inserts = async |session: &mut Session, are_accepted: bool| {
         let session = tokio::sync::Mutex::new(session);
-        eventually("the quota is reviewed", SETTLE, async || {
+        // A gateway pauses for 30 times as long as its last measurement took.
+        eventually("the quota is reviewed", 3 * SETTLE, async || {
             let refusal = session
                 .lock()
                 .await

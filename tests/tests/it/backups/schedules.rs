@@ -62,7 +62,11 @@ async fn the_script_of_the_helm_chart_starts_scheduled_and_continuous_backups_an
         let schedules = reply(&grid, "dbBackup demo").await.schedules;
         assert_eq!(Vec::from_iter(schedules.iter().map(|it| (it.every_seconds, it.keep))), [(86_400, Some(keep))]);
         let kind = if hours == "0" { "full" } else { "continuous" };
-        await_job(&grid, "a backup is complete", |job| job.work == kind && job.last_good.is_some()).await;
+        // A job inherits the last good backup of the one that it replaces.
+        await_job(&grid, "a backup is complete", |job| {
+            job.work == kind && job.last_good.is_some_and(|good| good.run == job.run)
+        })
+        .await;
     }
     // The chart's CronJob.
     grid.admin().must(&format!("gridBackup -to {place} -keyFile {key} -verify")).await;
