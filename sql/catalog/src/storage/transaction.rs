@@ -48,7 +48,7 @@ pub struct TransactionOptions {
     pub id: Option<Arc<AtomicU64>>,
 }
 
-/// What a hidden row id is for, which decides where the row is stored.
+/// The kind of row that gets a hidden row id. It decides where the row is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowKind {
     /// A row of a table without a primary key. The rows of a large load spread over all replica sets.

@@ -50,7 +50,7 @@ pub struct JoinSpec<'a> {
     pub inputs: &'a [JoinInput],
 }
 
-/// What one execution adds to a joined relation.
+/// The broadcast rows and key filters of a joined relation, for one execution.
 #[derive(Debug, Default)]
 pub struct JoinInput {
     /// The rows of a broadcast.
