@@ -15,8 +15,11 @@ use bytes::Bytes;
 use crate::protocol::{ReadResult, next_key};
 use crate::traits::PushdownRunner;
 
-/// How long a pushdown plan may run on one page.
+/// How long a pushdown plan may run on one page. The time for which it has yielded the CPU does not count, or a busy
+/// machine would get more and smaller pages, and be busier still.
 const PUSHDOWN_TIME_MAX: Duration = Duration::from_millis(10);
+/// The limit that includes that time.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(60);
 /// The short and the long interval between two clock reads, in entries. Reading the clock costs as much as processing a
 /// cheap row, so the long interval applies as long as each interval takes less than [`FAST_INTERVAL_MAX`].
 const CLOCK_EVERY: (u32, u32) = (4, 32);
@@ -66,18 +69,26 @@ struct Timer {
     /// When the clock was last read, and when the thread last yielded, both measured from `began`.
     read_at: Duration,
     yielded_at: Duration,
+    /// When the plan's time is used up, likewise.
+    expires_at: Duration,
 }
 
 impl Timer {
     fn start() -> Self {
-        Timer { began: Instant::now(), countdown: CLOCK_EVERY.0, read_at: Duration::ZERO, yielded_at: Duration::ZERO }
+        Timer {
+            began: Instant::now(),
+            countdown: CLOCK_EVERY.0,
+            read_at: Duration::ZERO,
+            yielded_at: Duration::ZERO,
+            expires_at: PUSHDOWN_TIME_MAX,
+        }
     }
 
     /// Counts an entry, and returns whether the plan has used up its time for this page.
     #[inline]
     fn has_expired(&mut self) -> bool {
         self.countdown -= 1;
-        self.countdown == 0 && self.read_clock() >= PUSHDOWN_TIME_MAX
+        self.countdown == 0 && self.read_clock() >= self.expires_at
     }
 
     #[cold]
@@ -89,6 +100,7 @@ impl Timer {
             std::thread::yield_now();
             // On a busy machine the yield itself takes long. Counting it would leave a few rows for each turn.
             self.yielded_at = self.began.elapsed();
+            self.expires_at = (self.expires_at + self.yielded_at.saturating_sub(elapsed)).min(PAGE_TIME_MAX);
         }
         elapsed
     }
