@@ -3,7 +3,7 @@
 //! Temporary files have no name, so neither an error nor a crash can leave one behind.
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -186,6 +186,27 @@ impl Drop for SpillFile {
     }
 }
 
+impl quorate_spill::SpillSpace for Scratch {
+    fn create_file(self: Arc<Self>) -> io::Result<Box<dyn quorate_spill::SpillFile>> {
+        Ok(Box::new(Scratch::create_file(&self, SpillPurpose::Query).map_err(io::Error::other)?))
+    }
+}
+
+impl quorate_spill::SpillFile for SpillFile {
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        SpillFile::append(self, bytes).map(drop).map_err(io::Error::other)
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        SpillFile::read_at(self, offset, buffer).map_err(io::Error::other)
+    }
+}
+
+/// The SQL error for a failure of a [`quorate_spill::SpillMap`] whose files are in a [`Scratch`].
+pub(crate) fn spill_map_error(error: io::Error) -> Error {
+    error.downcast().unwrap_or_else(failed("read"))
+}
+
 fn out_of_disk() -> Error {
     Error::new(SqlState::DISK_FULL, "not enough disk space for the query's temporary files")
         .with_detail(
@@ -195,7 +216,7 @@ fn out_of_disk() -> Error {
         .with_hint("Select fewer rows or columns, raise spill_limit, or free disk space in the data directory.")
 }
 
-fn failed(action: &str) -> impl FnOnce(std::io::Error) -> Error {
+fn failed(action: &str) -> impl FnOnce(io::Error) -> Error {
     move |error| match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => out_of_disk(),
         _ => Error::new(SqlState::IO_ERROR, format!("could not {action} a temporary file: {error}"))

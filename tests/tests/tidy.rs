@@ -15,6 +15,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-password", &[], "servers and clients must prepare and hash a password alike"),
     ("quorate-replication", &[], "publishers and consumers must read and write the same messages"),
+    ("quorate-spill", &[], "a map on disk knows neither its keys nor where its files are"),
     ("quorate-tls", &["quorate-platform"], "certificates and handshakes know nothing of what is said behind them"),
     (
         "quorate-raft",
@@ -23,7 +24,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-txn",
-        &["quorate-platform", "quorate-levels", "quorate-budget"],
+        &["quorate-platform", "quorate-levels", "quorate-budget", "quorate-spill"],
         "transactions know keys and values as bytes: no consensus library, no network, no SQL",
     ),
     (
@@ -54,6 +55,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
             "quorate-levels",
             "quorate-budget",
             "quorate-replication",
+            "quorate-spill",
             "quorate-sql-types",
             "quorate-sql-parse",
             "quorate-sql-catalog",

@@ -490,10 +490,6 @@ impl WriteMarks for TemporaryTransaction {
         self.inner.marks().are_costly()
     }
 
-    fn are_nearly_lost(&mut self) -> bool {
-        self.inner.marks().are_nearly_lost()
-    }
-
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
         let Some(marked) = self.marked(Some(mark), key) else { return self.inner.marks().written_since(mark, key) };
         // Each write copies its value, and the mark keeps the old copy alive, so addresses identify versions.

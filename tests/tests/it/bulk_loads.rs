@@ -250,37 +250,52 @@ async fn changes_of_more_rows_than_fit_into_work_memory_spill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_with_a_volatile_function_exceed_transaction_memory_unless_it_uses_their_table() {
+async fn changes_exceed_transaction_memory_although_their_routines_use_the_same_table() {
     let config = "transaction_memory = '1MiB'".to_owned();
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, config, ..Options::default() }).await;
     let mut session = grid.session(1);
+    let rows = "INSERT INTO t SELECT i, 0, repeat('x', 1500) FROM generate_series(1, 2000) i";
     let setup = "
-        INSERT INTO t SELECT i, 0, repeat('x', 1000) FROM generate_series(1, 2000) i;
+        CREATE INDEX ON t (n);
         CREATE TABLE calls (id int);
         CREATE FUNCTION f(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN INSERT INTO calls VALUES (i); RETURN 1; END';
-        CREATE FUNCTION reads_late(i int) RETURNS int LANGUAGE plpgsql AS
-            'BEGIN IF i < 1990 THEN RETURN 1; END IF; RETURN (SELECT max(n) FROM t); END';
-        CREATE FUNCTION catches(i int) RETURNS int LANGUAGE plpgsql AS
-            'BEGIN RETURN reads_late(i); EXCEPTION WHEN OTHERS THEN RETURN -1; END'";
+        CREATE FUNCTION newest(i int) RETURNS int VOLATILE LANGUAGE plpgsql AS
+            'BEGIN RETURN coalesce((SELECT n FROM t WHERE id = i), 0); END';
+        CREATE FUNCTION earlier(i int) RETURNS int STABLE LANGUAGE plpgsql AS
+            'BEGIN RETURN (SELECT n FROM t WHERE id = i); END';
+        SET work_mem = '64kB'";
     session.batch(&format!("{TABLE}; {setup}")).await.unwrap();
     let twice = "(SELECT 1 + i % 2000 AS id FROM generate_series(0, 3999) i) s";
+    // Each change, and the value of `n` that it leaves in every row.
     let changes = [
-        "UPDATE t SET n = n + 1 WHERE f(id) = 1".to_owned(),
-        format!("UPDATE t SET n = n + f(t.id) FROM {twice} WHERE s.id = t.id"),
-        "MERGE INTO t USING t s ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = s.n + f(t.id)".to_owned(),
+        ("UPDATE t SET n = n + 1 WHERE f(id) = 1".to_owned(), "1"),
+        (format!("UPDATE t SET n = n + f(t.id) FROM {twice} WHERE s.id = t.id"), "2"),
+        ("MERGE INTO t USING t s ON s.id = t.id WHEN MATCHED THEN UPDATE SET n = s.n + f(t.id)".to_owned(), "3"),
+        ("UPDATE t SET n = id WHERE newest(id) = 3".to_owned(), "id"),
+        ("UPDATE t SET n = earlier(2001 - id) WHERE newest(id) = id".to_owned(), "2001 - id"),
+        ("UPDATE t SET n = (SELECT count(*) FROM t o WHERE o.n = t.id AND f(0) = 1) - id".to_owned(), "1 - id"),
+        (
+            "WITH gone AS (DELETE FROM t WHERE id > 1 RETURNING id)
+             UPDATE t SET n = (SELECT count(*) FROM gone) + (SELECT sum(o.n + o.id) FROM t o WHERE o.id > t.id)
+             WHERE id = 1"
+                .to_owned(),
+            "2 * 1999",
+        ),
     ];
-    for (done, change) in (1..).zip(changes) {
-        session.batch(&change).await.unwrap_or_else(|failure| panic!("{change}: {failure}"));
-        assert_eq!(
-            session.number(&format!("SELECT count(*) FROM t WHERE n = {done}")).await.unwrap(),
-            2000,
-            "{change}"
-        );
+    // In a block, the rows that the changes must still see are themselves staged.
+    for (begin, end) in [("BEGIN", "COMMIT"), ("", "")] {
+        session.batch(&format!("TRUNCATE t; {begin}")).await.unwrap();
+        session.batch(rows).await.unwrap();
+        for (change, wanted) in &changes {
+            session.batch(change).await.unwrap_or_else(|failure| panic!("{change}: {failure}"));
+            let wrong = format!("SELECT count(*) FROM t WHERE n IS DISTINCT FROM {wanted}");
+            assert_eq!(session.number(&wrong).await.unwrap(), 0, "{begin} {change}");
+        }
+        assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 1);
+        session.batch(&format!("{end}; SELECT")).await.unwrap();
     }
-    let late = "UPDATE t SET n = reads_late(s.id) FROM generate_series(1, 2000) s (id) WHERE s.id = t.id";
-    assert_eq!(session.refused(late).await, "54000");
-    assert_eq!(session.refused(&late.replace("reads_late", "catches")).await, "54000");
-    session.batch("DELETE FROM t USING t s WHERE s.id = t.id AND f(s.id) = 1").await.unwrap();
+    session.batch(&format!("TRUNCATE t; {rows}")).await.unwrap();
+    session.batch("DELETE FROM t USING t s WHERE s.id = t.id AND newest(s.id) = 0").await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
     grid.finish().await;
 }

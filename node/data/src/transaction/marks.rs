@@ -13,7 +13,8 @@ impl WriteMarks for SessionTransaction {
             WriteMark::ALL_STORAGE => Bytes::new(),
             id => Bytes::copy_from_slice(&quorate_sql::key::storage_prefix(id)),
         };
-        self.txn.mark(mark.0, storage_ids.iter().map(prefix).collect());
+        let scratch = self.database.scratch.get().cloned().unwrap_or_default();
+        self.txn.mark(mark.0, storage_ids.iter().map(prefix).collect(), scratch);
         mark
     }
 
@@ -33,10 +34,6 @@ impl WriteMarks for SessionTransaction {
 
     fn are_costly(&mut self) -> bool {
         self.txn.are_marks_costly()
-    }
-
-    fn are_nearly_lost(&mut self) -> bool {
-        self.txn.are_marks_nearly_lost()
     }
 
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {

@@ -123,6 +123,11 @@ impl WriteBuffer {
         self.writes.get(key).is_some_and(|buffered| buffered.insert)
     }
 
+    /// Whether a savepoint keeps the key from being staged.
+    pub(crate) fn is_pinned(&self, key: &[u8]) -> bool {
+        self.writes.get(key).is_some_and(|buffered| buffered.pin_generation == self.generation)
+    }
+
     /// Buffers a write. `savepoint` is the newest savepoint, if there is one.
     pub(crate) fn put(
         &mut self,

@@ -29,8 +29,8 @@ pub trait WriteMarks: Send {
     /// Forgets a mark, in any order. If it was in effect, client reads see the newest writes again.
     fn drop_mark(&mut self, mark: WriteMark);
     /// Puts a mark into effect, or none, until the next statement begins. Client reads of the mark's storage ids then
-    /// see the own writes as of it; all other reads see the newest. Such a client read fails with 54000 once more
-    /// than `transaction_memory` was written under those ids.
+    /// see the own writes as of it; all other reads see the newest. Such a client read fails with 54000 if more
+    /// than `transaction_memory` was written under those ids, and there was no space for temporary files.
     fn read_as_of(&mut self, mark: Option<WriteMark>);
     /// The mark in effect.
     fn read_mark(&mut self) -> Option<WriteMark>;
@@ -41,10 +41,6 @@ pub trait WriteMarks: Send {
     fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error>;
     /// Whether the writes since the marks take so much memory that a reader which can do without its mark should.
     fn are_costly(&mut self) -> bool {
-        false
-    }
-    /// Whether a few more writes will make reads as of the marks fail.
-    fn are_nearly_lost(&mut self) -> bool {
         false
     }
 }

@@ -1,13 +1,10 @@
 //! Hides a routine's writes from the statements that are still in progress when it runs, such as its caller.
 //!
 //! Each statement that calls routines, and each suspended query, has a read point. The read point can hold a
-//! [`WriteMark`], which hides the transaction's later writes from the statement. A mark has a cost: it keeps buffered
-//! writes from being staged (sent to their replica sets before the commit). So a read point takes a mark only when a
-//! routine is about to write a table that the statement reads. But if the routines may read what the statement writes,
-//! the mark is taken before the statement starts.
-//!
-//! Most such routines never do. A large statement whose routines have not used its tables so far therefore *detaches*
-//! from them: it goes on without a mark, and a routine that uses those tables after all gets an error.
+//! [`WriteMark`], which hides the transaction's later writes from the statement. A mark has a cost: it saves the
+//! earlier state of every key that is written. So a read point takes a mark only when a routine is about to write a
+//! table that the statement reads. But if the routines may read what the statement writes, the mark is taken before the
+//! statement starts.
 
 use std::sync::Arc;
 
@@ -15,7 +12,6 @@ use parking_lot::Mutex;
 
 use super::RoutineState;
 use crate::catalog::{Catalog, Table};
-use crate::error::{Error, SqlState};
 use crate::logical::routine_call::Calls as _;
 use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::plan::Plan;
@@ -25,18 +21,6 @@ use crate::storage::{Transaction, WriteMark};
 pub(crate) struct ReadPoint {
     plan: Arc<Plan>,
     mark_state: Mutex<MarkState>,
-    sharing: Mutex<Sharing>,
-}
-
-/// Whether routines read what a statement writes, or write what it reads.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sharing {
-    NotYet,
-    Shared,
-    /// The statement relies on them not doing so.
-    Detached,
-    /// A routine has tried it all the same, and has got an error.
-    Refused,
 }
 
 #[derive(Clone, Copy)]
@@ -89,12 +73,6 @@ pub(crate) fn may_read(plan: &Plan, tables: &[u32]) -> bool {
     plan.effects.calls_stable || plan.tables.iter().any(|table| tables.contains(&table.id))
 }
 
-fn detached_error() -> Error {
-    let message = "a routine cannot use a table of a statement that has written more than transaction_memory";
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-        .with_hint("Change fewer rows in each statement, or raise transaction_memory.")
-}
-
 impl ReadPoint {
     /// The mark as of which the statement reads.
     pub(crate) fn mark(&self) -> Option<WriteMark> {
@@ -126,27 +104,6 @@ impl ReadPoint {
             self.read_storage()
         } else {
             Vec::new()
-        }
-    }
-
-    /// Detaches the statement from its routines, unless it has already shared a table with them or needs its mark for
-    /// itself. Returns whether it is detached.
-    pub(crate) fn detach(&self) -> bool {
-        let sharing = &mut *self.sharing.lock();
-        if *sharing == Sharing::NotYet && !self.plan.effects.calls_stable && self.plan.shared_storage.is_none() {
-            *sharing = Sharing::Detached;
-        }
-        matches!(sharing, Sharing::Detached | Sharing::Refused)
-    }
-
-    /// Lets routines use the statement's tables again, once all its rows are written.
-    ///
-    /// # Errors
-    /// 54000 if a routine was refused meanwhile. It may have caught that error, and returned another result.
-    pub(crate) fn reattach(&self) -> Result<(), Error> {
-        match std::mem::replace(&mut *self.sharing.lock(), Sharing::Shared) {
-            Sharing::Refused => Err(detached_error()),
-            _ => Ok(()),
         }
     }
 
@@ -188,10 +145,7 @@ impl RoutineState {
     pub(crate) fn read_point(&self, plan: &Arc<Plan>, transaction: &mut dyn Transaction) -> Arc<ReadPoint> {
         let reads = !matches!(plan.body, Body::CopyIn(_) | Body::Utility(_)) || plan.table_query.is_some();
         let mark_state = Mutex::new(if reads { MarkState::Unmarked } else { MarkState::Off });
-        let (point, points) = (
-            Arc::new(ReadPoint { plan: plan.clone(), mark_state, sharing: Mutex::new(Sharing::NotYet) }),
-            &mut self.state().points,
-        );
+        let (point, points) = (Arc::new(ReadPoint { plan: plan.clone(), mark_state }), &mut self.state().points);
         points.remove_finished(transaction);
         points.0.push(point.clone());
         point
@@ -208,36 +162,6 @@ impl RoutineState {
         if let Some(mut state) = self.state_if_used() {
             state.points.remove_finished(transaction);
         }
-    }
-
-    /// Records which statements in progress share tables with `plan`. Call it before a statement in a routine runs.
-    ///
-    /// # Errors
-    /// 54000 if one of them has [detached](ReadPoint::detach).
-    pub(crate) fn before_table_use(&self, plan: &Plan, catalog: &Catalog) -> Result<(), Error> {
-        if plan.tables.is_empty() && plan.effects.writers == 0 && !plan.effects.is_utility {
-            return Ok(());
-        }
-        let state = self.state();
-        let writers = state.points.0.iter().filter(|it| Arc::strong_count(it) > 1 && it.plan.effects.writers > 0);
-        for point in writers.filter(|point| *point.sharing.lock() != Sharing::Shared) {
-            let (outer, own) = (written_tables(&point.plan, catalog), written_tables(plan, catalog));
-            // A write also reads the tables that its foreign keys connect it with.
-            let mut related = own.iter().filter_map(|id| catalog.table_by_id(*id)).flat_map(|it| it.with_related());
-            let is_shared = plan.effects.is_utility
-                || plan.tables.iter().any(|table| outer.contains(&table.id))
-                || related.any(|id| outer.contains(&id))
-                || point.plan.tables.iter().any(|table| own.contains(&table.id));
-            match &mut *point.sharing.lock() {
-                _ if !is_shared => {}
-                sharing @ (Sharing::Detached | Sharing::Refused) => {
-                    *sharing = Sharing::Refused;
-                    return Err(detached_error());
-                }
-                sharing => *sharing = Sharing::Shared,
-            }
-        }
-        Ok(())
     }
 
     /// Marks the read points that could see the writes of `plan`. Call it before a statement in a routine writes.

@@ -39,7 +39,7 @@ pub async fn merge(
     if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
-    let mut is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
+    let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
     let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
     let (mut spool, mut seen) = (InputSpool::default(), TargetKeys::new(run, is_row_by_row));
@@ -61,11 +61,7 @@ pub async fn merge(
             }
             spool.push(row, run)?;
             if is_row_by_row {
-                apply(plan, (std::mem::take(&mut spool), false), &mut changes, transaction).await?;
-                if changes.must_spool_rest(transaction) {
-                    is_row_by_row = false;
-                    seen.begin_spooling();
-                }
+                apply(plan, std::mem::take(&mut spool), &mut changes, transaction).await?;
             }
         }
         yield_now().await;
@@ -74,7 +70,7 @@ pub async fn merge(
     if !seen.finish()?.is_empty() {
         return Err(affected_twice_error());
     }
-    apply(plan, (spool, true), &mut changes, transaction).await?;
+    apply(plan, spool, &mut changes, transaction).await?;
     changes.finish(transaction, end).await
 }
 
@@ -85,7 +81,7 @@ fn action_of(plan: &MergePlan, row: &Row) -> RowAction {
 /// Locks the target rows of spooled join rows, and then carries out their actions.
 async fn apply(
     plan: &MergePlan,
-    (spool, has_join_ended): (InputSpool, bool),
+    spool: InputSpool,
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
@@ -108,9 +104,6 @@ async fn apply(
     for part in parts {
         for mut row in part.rows()? {
             check_interrupt()?;
-            if has_join_ended {
-                changes.drop_unneeded_mark(transaction);
-            }
             let action = action_of(&row);
             let key = (action != RowAction::Insert && table.has_storage()).then(|| key_of(&row)).transpose()?;
             let joined = row.split_off(2 * width + 1);

@@ -89,11 +89,8 @@ pub async fn run_parts(
         run_body(body, run, marked.transaction, &mut end).await?;
     }
     drop(marked);
-    if let Some(point) = point {
-        if !matches!(plan.body, Body::CopyOut(..) | Body::Utility(_)) {
-            point.switch_off(transaction);
-        }
-        point.reattach()?;
+    if let Some(point) = point.filter(|_| !matches!(plan.body, Body::CopyOut(..) | Body::Utility(_))) {
+        point.switch_off(transaction);
     }
     end.finish(run, transaction).await?;
     Ok(written)

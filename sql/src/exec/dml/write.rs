@@ -77,8 +77,6 @@ pub(crate) struct Changes<'a> {
     written: Written,
     returning_bytes: usize,
     has_calls: bool,
-    /// Whether a generated column or a constraint of the table calls a routine.
-    has_awaited_columns: bool,
     /// Whether the statement may run a VOLATILE routine or a trigger between two rows.
     has_effects: bool,
     /// Whether a routine or a trigger may change a row before the statement does.
@@ -98,7 +96,6 @@ impl<'a> Changes<'a> {
         // A duplicate key must be reported before AFTER triggers fire.
         let check = if run.commits && target.triggers.is_none() { KeyCheck::Storage } else { KeyCheck::Statement };
         Changes {
-            has_awaited_columns: target.must_await,
             writer: RowWriter::new(target, check),
             returning,
             checks: &[],
@@ -160,36 +157,6 @@ impl<'a> Changes<'a> {
     /// Whether each row of the statement's query is written before the next is read.
     pub(crate) fn is_row_by_row(&self, transaction: &mut dyn Transaction) -> bool {
         self.has_effects && transaction.marks().read_mark().is_some()
-    }
-
-    /// Whether a statement that works row by row should spool its remaining rows instead, before it loses its mark. Its
-    /// routines then run before those rows are written, so no other routine may depend on that order.
-    pub(super) fn must_spool_rest(&self, transaction: &mut dyn Transaction) -> bool {
-        let has_later_calls = || {
-            self.has_awaited_columns
-                || !self.checks.is_empty()
-                || self.returning.is_some_and(|it| !it.computed.is_empty() || it.output.iter().any(Expr::must_await))
-                || self.triggers.is_some()
-                || self.partitions.as_ref().is_some_and(|partitions| partitions.runs_between_rows)
-        };
-        transaction.marks().are_nearly_lost() && !has_later_calls() && self.detach_from_routines()
-    }
-
-    /// Drops the statement's mark if it is nearly lost, and no routine has needed it. Call it only once all rows have
-    /// been found and locked.
-    pub(super) fn drop_unneeded_mark(&self, transaction: &mut dyn Transaction) {
-        let marks = transaction.marks();
-        if let Some(mark) = marks.read_mark().filter(|_| self.has_effects && marks.are_nearly_lost())
-            && self.checks.is_empty()
-            && self.returning.is_none_or(|returning| returning.computed.is_empty())
-            && self.detach_from_routines()
-        {
-            marks.drop_mark(mark);
-        }
-    }
-
-    fn detach_from_routines(&self) -> bool {
-        self.run.context.nesting.read_point.as_ref().is_some_and(|point| point.detach())
     }
 
     /// The updated version of `old`; `None` for a DELETE.

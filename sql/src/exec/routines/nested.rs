@@ -360,7 +360,6 @@ impl Invocation<'_> {
         let plan = self.plan(statement, scope).await?;
         self.check_allowed(&plan)?;
         check_writable(&plan, &self.context)?;
-        self.context.session_state.routines.before_table_use(&plan, &self.context.catalog)?;
         let mut run = self.execution_of(&plan, scope.variables)?;
         if statement.is_dynamic {
             run.context.nesting.chain = None;

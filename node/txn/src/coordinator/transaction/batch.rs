@@ -48,6 +48,19 @@ impl Transaction {
     /// As `read_batch`, with a limit on the wait for write intents (see [`SetRequest::intent_wait_ms`]).
     pub(super) async fn read_batch_with_timeout(
         &mut self,
+        view: Option<&mut ReadView>,
+        batch: &[SetReads],
+        intent_wait_ms: Option<u32>,
+    ) -> Result<Vec<SetResults>, TxnError> {
+        if self.reads_spilled_images() {
+            return Box::pin(self.read_with_spilled_images(view, batch, intent_wait_ms)).await;
+        }
+        self.read_sets_of_batch(view, batch, intent_wait_ms).await
+    }
+
+    /// Reads a batch, and applies the buffered writes and the images in memory.
+    pub(super) async fn read_sets_of_batch(
+        &mut self,
         mut view: Option<&mut ReadView>,
         batch: &[SetReads],
         intent_wait_ms: Option<u32>,
@@ -195,7 +208,7 @@ impl Transaction {
 }
 
 /// The bounds of the part of a range that a page covers.
-fn covered<'a>(range: &'a ScanRange, resume: Option<&'a Bytes>) -> (&'a Bytes, &'a Bytes) {
+pub(super) fn covered<'a>(range: &'a ScanRange, resume: Option<&'a Bytes>) -> (&'a Bytes, &'a Bytes) {
     match resume {
         None => (&range.start, &range.end),
         Some(resume) if range.reverse => (resume, &range.end),
@@ -213,7 +226,7 @@ fn own_rows_edge<'w>(
     (if range.reverse { rows.nth_back(most) } else { rows.nth(most) }).map(|(key, _)| key.clone())
 }
 
-fn end_page_at(edge: Bytes, range: &ScanRange, page: &mut Page) {
+pub(super) fn end_page_at(edge: Bytes, range: &ScanRange, page: &mut Page) {
     page.rows.retain(|(key, _)| (*key >= edge) == range.reverse);
     page.resume = Some(edge);
 }

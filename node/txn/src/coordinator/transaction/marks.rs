@@ -4,24 +4,29 @@
 //! A mark watches the keys with some prefixes. The first write of such a key saves the key's previous buffered state,
 //! its *image*. Reads as of the mark use the image instead of the write buffer. If the key was not buffered at the
 //! mark, these reads go to the replica set. Keys with an image therefore must not be staged (sent to the set before the
-//! commit). If they have to be staged because memory runs out, the mark is *lost*: reads of its keys then fail, and all
-//! other operations still work.
+//! commit), unless the image has been [spilled] to disk. If that fails, the mark is *lost*: reads of its keys then
+//! fail, and all other operations still work.
+
+mod spilled;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_spill::{SpillMap, SpillSpace};
 
+use self::spilled::unreadable;
 use super::Transaction;
 use crate::coordinator::error::TxnError;
-use crate::coordinator::writes::{self, overlay};
+use crate::coordinator::writes::overlay;
 use crate::protocol::SetId;
 
 /// Bytes accounted for an image, besides its key and value.
 const OVERHEAD: usize = 96;
 /// Marks are costly beyond `transaction_memory` divided by this. The rest is left for the next statement.
 const COSTLY_FRACTION: usize = 16;
-/// Marks are kept as long as staging frees `transaction_memory` divided by this. With less, every further write would
-/// be staged on its own.
+/// Images stay in memory as long as staging frees `transaction_memory` divided by this. With less, every further write
+/// would be staged on its own.
 pub(super) const FREE_FRACTION: usize = 32;
 
 pub(super) struct Mark {
@@ -32,9 +37,11 @@ pub(super) struct Mark {
     /// The images of each set, by its position in [`Transaction::parts`].
     images: BTreeMap<usize, BTreeMap<Bytes, Image>>,
     bytes: usize,
-    /// About the size of the writes that its images keep from being staged.
-    held_bytes: usize,
-    is_lost: bool,
+    /// The spilled images of each set. They take precedence over `images`, and over the write buffer.
+    spilled: BTreeMap<usize, SpillMap>,
+    space: Arc<dyn SpillSpace>,
+    /// Why the mark is lost, if it is.
+    loss: Option<String>,
 }
 
 pub(super) struct Image {
@@ -57,15 +64,15 @@ impl Mark {
         self.images.get(&part_id).is_some_and(|images| images.contains_key(key))
     }
 
-    fn lose(&mut self) {
-        (self.images, self.bytes, self.held_bytes, self.is_lost) = (BTreeMap::new(), 0, 0, true);
+    fn lose(&mut self, cause: String) {
+        (self.images, self.bytes, self.spilled, self.loss) = (BTreeMap::new(), 0, BTreeMap::new(), Some(cause));
     }
 }
 
 impl Transaction {
     /// Marks the current state of the transaction's writes to keys with these prefixes. Live marks must have different
-    /// numbers.
-    pub fn mark(&mut self, number: u64, prefixes: Vec<Bytes>) {
+    /// numbers. Images that outgrow `transaction_memory` go to files in `space`.
+    pub fn mark(&mut self, number: u64, prefixes: Vec<Bytes>, space: Arc<dyn SpillSpace>) {
         let savepoint = self.savepoints.last().copied();
         self.marks.push(Mark {
             number,
@@ -73,8 +80,9 @@ impl Transaction {
             savepoint,
             images: BTreeMap::new(),
             bytes: 0,
-            held_bytes: 0,
-            is_lost: false,
+            spilled: BTreeMap::new(),
+            space,
+            loss: None,
         });
     }
 
@@ -94,16 +102,22 @@ impl Transaction {
     /// # Errors
     /// [`TxnError::Limit`] if the mark is lost.
     pub fn written_since(&self, number: u64, key: &[u8]) -> Result<bool, TxnError> {
-        Ok(self.usable_mark(number, key)?.images.values().any(|images| images.contains_key(key)))
+        let mark = self.usable_mark(number, key)?;
+        Ok(mark.images.values().any(|images| images.contains_key(key))
+            || mark
+                .spilled
+                .values()
+                .find_map(|map| map.get(key).transpose())
+                .transpose()
+                .map_err(unreadable)?
+                .is_some())
     }
 
     fn usable_mark(&self, number: u64, key: &[u8]) -> Result<&Mark, TxnError> {
         match self.marks.iter().find(|mark| mark.number == number) {
             None => Err(TxnError::Fatal(format!("mark {number} does not exist"))),
-            Some(mark) if mark.is_lost && mark.watches(key) => Err(TxnError::Limit(format!(
-                "cannot read a table as of the start of the statement: its changes since exceed transaction_memory \
-                 ({} bytes) or were rolled back; use separate statements",
-                self.shared.config.transaction_memory
+            Some(mark @ Mark { loss: Some(cause), .. }) if mark.watches(key) => Err(TxnError::Limit(format!(
+                "cannot read a table as of the start of the statement: {cause}; use separate statements"
             ))),
             Some(mark) => Ok(mark),
         }
@@ -145,14 +159,13 @@ impl Transaction {
         overlay(rows, own.into_iter(), reverse)
     }
 
-    /// Before a write of `size` bytes: keeps the key's state for each mark that has no image of it yet.
-    pub(super) fn save_images(&mut self, set: SetId, key: &Bytes, size: usize) {
+    /// Before a write: keeps the key's state for each mark that has no image of it yet.
+    pub(super) fn save_images(&mut self, set: SetId, key: &Bytes) {
         let (part_id, savepoint) = (self.part(set), self.savepoints.last().copied());
         for mark in &mut self.marks {
-            if !mark.is_lost && mark.watches(key) && !mark.has_image(part_id, key) {
+            if mark.loss.is_none() && mark.watches(key) && !mark.has_image(part_id, key) {
                 let image = Image { buffered: self.parts[part_id].writes.get(key).cloned(), savepoint };
                 mark.bytes += accounted_bytes(key, &image);
-                mark.held_bytes += writes::OVERHEAD + size;
                 mark.images.entry(part_id).or_default().insert(key.clone(), image);
             }
         }
@@ -162,7 +175,7 @@ impl Transaction {
     pub(super) fn roll_back_marks(&mut self, savepoint: u64) {
         for mark in &mut self.marks {
             if mark.savepoint >= Some(savepoint) {
-                mark.lose();
+                mark.lose("its earlier changes were rolled back".into());
             }
             for (part_id, images) in &mut mark.images {
                 for key in self.parts[*part_id].writes.written_after(savepoint) {
@@ -178,23 +191,11 @@ impl Transaction {
     /// Whether the images, and the writes that they keep from being staged, fill a good part of `transaction_memory`.
     pub fn are_marks_costly(&self) -> bool {
         let images = self.image_bytes();
-        images > 0 && images + self.buffered_bytes() > self.shared.config.transaction_memory / COSTLY_FRACTION
-    }
-
-    /// Whether the images, and the writes that they keep from being staged, nearly fill `transaction_memory`. A reader
-    /// that writes no more of these keys from now on keeps its mark.
-    pub fn are_marks_nearly_lost(&self) -> bool {
-        let held = self.marks.iter().map(|mark| mark.held_bytes).max().unwrap_or(0);
-        let limit = self.shared.config.transaction_memory;
-        self.image_bytes() + held.min(self.buffered_bytes()) > limit - 2 * (limit / FREE_FRACTION)
+        (images > 0 && images + self.buffered_bytes() > self.shared.config.transaction_memory / COSTLY_FRACTION)
+            || self.marks.iter().any(|mark| !mark.spilled.is_empty())
     }
 
     pub(super) fn image_bytes(&self) -> usize {
         self.marks.iter().map(|mark| mark.bytes).sum()
-    }
-
-    /// Drops all images, so that their keys can be staged. The marks that had any are then *lost*.
-    pub(super) fn lose_marks(&mut self) {
-        self.marks.iter_mut().filter(|mark| mark.bytes > 0).for_each(Mark::lose);
     }
 }

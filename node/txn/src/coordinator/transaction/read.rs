@@ -90,11 +90,22 @@ pub(super) struct SetRequest<'a> {
     /// If set, the read waits at most this long for another transaction's write intent. It then fails with
     /// [`RetryCause::Lock`], which names the intent's key.
     pub(super) intent_wait_ms: Option<u32>,
+    /// Hides the transaction's own staged writes.
+    pub(super) skips_staged: bool,
 }
 
 impl<'a> SetRequest<'a> {
     pub(super) fn new(part_id: usize, reads: &'a [ReadOp], required: usize) -> Self {
-        SetRequest { part_id, reads, required, results: Vec::new(), state: None, uncertain: None, intent_wait_ms: None }
+        SetRequest {
+            part_id,
+            reads,
+            required,
+            results: Vec::new(),
+            state: None,
+            uncertain: None,
+            intent_wait_ms: None,
+            skips_staged: false,
+        }
     }
 
     fn is_pending(&self) -> bool {
@@ -114,6 +125,8 @@ impl<'a> SetRequest<'a> {
             limit_ms,
             ..wait_policy
         });
+        // A replica shows staged writes only to a request that names their transaction.
+        let wait_policy = WaitPolicy { txn: wait_policy.txn.filter(|_| !self.skips_staged), ..wait_policy };
         let left = &self.reads[self.results.len()..];
         let fetch = reader.start_fetch(self.part_id, wait_policy, self.state.get_or_insert_default()).with_index(index);
         match fetch.read(left).await? {
@@ -197,6 +210,10 @@ impl Transaction {
     ) -> Result<Vec<Option<Bytes>>, TxnError> {
         if !after_staging_failure {
             self.check_usable()?;
+        }
+        if self.reads_spilled_images() && !after_staging_failure {
+            let batch = [SetReads { set, keys: keys.to_vec(), ranges: Vec::new() }];
+            return Ok(Box::pin(self.read_batch(view, &batch)).await?.pop().unwrap_or_default().values);
         }
         let part_id = self.part(set);
         self.check_mark(keys.iter())?;

@@ -42,7 +42,7 @@ impl Transaction {
         }
         let (part_id, savepoint) = (self.part(set), self.active_savepoint());
         if !(self.marks.is_empty() || insert && matches!(self.parts[part_id].writes.get(&key), Some(Some(_)))) {
-            self.save_images(set, &key, size);
+            self.save_images(set, &key);
         }
         if self.parts[part_id].writes.put(key.clone(), value, insert, savepoint).is_err() {
             return Err(Box::pin(self.validate_before_error(TxnError::Duplicate { key })).await);
@@ -100,22 +100,7 @@ impl Transaction {
     async fn stage_if_needed(&mut self) -> Result<(), TxnError> {
         let limit = self.shared.config.transaction_memory;
         if self.image_bytes() > 0 {
-            // Savepoints are given up before marks, but no earlier than they would be without marks.
-            let has_savepoint = self.active_savepoint().is_some();
-            let extra = if has_savepoint { self.image_bytes().min(limit / 2) } else { 0 };
-            if self.buffered_bytes() + self.image_bytes() <= limit + extra {
-                return Ok(());
-            }
-            Box::pin(self.stage(0)).await?;
-            if has_savepoint && self.buffered_bytes() > limit {
-                self.make_savepoints_irreversible();
-                Box::pin(self.stage(0)).await?;
-            }
-            // Keys with a saved image cannot be staged (see `marks.rs`).
-            if self.buffered_bytes() + self.image_bytes() <= limit - limit / super::marks::FREE_FRACTION {
-                return Ok(());
-            }
-            self.lose_marks();
+            return if self.fits_with_images() { Ok(()) } else { Box::pin(self.stage_beside_marks()).await };
         }
         // The commit would stage writes beyond this limit anyway, so start now, in parallel with the session's work.
         let stageable_limit = limit.min(self.batches_buffered() * self.shared.config.staged_batch * self.parts.len());
@@ -126,6 +111,31 @@ impl Transaction {
         if self.buffered_bytes() > limit {
             self.make_savepoints_irreversible();
             Box::pin(self.stage(0)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the buffer and the images of marks fit into `transaction_memory`. The images should not make savepoints
+    /// irreversible any earlier, so with a savepoint they may take half as much again.
+    fn fits_with_images(&self) -> bool {
+        let (limit, images) = (self.shared.config.transaction_memory, self.image_bytes());
+        let extra = if self.active_savepoint().is_some() { images.min(limit / 2) } else { 0 };
+        self.buffered_bytes() + images <= limit + extra
+    }
+
+    /// Stages the keys without an image, and only if that frees too little, the others too (see `marks.rs`).
+    async fn stage_beside_marks(&mut self) -> Result<(), TxnError> {
+        let limit = self.shared.config.transaction_memory;
+        self.stage(0).await?;
+        if self.buffered_bytes() + self.image_bytes() <= limit - limit / super::marks::FREE_FRACTION {
+            return Ok(());
+        }
+        self.spill_images().await?;
+        self.stage(0).await?;
+        if !self.fits_with_images() {
+            self.make_savepoints_irreversible();
+            self.spill_images().await?;
+            self.stage(0).await?;
         }
         Ok(())
     }

@@ -1,9 +1,11 @@
 //! Tests marks ([`Transaction::mark`]), which let a transaction read its own writes as of an earlier point. The
-//! expected results come from a copy of all rows at each mark. Savepoints and staged writes are covered too.
+//! expected results come from a copy of all rows at each mark. Savepoints, staged writes and spilled images are
+//! covered too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_spill::MemorySpace;
 
 use super::{Script, SimFaults};
 use crate::coordinator::{Options, ScanRange, Transaction, TxnError};
@@ -60,8 +62,11 @@ fn reads_as_of_marks_agree_with_copies() {
     script.advance_time(1000);
     let (mut committed, mut outcomes) = (BTreeMap::new(), BTreeSet::new());
     script.runtime.block_on(async {
-        for seed in 0..100 {
-            let (rng, mut txn) = (Rng::new(seed), script.gateways[0].1.begin(Options::default()));
+        for seed in 0..200 {
+            let options = Options { detects_deadlocks: true, lock_sessions: true, ..Options::default() };
+            let (rng, mut txn) = (Rng::new(seed), script.gateways[0].1.begin(options));
+            let has_disk = seed % 4 != 0;
+            let space = MemorySpace::with_capacity(if has_disk { usize::MAX } else { 0 });
             let mut now = State { rows: committed.clone(), written_keys: Vec::new() };
             let (mut marks, mut savepoints) = (Vec::<(u64, State)>::new(), Vec::<(u64, State)>::new());
             for number in 1..120 {
@@ -75,7 +80,7 @@ fn reads_as_of_marks_agree_with_copies() {
                         now.written_keys.push(key);
                     }
                     50..56 => {
-                        txn.mark(number, vec![key(0, 0).slice(..4)]);
+                        txn.mark(number, vec![key(0, 0).slice(..4)], space.clone());
                         marks.push((number, now.clone()));
                     }
                     56..61 if !marks.is_empty() => txn.drop_mark(marks.remove(rng.below(marks.len())).0),
@@ -93,7 +98,8 @@ fn reads_as_of_marks_agree_with_copies() {
                         }
                     }
                     _ if !marks.is_empty() => {
-                        outcomes.insert(compare(&mut txn, &marks[rng.below(marks.len())], &now, &rng).await);
+                        let is_usable = compare(&mut txn, &marks[rng.below(marks.len())], &now, &rng).await;
+                        outcomes.insert((has_disk, is_usable));
                         txn.read_as_of(None);
                     }
                     _ => {}
@@ -103,5 +109,5 @@ fn reads_as_of_marks_agree_with_copies() {
             committed = now.rows;
         }
     });
-    assert_eq!(outcomes.len(), 2, "some marks are usable and some are lost");
+    assert_eq!(Vec::from_iter(outcomes), [(false, false), (false, true), (true, true)], "only a full disk loses marks");
 }

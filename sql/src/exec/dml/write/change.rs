@@ -203,7 +203,6 @@ async fn change_spooled(
         }
         for (done, (key, row)) in (1usize..).zip(rows) {
             check_interrupt()?;
-            changes.drop_unneeded_mark(transaction);
             let new = changes.new_row(plan, &row, transaction).await?;
             let old = FoundRow::of_row(Placement::of_key(&plan.access.table, &key)?, key, row);
             changes.change_row(Some(old), new, Row::new(), transaction).await?;
@@ -254,7 +253,7 @@ async fn change_from_query(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
     let key_of = |row: &Row| storage_key_of(table, row, row.last());
-    let mut is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
+    let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
     let (mut found, mut seen) = (InputSpool::default(), TargetKeys::new(run, is_row_by_row));
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
@@ -267,25 +266,21 @@ async fn change_from_query(
             changes.refuse_modified(&key, plan.is_update(), transaction)?;
             found.push(row, run)?;
             if is_row_by_row {
-                lock_and_change(plan, std::mem::take(&mut found), None, changes, transaction).await?;
-                if changes.must_spool_rest(transaction) {
-                    is_row_by_row = false;
-                    seen.begin_spooling();
-                }
+                lock_and_change(plan, std::mem::take(&mut found), &LateRepetitions::default(), changes, transaction)
+                    .await?;
             }
         }
         yield_now().await;
     }
     drop(stream);
-    lock_and_change(plan, found, Some(&seen.finish()?), changes, transaction).await
+    lock_and_change(plan, found, &seen.finish()?, changes, transaction).await
 }
 
-/// Locks and changes the rows that the statement's query has found, except the `repetitions` among them. Those are
-/// known only if the query has ended.
+/// Locks and changes the rows that the statement's query has found, except the `repetitions` among them.
 async fn lock_and_change(
     plan: &ChangePlan,
     found: InputSpool,
-    repetitions: Option<&LateRepetitions>,
+    repetitions: &LateRepetitions,
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
@@ -310,11 +305,8 @@ async fn lock_and_change(
     for (part, exists) in parts.into_iter().zip(exist_by_part) {
         for ((mut row, exists), position) in part.rows()?.into_iter().zip(exists).zip(&mut positions) {
             check_interrupt()?;
-            if !exists || repetitions.is_some_and(|repetitions| repetitions.contains(position)) {
+            if !exists || repetitions.contains(position) {
                 continue;
-            }
-            if repetitions.is_some() {
-                changes.drop_unneeded_mark(transaction);
             }
             let key = key_of(&row)?;
             let joined = row.split_off(if plan.is_update() { 2 * width } else { width });
