@@ -55,7 +55,7 @@ pub use crate::session_registry::Termination;
 pub use crate::value::Row;
 pub use activity::ActivityHandle;
 pub use api::{CopyFormat, Environment, TransactionStatus};
-pub use indexes::BuildWorker;
+pub use indexes::IndexWorker;
 pub use pipeline::PipelinedStatement;
 pub use placement::PlacementReviews;
 pub use prepared::Prepared;

@@ -5,7 +5,7 @@
 //! to it.
 
 pub(crate) mod blocked_tables;
-pub(crate) mod build_steps;
+pub(crate) mod bulk_steps;
 pub(crate) mod confirmed_catalogs;
 pub(crate) mod durability;
 pub(crate) mod epochs;

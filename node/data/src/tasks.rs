@@ -2,6 +2,7 @@
 //! restores and slot moves.
 
 pub(crate) mod backup;
+mod bulk_worker;
 mod change_feed;
 mod create_database;
 mod disk_quota;

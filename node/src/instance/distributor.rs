@@ -281,6 +281,10 @@ impl MoveObserver for GoalTask {
         };
     }
 
+    fn is_throttling(&self) -> bool {
+        self.limits() != (false, 0)
+    }
+
     async fn throttle(&self, rows: u64, bytes: u64) {
         let (_, bandwidth) = self.limits();
         let paid_until = {

@@ -4,6 +4,8 @@ mod bulk;
 mod pace;
 mod parts;
 mod pass;
+mod requests;
+mod rounds;
 mod worker;
 
 use std::pin::pin;
@@ -15,8 +17,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_levels::Feature;
 use quorate_platform::{Pause, RetryPolicy, retry_with_timer};
+use requests::{Request, Response};
 
-pub use worker::BuildWorker;
+pub use worker::IndexWorker;
 
 use super::Session;
 use super::placement::MOVE_LOCK_TIMEOUT;
@@ -28,7 +31,7 @@ use crate::error::{Error, SqlState};
 use crate::exec::build_progress::RateMeter;
 use crate::exec::maintenance::verify;
 use crate::exec::{Build, IndexReport, StatementContext};
-use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
+use crate::storage::{Declarations, ExcludedReaders, Gateways, Placement, TransactionOptions, with_retries};
 
 /// The maximum number of rows that a build locks at once. A writer of one of them waits until the batch's index entries
 /// are committed.
@@ -212,8 +215,23 @@ impl Session {
         &'a mut self,
         report: &'a (dyn Fn(f64) + Sync),
     ) -> BoxFuture<'a, Result<Vec<IndexReport>, Error>> {
-        Box::pin(async move { verify::indexes(&self.internal_context(), report).await })
+        Box::pin(async move { verify::indexes(&self.internal_context(), request_digest, report).await })
     }
+}
+
+/// A [`verify::RequestDigest`].
+fn request_digest(
+    gateways: &dyn Gateways,
+    gateway: u32,
+    epoch: u64,
+    scan: verify::DigestScan,
+) -> BoxFuture<'_, Option<verify::DigestStep>> {
+    Box::pin(async move {
+        match Request::Digest(epoch, scan).send(gateways, gateway).await? {
+            Response::Digested(step) => Some(step),
+            _ => None,
+        }
+    })
 }
 
 /// The error for a statement that has committed the start of a build but could not finish it. The SQLSTATE of `cause`

@@ -525,6 +525,14 @@ impl Backfill for TemporaryTransaction {
         self.inner.index_builds().require_space(source, destination, size)
     }
 
+    fn snapshot_timestamp(&mut self) -> Option<u64> {
+        self.inner.index_builds().snapshot_timestamp()
+    }
+
+    fn add_source_snapshot(&mut self, timestamp: u64) {
+        self.inner.index_builds().add_source_snapshot(timestamp);
+    }
+
     async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
         self.inner.index_builds().backfill(table, entries).await
     }

@@ -1,4 +1,4 @@
-//! Large joins, index builds and restores run on the instances that hold the rows.
+//! Large joins, index builds, moves, restores and verifications run on the instances that hold the rows.
 
 use std::time::Duration;
 
@@ -136,7 +136,72 @@ async fn each_leader_builds_its_part_of_an_index_and_loads_a_share_of_a_restore(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_leader_loads_its_share_of_a_global_index_a_moved_table_and_moved_slots() {
+    let mut grid = Grid::start_with(Options { k: 1, ..Options::slow_elections() }).await;
+    let addresses = listen(&mut grid).await;
+    let (mut session, loaded) = (grid.session(1), async || metric(&addresses, BULK_LOADED).await.unwrap());
+    load_orders(&mut session).await;
+    let digest = "SELECT count(*), sum(hashtext(id || note)) FROM orders";
+    let wanted = session.rows(digest).await.unwrap();
+    assert_eq!(session.refused("CREATE UNIQUE INDEX ON orders ((id % 19999))").await, "23505");
+    let assert_shared = async |sql: &str, entries: u64| {
+        let before = loaded().await;
+        grid.session(1).batch(sql).await.unwrap();
+        let shares = Vec::from_iter(loaded().await.iter().zip(before).map(|(after, before)| after - before));
+        assert!(shares.iter().all(|share| *share > entries / 4), "{sql}: {shares:?}");
+    };
+    assert_shared("CREATE UNIQUE INDEX ON orders (note)", ORDERS as u64).await;
+    session.batch("ALTER TABLE orders DISTRIBUTE BY HOME (0)").await.unwrap();
+    assert_eq!(session.rows(digest).await.unwrap(), wanted);
+    assert_shared("ALTER TABLE orders DISTRIBUTE BY HASH (id)", 2 * ORDERS as u64).await;
+    assert_eq!(session.rows(digest).await.unwrap(), wanted);
+    assert_eq!(session.refused("INSERT INTO orders VALUES (0, 0, 0, md5('7'))").await, "23505");
+    grid.verify().await;
+
+    let before = loaded().await;
+    grid.admin().must("dbDistribute demo -replicaSets 6 -apply").await;
+    let movers = loaded().await.iter().zip(&before).filter(|(after, before)| after > before).count();
+    assert!(movers >= 2, "{movers} instances have copied rows");
+    assert_eq!(session.rows(digest).await.unwrap(), wanted);
+    assert_eq!(session.number("SELECT count(*) FROM items").await.unwrap(), 2 * ORDERS);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_divided_verification_counts_every_entry_and_finds_a_wrong_one() {
+    let grid = unreplicated_grid().await;
+    let mut session = grid.session(1);
+    load_orders(&mut session).await;
+    let indexes = "
+        CREATE FUNCTION unsteady(id int) RETURNS float8 IMMUTABLE LANGUAGE sql AS
+            'SELECT CASE WHEN $1 = 19999 THEN random() ELSE 0 END';
+        CREATE UNIQUE INDEX sound ON orders (note);
+        CREATE INDEX unsound ON orders (unsteady(id)) WHERE id > 19000";
+    session.batch(indexes).await.unwrap();
+    eventually("the indexes are compared", SETTLE, async || {
+        let verified = grid.admin().verify("demo").await?;
+        ensure!(verified.identical && verified.indexes_message.is_empty(), "{verified:?}");
+        let found =
+            Vec::from_iter(verified.indexes.iter().map(|it| (&it.index[..], it.entries, it.missing, it.surplus)));
+        assert_eq!(found, [("sound", ORDERS as u64, 0, 0), ("unsound", 1000, 1, 1)]);
+        Ok(())
+    })
+    .await;
+    session.batch("DROP INDEX unsound").await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_divided_build_survives_the_death_of_a_worker_and_of_its_session() {
+    build_under_kills("").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_that_crosses_sets_survives_the_death_of_a_worker_and_of_its_session() {
+    build_under_kills("UNIQUE").await;
+}
+
+async fn build_under_kills(kind: &'static str) {
     for victim in [2, 1] {
         let mut grid = Grid::start().await;
         grid.await_leaders_spread().await;
@@ -147,7 +212,8 @@ async fn a_divided_build_survives_the_death_of_a_worker_and_of_its_session() {
             'SELECT $1 FROM (SELECT CASE WHEN $1 % 5000 < 20 THEN pg_sleep(0.1) END) s'";
         session.batch(gate).await.unwrap();
         let mut watcher = grid.session(3);
-        let build = tokio::spawn(async move { session.batch("CREATE INDEX i ON orders (gate(id))").await });
+        let build =
+            tokio::spawn(async move { session.batch(&format!("CREATE {kind} INDEX i ON orders (gate(id))")).await });
         eventually("the build has begun", SETTLE, async || {
             let begun = "SELECT count(*) FROM pg_stat_progress_create_index WHERE tuples_done > 0";
             ensure!(grid.session(3).number(begun).await? == 1);

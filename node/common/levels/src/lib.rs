@@ -156,7 +156,7 @@ features! {
     SpreadBySize = 5,
     /// A restored database groups its slots as its backup does. Older binaries would assume another first map.
     RestoredSlots = 5,
-    /// Leaders' instances build parts of indexes and load parts of restores. Older binaries know neither request.
+    /// Leaders' instances take steps of builds, moves, restores and verifications. Older binaries know no such request.
     SharedBulkWork = 5,
     /// Replicas run joins. Older binaries know neither the request nor its plan.
     JoinPushdown = 5,

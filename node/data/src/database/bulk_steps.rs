@@ -1,4 +1,4 @@
-//! Passes requests for steps of index builds to the task that serves them.
+//! Passes requests for steps of index builds, verifications and slot moves to the task that serves them.
 //!
 //! Steps use the CPU for long, so they must not run on the runtime that receives messages. They also need sessions,
 //! which are a layer above this one.
@@ -7,23 +7,23 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-/// A request, and the sender of its response.
-pub(crate) type BuildStep = (Bytes, oneshot::Sender<Option<Bytes>>);
+/// A request with its tag, and the sender of its response.
+pub(crate) type BulkStep = (Bytes, oneshot::Sender<Option<Bytes>>);
 
-/// The queue of one database. Each part of a build has at most one request in it.
-pub(crate) struct BuildSteps {
-    sender: mpsc::UnboundedSender<BuildStep>,
-    receiver: Mutex<Option<mpsc::UnboundedReceiver<BuildStep>>>,
+/// The queue of one database. A sender waits for each response, so the queue stays short.
+pub(crate) struct BulkSteps {
+    sender: mpsc::UnboundedSender<BulkStep>,
+    receiver: Mutex<Option<mpsc::UnboundedReceiver<BulkStep>>>,
 }
 
-impl Default for BuildSteps {
-    fn default() -> BuildSteps {
+impl Default for BulkSteps {
+    fn default() -> BulkSteps {
         let (sender, receiver) = mpsc::unbounded_channel();
-        BuildSteps { sender, receiver: Mutex::new(Some(receiver)) }
+        BulkSteps { sender, receiver: Mutex::new(Some(receiver)) }
     }
 }
 
-impl BuildSteps {
+impl BulkSteps {
     /// The response to a request; `None` if the database is being closed.
     pub(crate) async fn serve(&self, request: Bytes) -> Option<Bytes> {
         let (respond, response) = oneshot::channel();
@@ -32,7 +32,7 @@ impl BuildSteps {
     }
 
     /// The requests, for the first caller.
-    pub(crate) fn take_receiver(&self) -> Option<mpsc::UnboundedReceiver<BuildStep>> {
+    pub(crate) fn take_receiver(&self) -> Option<mpsc::UnboundedReceiver<BulkStep>> {
         self.receiver.lock().take()
     }
 }

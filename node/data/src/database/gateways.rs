@@ -3,7 +3,7 @@
 //!
 //! A message is the database number followed by the request. An instance that does not know the database rejects it,
 //! which the sender treats like a missing response. From feature level 4 on, a request may begin with a tag that no
-//! request to a session registry has, and then concerns table locks, sequences or index builds.
+//! request to a session registry has, and then concerns table locks, sequences, indexes or slot moves.
 
 use std::time::Duration;
 
@@ -24,11 +24,13 @@ pub const SERVICE: u8 = FIRST_FREE_SERVICE + 5;
 pub(super) const TABLE_LOCKS_TAG: u8 = 0x70;
 /// The first byte of a request about an ordered sequence.
 pub(crate) const SEQUENCE_TAG: u8 = 0x71;
-/// The first byte of a request for a step of an index build. From feature level 5 on.
-pub(crate) const BUILD_TAG: u8 = 0x72;
+/// The first byte of a request for a step of an index build or verification. From feature level 5 on.
+pub(crate) const INDEX_TAG: u8 = 0x72;
+/// The first byte of a request for a step of a slot move. From feature level 5 on.
+pub(crate) const MOVE_TAG: u8 = 0x73;
 
 /// The timeout of such a step, whose writes may wait for an election.
-pub(crate) const BUILD_STEP_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const BULK_STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout of any other request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a catalog change waits for the gateways to acknowledge it.
@@ -82,6 +84,16 @@ impl DatabaseState {
             Some((&TABLE_LOCKS_TAG, request)) => self.table_locks.handle_request(request).await,
             _ => tokio::time::timeout(REQUEST_TIMEOUT, self.session_registry.handle_request(message)).await.ok()?,
         }
+    }
+
+    /// Has any gateway, this one included, take a step of bulk work. `None` if the request fails.
+    pub(crate) async fn request_bulk_step(&self, gateway: u32, tag: u8, request: &[u8]) -> Option<Bytes> {
+        if gateway == self.own_number() {
+            return self.bulk_steps.serve([&[tag], request].concat().into()).await;
+        }
+        let message = [&self.number.to_be_bytes()[..], &[tag], request].concat();
+        let response = self.router.peers().call(gateway, Class::Bulk, SERVICE, message.into());
+        tokio::time::timeout(BULK_STEP_TIMEOUT, response).await.ok()?.ok()
     }
 
     /// Sends a request to any gateway, this one included. `None` if the gateway rejects it.
@@ -152,12 +164,7 @@ impl Gateways for DatabaseState {
         self.router.leader_instance(self.catalog_snapshot().map.owner(slot))
     }
 
-    async fn request_build_step(&self, gateway: u32, request: &[u8]) -> Option<Bytes> {
-        if gateway == self.own_number() {
-            return self.build_steps.serve(Bytes::copy_from_slice(request)).await;
-        }
-        let message = [&self.number.to_be_bytes()[..], &[BUILD_TAG], request].concat();
-        let response = self.router.peers().call(gateway, Class::Bulk, SERVICE, message.into());
-        tokio::time::timeout(BUILD_STEP_TIMEOUT, response).await.ok()?.ok()
+    async fn request_index_step(&self, gateway: u32, request: &[u8]) -> Option<Bytes> {
+        self.request_bulk_step(gateway, INDEX_TAG, request).await
     }
 }

@@ -24,7 +24,7 @@ use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{Epoch, GatewayId, SetId};
 
 use super::blocked_tables::BlockedTables;
-use super::build_steps::BuildSteps;
+use super::bulk_steps::BulkSteps;
 use super::confirmed_catalogs::ConfirmedCatalogs;
 use super::durability::Durability;
 use super::errors::session_error;
@@ -69,7 +69,7 @@ pub(crate) struct DatabaseState {
     level: AtomicU32,
     loaded: AtomicBool,
     pub(crate) blocked_tables: BlockedTables,
-    pub(crate) build_steps: BuildSteps,
+    pub(crate) bulk_steps: BulkSteps,
     pub(crate) table_locks: TableLocks,
     pub(crate) reserved_ids: ReservedIds,
     pub(crate) optimistic_policy: OptimisticPolicy,
@@ -200,7 +200,7 @@ impl DatabaseState {
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
             blocked_tables: BlockedTables::default(),
-            build_steps: BuildSteps::default(),
+            bulk_steps: BulkSteps::default(),
             table_locks,
             reserved_ids: ReservedIds::default(),
             optimistic_policy: OptimisticPolicy::default(),

@@ -22,7 +22,7 @@ use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::TxnId;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::database::gateways::{BUILD_STEP_TIMEOUT, BUILD_TAG, SEQUENCE_TAG};
+use crate::database::gateways::{BULK_STEP_TIMEOUT, INDEX_TAG, MOVE_TAG, SEQUENCE_TAG};
 use crate::database::state::{Access, DatabaseState};
 use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
@@ -90,9 +90,9 @@ impl Database {
     pub fn handle_session_request<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
         match message.split_first() {
             Some((&SEQUENCE_TAG, request)) => Box::pin(quorate_sql::sequences::serve(self, request)),
-            Some((&BUILD_TAG, request)) => {
-                let step = self.inner.build_steps.serve(Bytes::copy_from_slice(request));
-                Box::pin(async { tokio::time::timeout(BUILD_STEP_TIMEOUT, step).await.ok()? })
+            Some((&(INDEX_TAG | MOVE_TAG), _)) => {
+                let step = self.inner.bulk_steps.serve(Bytes::copy_from_slice(message));
+                Box::pin(async { tokio::time::timeout(BULK_STEP_TIMEOUT, step).await.ok()? })
             }
             _ => Box::pin(self.inner.handle_request(message)),
         }

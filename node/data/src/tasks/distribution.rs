@@ -19,11 +19,14 @@ use quorate_sql::sequences::{has_counter_in, is_usable_bound};
 use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
 use quorate_txn::distribution::{
-    CatalogRows, Extent, Goal, InjectedFaults, Map, MoveObserver, Mover, Schema, Slot, SlotOf, VersionBump,
+    CatalogRows, Extent, Goal, InjectedFaults, Map, MoveObserver, MoveStep, Mover, Schema, Slot, SlotOf, StepResult,
+    VersionBump,
 };
 use quorate_txn::protocol::{BACKGROUND_AGE, SetId};
+use quorate_txn::traits::SetRouter as _;
 use tokio::time::Instant;
 
+use crate::database::gateways::MOVE_TAG;
 use crate::database::state::Access;
 use crate::database::table_locks::{ALL_TABLES, DdlLock, TableHolder, WaitPolicy};
 use crate::sql::database::{Database, internal_session};
@@ -159,9 +162,25 @@ impl Schema for Database {
         );
         Ok(notes)
     }
+
+    fn worker_for(&self, set: SetId) -> Option<u32> {
+        self.inner.router.leader_instance(set).filter(|_| self.inner.feature_level() >= Feature::SharedBulkWork.level())
+    }
+
+    async fn request_step(&self, instance: u32, step: &MoveStep) -> Option<StepResult> {
+        let request = postcard::to_allocvec(step).ok()?;
+        postcard::from_bytes(&self.inner.request_bulk_step(instance, MOVE_TAG, &request).await?).ok()
+    }
 }
 
 impl Database {
+    /// Serves a request of [`Schema::request_step`]. After a failure the mover takes the step itself, and reports it.
+    pub(super) async fn serve_move_step(&self, request: &[u8]) -> Option<Bytes> {
+        let step = postcard::from_bytes(request).ok()?;
+        let result = Mover::serve(&self.inner.coordinator, self, step).await.ok()??;
+        postcard::to_allocvec(&result).ok().map(Bytes::from)
+    }
+
     /// See [`Mover::run_to_goal`]. The error is for operators.
     pub fn reach_distribution_goal<'a>(
         &'a self,

@@ -1,5 +1,4 @@
-//! Index work without a client: builds parts of indexes for other sessions, resumes builds whose sessions have ended,
-//! and verifies indexes against their tables.
+//! Index work without a client: resumes builds whose sessions have ended, and verifies indexes against their tables.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +8,12 @@ use quorate_platform::OnPanic;
 use quorate_sql::audit::AuditOutcome;
 use quorate_sql::error::Error;
 use quorate_sql::exec::{Build, IndexReport};
-use quorate_sql::session::BuildWorker;
-use quorate_sql::session::CancelHandle;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
-use tokio::task::{JoinHandle, JoinSet};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::task::JoinHandle;
 
 use super::outdated_objects::OutdatedObjects;
 use super::placement_advisor::leads_home;
-use crate::database::build_steps::BuildStep;
 use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, internal_session};
 
@@ -47,50 +42,6 @@ async fn verify(database: &Arc<DatabaseState>, report: &(dyn Fn(f64) + Sync)) ->
         }
     }
     internal_session(database, Access::Open)?.verify_indexes(report).await
-}
-
-/// Starts the task that serves the steps of divided builds, each on a core of its own.
-pub(super) fn spawn_worker(database: &Arc<DatabaseState>) -> JoinHandle<()> {
-    let (requests, own) = (database.build_steps.take_receiver(), database.clone());
-    database.tasks.spawn("index_build_parts", OnPanic::EndTask, async move {
-        let Some(mut requests) = requests else { return };
-        let (worker, mut steps) = (Arc::new(BuildWorker::default()), JoinSet::new());
-        loop {
-            // An idle instance must not wake for this task.
-            let is_in_use = !steps.is_empty() || !worker.is_empty();
-            tokio::select! {
-                biased;
-                request = requests.recv() => {
-                    let Some(step) = request else { return };
-                    steps.spawn(serve_step(step, worker.clone(), own.clone()));
-                }
-                // A step that has panicked sends no response, so its build tries again.
-                Some(_) = steps.join_next() => {}
-                () = tokio::time::sleep(POLL_INTERVAL), if is_in_use => {}
-            }
-            worker.drop_idle_passes();
-        }
-    })
-}
-
-/// Serves a request for as long as its sender waits. An index expression may never yield, so it runs in another task.
-async fn serve_step((request, mut respond): BuildStep, worker: Arc<BuildWorker>, database: Arc<DatabaseState>) {
-    let cancel = CancelOnDrop(CancelHandle::default());
-    let work = async move { worker.serve(&request, &|| internal_session(&database, Access::Open)).await };
-    let work = AbortOnDropHandle::new(tokio::spawn(cancel.0.clone().run_cancellable(work)));
-    tokio::select! {
-        biased;
-        response = work => drop(respond.send(response.ok().flatten())),
-        () = respond.closed() => {}
-    }
-}
-
-struct CancelOnDrop(CancelHandle);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.cancel();
-    }
 }
 
 /// The findings of the last check for stalled builds.

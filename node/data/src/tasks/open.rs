@@ -33,7 +33,7 @@ impl Database {
         let creating_epochs = epochs::create_epochs_periodically(inner.clone(), epoch_interval);
         let tasks = [
             indexes::spawn(&inner),
-            indexes::spawn_worker(&inner),
+            super::bulk_worker::spawn(&inner),
             inner.tasks.spawn(epochs::TASK, OnPanic::EndTask, creating_epochs),
             dropped_rows::spawn(&inner, !epoch_interval.is_zero()),
             inner.tasks.spawn(statistics::TASK, OnPanic::EndTask, statistics::run_sampler(inner.clone())),

@@ -9,6 +9,7 @@ use quorate_sql::catalog::Table;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::key::{SLOTS, storage_id};
 use quorate_sql::storage::{Backfill, BuildSize, Placement, SetLayout, StoredRow};
+use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{SetId, Write};
 
 use super::SessionTransaction;
@@ -94,6 +95,14 @@ impl Backfill for SessionTransaction {
             .with_hint(
                 "Free disk space there, or add hosts and replica sets. If the table has shrunk, run ANALYZE first.",
             ))
+    }
+
+    fn snapshot_timestamp(&mut self) -> Option<u64> {
+        self.txn.snapshot().map(|snapshot| snapshot.0)
+    }
+
+    fn add_source_snapshot(&mut self, timestamp: u64) {
+        self.txn.add_source_snapshot(Timestamp(timestamp));
     }
 
     async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {

@@ -3,7 +3,8 @@
 //! The [`Map`] is a catalog row, so slots move like an online schema change: through ordinary transactions, in steps.
 //! Any two consecutive versions of the map can be in use at once. Replica sets know nothing of the map. `map` defines
 //! what each step means for readers and writers, and `mover` takes the steps. Between them, `slot_copy` loads the rows
-//! of moving slots in bulk, and `rows` copies and deletes rows in ordinary transactions. `scan` finds those rows.
+//! of moving slots in bulk, and `rows` copies and deletes rows in ordinary transactions. `scan` finds those rows,
+//! and `steps` divides the work on a large extent among the instances.
 //!
 //! A [`Schema`] supplies the meaning of the keys.
 
@@ -12,6 +13,7 @@ mod mover;
 mod rows;
 mod scan;
 mod slot_copy;
+mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +22,7 @@ use quorate_async_trait::async_trait;
 
 pub use map::{Map, Member, Slot};
 pub use mover::{Goal, Mover};
+pub use steps::{MoveStep, StepResult};
 
 use crate::coordinator::TxnError;
 use crate::protocol::SetId;
@@ -38,6 +41,12 @@ pub struct Extent {
     pub end: Bytes,
     /// `None` if the rows are duplicated in every set.
     pub slot_of: Option<SlotOf>,
+}
+
+impl Extent {
+    fn range(&self) -> scan::KeyRange {
+        (self.start.clone(), self.end.clone())
+    }
 }
 
 /// Which transactions must notice a change of the map.
@@ -92,6 +101,12 @@ pub trait Schema: Send + Sync {
     /// Restores the invariants between rows after some slots have lost their rows. Only this call may use those slots
     /// meanwhile. Returns notes for the operator. Must be idempotent.
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;
+
+    /// The instance that leads a set, if it is known and can [serve](Mover::serve) steps.
+    fn worker_for(&self, set: SetId) -> Option<u32>;
+
+    /// Has an instance serve a step. `None` if that fails, although the work may have been done.
+    async fn request_step(&self, instance: u32, step: &MoveStep) -> Option<StepResult>;
 }
 
 /// The current activity of a mover, for progress reports.
@@ -121,6 +136,11 @@ pub trait MoveObserver: Send + Sync {
 
     /// Reports the rows and bytes processed in this phase since the last call. The mover continues when this returns.
     async fn throttle(&self, rows: u64, bytes: u64);
+
+    /// Whether [`Self::throttle`] delays the mover at present. The mover then does all work itself, page by page.
+    fn is_throttling(&self) -> bool {
+        false
+    }
 }
 
 /// Each flag disables one rule, to prove that the tests detect the anomaly. All are false in production.

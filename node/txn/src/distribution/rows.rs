@@ -12,8 +12,9 @@ use bytes::Bytes;
 use quorate_platform::{Pause, RetryPolicy, retry};
 
 use super::mover::{Mover, StoredCatalog};
-use super::scan::RowScanner;
-use super::{Extent, Phase, Schema};
+use super::scan::{KeyRange, RowScanner};
+use super::steps::{Limit, StepResult, Work};
+use super::{Extent, Phase, Schema, SlotOf};
 use crate::coordinator::{Options, RetryCause, Transaction, TxnError};
 use crate::protocol::SetId;
 
@@ -36,9 +37,9 @@ pub(super) fn may_retry(schema: &dyn Schema, error: &TxnError) -> bool {
 }
 
 /// Retries `work` after conflicts, with exponential backoff.
-pub(super) async fn with_retries<T, Work>(schema: &dyn Schema, work: impl Fn() -> Work) -> Result<T, TxnError>
+pub(super) async fn with_retries<T, F>(schema: &dyn Schema, work: impl Fn() -> F) -> Result<T, TxnError>
 where
-    Work: Future<Output = Result<T, TxnError>>,
+    F: Future<Output = Result<T, TxnError>>,
 {
     let policy = RetryPolicy { pause: Pause::Doubling(BACKOFF, BACKOFF_MAX), ..RetryPolicy::UNLIMITED };
     retry(policy, |error| may_retry(schema, error), work).await
@@ -76,7 +77,7 @@ impl Mover<'_> {
         for (to, extent) in set_extent_pairs(&filling, &extents) {
             self.observer.enter_phase(Phase::Copying);
             for scanned_set in [to, from] {
-                let mut scanner = RowScanner::new(self, scanned_set, extent);
+                let mut scanner = RowScanner::new(self, scanned_set, &extent.range());
                 while let Some(page) = scanner.next().await? {
                     let keys: Vec<Bytes> = page.rows.into_iter().map(|(key, _)| key).collect();
                     let rows = self.read_keys(from, &keys).await?;
@@ -99,21 +100,41 @@ impl Mover<'_> {
         self.observer.enter_phase(Phase::Purging);
         for extent in &self.schema.extents(&stored.catalog)? {
             let (Some(slot_of), false) = (&extent.slot_of, self.faults.skip_purge) else { continue };
-            let mut scanner = RowScanner::new(self, set, extent);
-            while let Some(page) = scanner.next().await? {
-                let mut moved_rows = Vec::new();
-                for (key, value) in page.rows {
-                    if stored.map.owner(slot_of(&key, &value)?) != set {
-                        moved_rows.push(key);
-                    }
-                }
-                if !moved_rows.is_empty() {
-                    with_retries(self.schema, || self.delete(stored, set, &moved_rows)).await?;
-                }
-                self.observer.throttle(moved_rows.len() as u64, 0).await;
+            let first = self.purge_range(stored, slot_of, set, &extent.range(), Limit::SMALL_EXTENT).await?;
+            let mut rest = first.rest;
+            while let Some(range) = rest {
+                rest = self.run_near(set, stored, slot_of, Work::Purge(set), range).await?.rest;
             }
         }
         Ok(())
+    }
+
+    pub(super) async fn purge_range(
+        &self,
+        stored: &StoredCatalog,
+        slot_of: &SlotOf,
+        set: SetId,
+        range: &KeyRange,
+        limit: Limit,
+    ) -> Result<StepResult, TxnError> {
+        let (mut scanner, mut result) = (RowScanner::new(self, set, range), StepResult::default());
+        while !limit.is_reached(&result)
+            && let Some(page) = scanner.next().await?
+        {
+            let mut moved_rows = Vec::new();
+            result.scanned += page.rows.len() as u64;
+            for (key, value) in page.rows {
+                if stored.map.owner(slot_of(&key, &value)?) != set {
+                    moved_rows.push(key);
+                }
+            }
+            if !moved_rows.is_empty() {
+                with_retries(self.schema, || self.delete(stored, set, &moved_rows)).await?;
+            }
+            result.rows += moved_rows.len() as u64;
+            self.observer.throttle(moved_rows.len() as u64, 0).await;
+        }
+        Ok(result.ended_at(scanner.position(), range))
     }
 
     async fn delete(&self, stored: &StoredCatalog, set: SetId, keys: &[Bytes]) -> Result<(), TxnError> {

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use futures::future::try_join_all;
 
-use super::Extent;
 use super::mover::Mover;
 use super::rows::with_retries;
 use crate::clock::Timestamp;
@@ -30,6 +29,9 @@ pub(super) fn scan_range((start, end): (Bytes, Bytes)) -> ScanRange {
     }
 }
 
+/// The keys `[start, end)`.
+pub(super) type KeyRange = (Bytes, Bytes);
+
 pub(super) struct ScannedPage {
     pub(super) rows: Vec<(Bytes, Bytes)>,
     snapshot: Timestamp,
@@ -43,8 +45,8 @@ pub(super) struct RowScanner<'a> {
 }
 
 impl<'a> RowScanner<'a> {
-    pub(super) fn new(mover: &'a Mover<'a>, set: SetId, extent: &Extent) -> Self {
-        RowScanner { mover, set, remaining: Some(scan_range((extent.start.clone(), extent.end.clone()))) }
+    pub(super) fn new(mover: &'a Mover<'a>, set: SetId, range: &KeyRange) -> Self {
+        RowScanner { mover, set, remaining: Some(scan_range(range.clone())) }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<ScannedPage>, TxnError> {
@@ -61,7 +63,7 @@ impl<'a> RowScanner<'a> {
     }
 
     /// The first key that has not been scanned, unless the scan has ended.
-    fn position(&self) -> Option<&Bytes> {
+    pub(super) fn position(&self) -> Option<&Bytes> {
         self.remaining.as_ref().map(|range| &range.start)
     }
 }
@@ -103,23 +105,28 @@ pub(super) struct MergedScanner<'a> {
 }
 
 impl<'a> MergedScanner<'a> {
-    pub(super) fn new(mover: &'a Mover<'a>, sets: &[SetId], extent: &Extent) -> Self {
+    pub(super) fn new(mover: &'a Mover<'a>, sets: &[SetId], range: &KeyRange) -> Self {
         let source = |set: &SetId| Source {
-            scanner: RowScanner::new(mover, *set, extent),
+            scanner: RowScanner::new(mover, *set, range),
             rows: VecDeque::new(),
-            page_start: extent.start.clone(),
+            page_start: range.0.clone(),
         };
         MergedScanner { sources: sets.iter().map(source).collect() }
     }
 
+    /// The key up to which every set has been scanned, unless the scan has ended.
+    pub(super) fn position(&self) -> Option<&Bytes> {
+        self.sources.iter().filter_map(|source| source.scanner.position()).min()
+    }
+
     /// The next rows, which may be none, or `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<ScannedRow>>, TxnError> {
-        if self.sources.iter().all(|source| source.scanner.position().is_none()) {
+        if self.position().is_none() {
             return Ok(None);
         }
         try_join_all(self.sources.iter_mut().map(Source::refill)).await?;
-        // Every set has been scanned up to this key. The set that limits it is left empty, and so is refilled next.
-        let end = self.sources.iter().filter_map(|source| source.scanner.position()).min().cloned();
+        // The set that limits the position is left empty, and so is refilled next.
+        let end = self.position().cloned();
         let mut rows = Vec::new();
         for source in &mut self.sources {
             let count = source.rows.partition_point(|row| end.as_ref().is_none_or(|end| row.key < *end));

@@ -3,17 +3,21 @@
 //! Once the map names a target, every write also goes there, and a deletion leaves a version too. A key without a
 //! version at the target therefore still has the scanned value, and is loaded without a lock (rule 29, bulk backfill).
 //! The other rows are read again under locks. The owners are scanned together, so that each target receives its keys in
-//! one ascending order, and its sorted files do not overlap.
+//! one ascending order, and its sorted files do not overlap. For the same reason, a large extent is divided among the
+//! instances by key range. Counting its rows yields those ranges.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::try_join;
+use bytes::Bytes;
+use futures::future::{try_join, try_join_all};
 use tokio::time::Instant;
 
 use super::mover::{Mover, StoredCatalog};
 use super::rows::{RowToCopy, background_options, may_retry, total_bytes};
-use super::scan::{MergedScanner, PAGE_BYTES, PAGE_ROWS, ScannedRow};
+use super::scan::{KeyRange, MergedScanner, PAGE_BYTES, PAGE_ROWS, ScannedRow};
+use super::steps::{Limit, StepResult, Work};
 use super::{Map, Phase, SlotOf};
 use crate::clock::Timestamp;
 use crate::coordinator::{Options, TxnError};
@@ -26,6 +30,8 @@ const BATCH_BYTES_MAX: usize = 48 << 20;
 const ROW_OVERHEAD: usize = 128;
 /// The longest that rows are collected. A low bandwidth thus gives small batches, and not bursts.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
+/// A key range that one instance copies has about this many rows of one owner.
+const RANGE_ROWS: u64 = 64 << 10;
 
 /// Scanned rows on the way to their targets.
 #[derive(Default)]
@@ -63,44 +69,112 @@ fn page_length(rows: &[RowToCopy]) -> usize {
 impl Mover<'_> {
     /// Copies the rows of all moving slots. Unless `targets_are_new`, an earlier mover may have copied some.
     pub(super) async fn copy(&self, stored: &StoredCatalog, targets_are_new: bool) -> Result<(), TxnError> {
-        let (extents, sources) = (self.schema.extents(&stored.catalog)?, Vec::from_iter(stored.map.sources()));
-        let mut counted = 0;
-        self.observer.enter_phase(Phase::Counting(counted));
+        let extents = self.schema.extents(&stored.catalog)?;
+        let (counted, mut plan) = (AtomicU64::new(0), Vec::new());
+        self.observer.enter_phase(Phase::Counting(0));
         for extent in &extents {
             let Some(slot_of) = &extent.slot_of else { continue };
-            let mut scanner = MergedScanner::new(self, &sources, extent);
-            while let Some(rows) = scanner.next().await? {
-                for row in rows {
-                    counted += u64::from(target_of(&stored.map, slot_of, &row)?.is_some());
-                }
-                self.observer.enter_phase(Phase::Counting(counted));
-            }
+            plan.push((slot_of, self.count(stored, slot_of, extent.range(), &counted).await?));
         }
         self.observer.enter_phase(Phase::Copying);
-        for extent in &extents {
-            let Some(slot_of) = &extent.slot_of else { continue };
-            let (mut scanner, mut collected) = (MergedScanner::new(self, &sources, extent), Some(Batch::default()));
-            while let Some(batch) = collected {
-                let next = self.collect(&stored.map, slot_of, &mut scanner, targets_are_new);
-                ((), collected) = try_join(self.write_batch(stored, slot_of, batch), next).await?;
+        for (slot_of, ranges) in plan {
+            match &ranges[..] {
+                [range] => drop(self.copy_range(stored, slot_of, targets_are_new, range, Limit::NONE).await?),
+                _ => self.run_everywhere(stored, slot_of, Work::Copy { targets_are_new }, ranges).await?,
             }
         }
         Ok(())
     }
 
-    /// The next batch, or `None` at the end of the scan.
+    /// Adds the moving rows of an extent to `counted`. Returns the ranges into which the extent is divided.
+    async fn count(
+        &self,
+        stored: &StoredCatalog,
+        slot_of: &SlotOf,
+        extent: KeyRange,
+        counted: &AtomicU64,
+    ) -> Result<Vec<KeyRange>, TxnError> {
+        let report =
+            |rows| self.observer.enter_phase(Phase::Counting(counted.fetch_add(rows, Ordering::Relaxed) + rows));
+        let sources = Vec::from_iter(stored.map.sources());
+        let first = self.count_range(stored, slot_of, &sources, &extent, Limit::SMALL_EXTENT).await?;
+        report(first.rows);
+        let Some(rest) = first.rest else { return Ok(vec![extent]) };
+        let count_in = async |set: SetId| {
+            let (mut remaining, mut bounds) = (Some(rest.clone()), Vec::new());
+            while let Some(range) = remaining {
+                let result = self.run_near(set, stored, slot_of, Work::Count(set), range).await?;
+                report(result.rows);
+                bounds.extend(result.bounds.into_iter().chain(result.rest.as_ref().map(|(start, _)| start.clone())));
+                remaining = result.rest;
+            }
+            Ok::<_, TxnError>(bounds)
+        };
+        let mut counts = Vec::new();
+        for set in sources {
+            counts.push(count_in(set));
+        }
+        let longest = try_join_all(counts).await?.into_iter().max_by_key(Vec::len).unwrap_or_default();
+        let mut bounds: Vec<Bytes> = [vec![extent.0, rest.0.clone()], longest, vec![extent.1]].concat();
+        bounds.dedup();
+        Ok(bounds.windows(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    }
+
+    pub(super) async fn count_range(
+        &self,
+        stored: &StoredCatalog,
+        slot_of: &SlotOf,
+        sets: &[SetId],
+        range: &KeyRange,
+        limit: Limit,
+    ) -> Result<StepResult, TxnError> {
+        let (mut scanner, mut result) = (MergedScanner::new(self, sets, range), StepResult::default());
+        while !limit.is_reached(&result)
+            && let Some(rows) = scanner.next().await?
+        {
+            for row in rows {
+                result.rows += u64::from(target_of(&stored.map, slot_of, &row)?.is_some());
+                result.scanned += 1;
+                result
+                    .bounds
+                    .extend(result.scanned.is_multiple_of(RANGE_ROWS).then(|| Bytes::copy_from_slice(&row.key)));
+            }
+        }
+        Ok(result.ended_at(scanner.position(), range))
+    }
+
+    pub(super) async fn copy_range(
+        &self,
+        stored: &StoredCatalog,
+        slot_of: &SlotOf,
+        targets_are_new: bool,
+        range: &KeyRange,
+        limit: Limit,
+    ) -> Result<StepResult, TxnError> {
+        let mut scanner = MergedScanner::new(self, &Vec::from_iter(stored.map.sources()), range);
+        let (mut result, mut collected) = (StepResult::default(), Some(Batch::default()));
+        while let Some(batch) = collected {
+            let next = self.collect(&stored.map, slot_of, &mut scanner, (targets_are_new, limit), &mut result);
+            ((), collected) = try_join(self.write_batch(stored, slot_of, batch), next).await?;
+        }
+        Ok(result.ended_at(scanner.position(), range))
+    }
+
+    /// The next batch, or `None` at the end of the scan or at the limit.
     async fn collect(
         &self,
         map: &Map,
         slot_of: &SlotOf,
         scanner: &mut MergedScanner<'_>,
-        targets_are_new: bool,
+        (targets_are_new, limit): (bool, Limit),
+        result: &mut StepResult,
     ) -> Result<Option<Batch>, TxnError> {
         let (mut batch, began) = (Batch::default(), Instant::now());
         while !batch.is_full() && began.elapsed() < BATCH_TIME_MAX {
-            let Some(scanned) = scanner.next().await? else {
+            let Some(scanned) = (if limit.is_reached(result) { None } else { scanner.next().await? }) else {
                 return Ok((!batch.writes.is_empty()).then_some(batch));
             };
+            result.scanned += scanned.len() as u64;
             let mut rows = Vec::new();
             for row in scanned {
                 let Some(to) = target_of(map, slot_of, &row)? else { continue };
@@ -116,7 +190,9 @@ impl Mover<'_> {
                 }
                 rows = outdated;
             }
-            self.observer.throttle(count, total_bytes(&rows)).await;
+            let bytes = total_bytes(&rows);
+            (result.rows, result.bytes) = (result.rows + count, result.bytes + bytes);
+            self.observer.throttle(count, bytes).await;
             for row in rows {
                 batch.bytes += row.bytes() + ROW_OVERHEAD;
                 let write = Write { key: row.key, value: row.scanned_value, insert: true };

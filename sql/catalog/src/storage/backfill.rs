@@ -23,13 +23,17 @@ pub trait Backfill: Send {
     fn needs_repair(&mut self) -> bool;
     /// Whether [`Self::backfill`] can write entries of this table's indexes.
     fn can_backfill(&mut self, table: &Table) -> bool;
-    /// The replica sets, if each can [build its part](super::Gateways::request_build_step) of an index by itself.
+    /// The replica sets, if each can [build its part](super::Gateways::request_index_step) of an index by itself.
     fn set_layout(&mut self) -> Option<SetLayout>;
     /// The slots of each readable replica set. A scan of one of them reads all rows of that set.
     fn slots_by_set(&mut self) -> Vec<Vec<u16>>;
     /// Refuses a build that this instance's disk clearly cannot hold (53100). Its entries follow the placement of
     /// `destination`, and are derived from the rows of `source`.
     fn require_space(&mut self, source: &Table, destination: &Table, size: BuildSize) -> Result<(), Error>;
+    /// The timestamp of the transaction's snapshot, once it has read.
+    fn snapshot_timestamp(&mut self) -> Option<u64>;
+    /// Declares that [`Self::backfill`] will get entries from another transaction, which has read at this timestamp.
+    fn add_source_snapshot(&mut self, timestamp: u64);
     /// Commits entries of an index that is being built, in transactions of their own and without locks. They are
     /// derived from rows at this transaction's snapshot, and their keys ascend strictly. Returns the entries that were
     /// left out because others have used their keys (rule 29, bulk backfill). After an error, some may be committed.
@@ -61,6 +65,12 @@ impl Backfill for NoBackfill {
     fn require_space(&mut self, _: &Table, _: &Table, _: BuildSize) -> Result<(), Error> {
         Ok(())
     }
+
+    fn snapshot_timestamp(&mut self) -> Option<u64> {
+        None
+    }
+
+    fn add_source_snapshot(&mut self, _: u64) {}
 
     async fn backfill(&mut self, _: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
         Ok(entries.into_iter().map(|(_, entry)| entry).collect())

@@ -74,9 +74,9 @@ pub trait Gateways: Send + Sync {
         let _ = slot;
         None
     }
-    /// Has a gateway, which may be this one, work on a part of an index build for about a second. `None` if the request
-    /// fails, although the work may have been done.
-    async fn request_build_step(&self, gateway: u32, request: &[u8]) -> Option<Bytes> {
+    /// Has a gateway, which may be this one, build or verify a part of an index for about a second. `None` if the
+    /// request fails, although the work may have been done.
+    async fn request_index_step(&self, gateway: u32, request: &[u8]) -> Option<Bytes> {
         let _ = (gateway, request);
         None
     }

@@ -14,14 +14,16 @@
 
 mod bulk;
 mod external_sort;
+mod shuffle;
 mod sorted_run;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub(crate) use bulk::{BulkLoad, RowKeys, TablePart};
+pub(crate) use bulk::{BulkLoad, Division, RowKeys, TablePart};
 pub(crate) use external_sort::ExternalSort;
+pub(crate) use shuffle::EntryBatch;
 
 use super::old_rows::reword_for_existing_row;
 use crate::catalog::{Catalog, Index, ObjectDescriptor, Table};

@@ -1,23 +1,41 @@
-//! Compares indexes with their tables, at one snapshot and without blocking any transaction.
+//! Compares indexes with their tables, each table at one snapshot and without blocking any transaction.
 //!
 //! One scan of a table gives the digests that each of its indexes must have, and one scan of an index its actual ones.
 //! Only an index whose digests differ is compared entry by entry, since that takes a random read for each.
+//!
+//! A large table is read at an epoch, so that the leader of each replica set can scan its own part.
 
+mod digests;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 
+use self::digests::{Digest, Parts, TableDigests};
+pub(crate) use self::digests::{DigestScan, DigestStep};
 use crate::catalog::{Catalog, Index, Role, Table};
 use crate::error::Error;
 use crate::exec::context::StatementContext;
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::query::source::TableRows;
-use crate::key::SLOTS;
 use crate::logical::expression::Scope;
 use crate::physical::access::Access;
-use crate::storage::{Declarations, Placement, ReadMode, Scan, Transaction, TransactionOptions, current_catalog};
+use crate::storage::{
+    AsOfTarget, Declarations, Gateways, HistoricalSnapshot, ReadMode, Transaction, TransactionOptions, current_catalog,
+};
 use crate::table_statistics::Purpose;
 
+/// Has a gateway continue a scan at an epoch. `None` if that fails for any reason.
+pub(crate) type RequestDigest = fn(&dyn Gateways, u32, u64, DigestScan) -> BoxFuture<'_, Option<DigestStep>>;
+
+/// A table with fewer rows and entries is not divided among the replica sets.
+const DIVIDED_ENTRIES_MIN: usize = 32_768;
+/// The scans that run at once for each part of a table.
+const SCANS_PER_PART: usize = 2;
 /// The rows and entries between two attempts to estimate the total, each of which visits every table.
 const ESTIMATE_INTERVAL: usize = 100_000;
 
@@ -36,51 +54,14 @@ pub struct IndexReport {
     pub surplus: u64,
 }
 
-/// A digest of index entries that does not depend on their order.
-#[derive(Clone, Default, PartialEq, Eq)]
-struct Digest {
-    entries: u64,
-    sum: u128,
-}
-
-impl Digest {
-    fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.entries += 1;
-        self.sum = self.sum.wrapping_add(xxh3_128_with_seed(key, xxh3_64(value)));
-    }
-}
-
-/// The parts of a table's indexes that have a digest each. An entry in the wrong replica set thus counts as wrong.
-struct Parts {
-    /// The placement that scans each part.
-    scans: Vec<Placement>,
-    /// The part of each slot.
-    of_slot: Vec<usize>,
-}
-
-impl Parts {
-    fn of(table: &Table, transaction: &mut dyn Transaction) -> Parts {
-        let (whole, sets) = (Placement::of_all(table), transaction.index_builds().slots_by_set());
-        let mut parts = Parts { scans: Vec::new(), of_slot: vec![0; SLOTS.into()] };
-        for slots in sets.iter().filter(|slots| whole == Placement::AllSlots && !slots.is_empty()) {
-            slots.iter().for_each(|slot| parts.of_slot[usize::from(*slot)] = parts.scans.len());
-            parts.scans.push(Placement::Slot(slots[0]));
-        }
-        parts.scans.extend(parts.scans.is_empty().then_some(whole));
-        parts
-    }
-
-    fn of_entry(&self, placement: Placement) -> usize {
-        if let Placement::Slot(slot) = placement { self.of_slot[usize::from(slot)] } else { 0 }
-    }
-}
-
 /// Counts the rows and entries that have been scanned, against the estimated sizes of the tables.
 struct Progress<'a> {
     catalog: &'a Catalog,
     context: &'a StatementContext,
     report: &'a (dyn Fn(f64) + Sync),
     scanned: usize,
+    /// The highest value of `scanned`, which goes back when a table proves to be large.
+    most_scanned: usize,
     /// The estimated number of rows and entries, once every table has been sampled.
     total: Option<f64>,
     /// The value of `scanned` at the last attempt to estimate the total.
@@ -93,8 +74,9 @@ impl Progress<'_> {
         if self.total.is_none() && self.estimated_at.is_none_or(|at| self.scanned >= at + ESTIMATE_INTERVAL) {
             (self.total, self.estimated_at) = (self.estimate_total(), Some(self.scanned));
         }
+        self.most_scanned = self.most_scanned.max(self.scanned);
         if let Some(total) = self.total {
-            (self.report)(self.scanned as f64 / total.max(1.0));
+            (self.report)(self.most_scanned as f64 / total.max(1.0));
         }
     }
 
@@ -117,34 +99,108 @@ fn finished_indexes(table: &Table) -> impl Iterator<Item = &Index> {
 /// Verifies all indexes that are not being built.
 pub(crate) async fn indexes(
     context: &StatementContext,
+    request_digest: RequestDigest,
     report: &(dyn Fn(f64) + Sync),
 ) -> Result<Vec<IndexReport>, Error> {
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
     transaction.statement().declare(Declarations::read_only_block());
-    let mut reports = Vec::new();
-    let catalog = current_catalog(&mut *transaction).await?;
-    let mut progress = Progress { catalog: &catalog, context, report, scanned: 0, total: None, estimated_at: None };
-    for table in catalog.tables() {
-        let context = context.for_table(table, &catalog)?;
-        reports.extend(verify_table(table, &context, &mut progress, &mut *transaction).await?);
+    let (catalog, mut reports) = (current_catalog(&mut *transaction).await?, Vec::new());
+    let mut progress =
+        Progress { catalog: &catalog, context, report, scanned: 0, most_scanned: 0, total: None, estimated_at: None };
+    let (limit, mut large) = (transaction.index_builds().set_layout().map(|_| DIVIDED_ENTRIES_MIN), Vec::new());
+    for table in catalog.tables().filter(|table| finished_indexes(table).next().is_some()) {
+        let (context, scanned) = (context.for_table(table, &catalog)?, progress.scanned);
+        match scan_here(table, limit, &context, &mut progress, &mut *transaction).await? {
+            Some(digests) => reports.extend(compare(table, digests, &context, &mut *transaction).await?),
+            None => {
+                progress.scanned = scanned;
+                large.push((table.id, reports.len()));
+            }
+        }
     }
-    transaction.commit().await.map(|()| reports)
+    transaction.commit().await?;
+    if large.is_empty() {
+        return Ok(reports);
+    }
+    let history = context.database.history();
+    let snapshot = history.historical_snapshot(AsOfTarget::Epoch(history.create_epoch().await?)).await?;
+    let catalog = snapshot.catalog();
+    // The last table comes first, so that the positions of the other reports stay valid.
+    for (id, position) in large.into_iter().rev() {
+        let Some(table) = catalog.table_by_id(id) else { continue };
+        let digests = scan_at_leaders(table, &*snapshot, request_digest, context, &mut progress).await?;
+        let (context, mut transaction) = (context.for_table(table, &catalog)?, snapshot.begin());
+        let found = compare(table, digests, &context, &mut *transaction).await?;
+        drop(reports.splice(position..position, found));
+    }
+    Ok(reports)
 }
 
-async fn verify_table(
+/// `None` if the table has more rows and entries than `limit`.
+async fn scan_here(
     table: &Arc<Table>,
+    limit: Option<usize>,
     context: &StatementContext,
     progress: &mut Progress<'_>,
     transaction: &mut dyn Transaction,
+) -> Result<Option<TableDigests>, Error> {
+    let parts = Parts::of(table, transaction);
+    let (mut digests, mut scans, mut scanned) = (TableDigests::new(table, &parts), parts.scans_of(table), 0);
+    scans.reverse();
+    while let Some(scan) = scans.pop() {
+        let step = scan.advance(table, &parts, Instant::now(), context, transaction).await?;
+        scanned += step.scanned;
+        if limit.is_some_and(|limit| scanned > limit) {
+            return Ok(None);
+        }
+        progress.advance(step.scanned);
+        scans.extend(digests.add(scan, step));
+    }
+    Ok(Some(digests))
+}
+
+async fn scan_at_leaders(
+    table: &Table,
+    snapshot: &dyn HistoricalSnapshot,
+    request_digest: RequestDigest,
+    context: &StatementContext,
+    progress: &mut Progress<'_>,
+) -> Result<TableDigests, Error> {
+    let (parts, gateways) = (Parts::of(table, &mut *snapshot.begin()), context.database.gateways());
+    let advance = async |scan: DigestScan| {
+        let leader = parts.slot_of(&scan).and_then(|slot| gateways.leader_of(slot)).unwrap_or(gateways.own_number());
+        let step = match request_digest(gateways, leader, snapshot.epoch(), scan.clone()).await {
+            Some(step) => Ok(step),
+            // If the cause lies in the rows, this reports it.
+            None => scan.advance_at(snapshot, Instant::now(), context).await,
+        };
+        (scan, step)
+    };
+    let (mut digests, mut waiting) = (TableDigests::new(table, &parts), VecDeque::from(parts.scans_of(table)));
+    let mut running = FuturesUnordered::new();
+    loop {
+        while running.len() < SCANS_PER_PART * parts.count()
+            && let Some(scan) = waiting.pop_front()
+        {
+            running.push(advance(scan));
+        }
+        let Some((scan, step)) = running.next().await else { return Ok(digests) };
+        let step = step?;
+        progress.advance(step.scanned);
+        if let Some(rest) = digests.add(scan, step) {
+            waiting.push_front(rest);
+        }
+    }
+}
+
+async fn compare(
+    table: &Arc<Table>,
+    TableDigests { expected, stored }: TableDigests,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
 ) -> Result<Vec<IndexReport>, Error> {
     let (indexes, mut reports) = (Vec::from_iter(finished_indexes(table)), Vec::new());
-    if indexes.is_empty() {
-        return Ok(reports);
-    }
-    let parts = Parts::of(table, transaction);
-    let digests = expected_digests(table, &indexes, &parts, context, progress, transaction).await?;
-    for (index, expected) in indexes.into_iter().zip(digests) {
-        let stored = stored_digests(table, index, &parts, progress, transaction).await?;
+    for ((index, expected), stored) in indexes.into_iter().zip(expected).zip(stored) {
         let total = |digests: &[Digest]| digests.iter().map(|digest| digest.entries).sum::<u64>();
         let entries = total(&stored);
         let correct =
@@ -159,50 +215,6 @@ async fn verify_table(
         });
     }
     Ok(reports)
-}
-
-/// For each index, the digests of the entries that the rows call for.
-async fn expected_digests(
-    table: &Arc<Table>,
-    indexes: &[&Index],
-    parts: &Parts,
-    context: &StatementContext,
-    progress: &mut Progress<'_>,
-    transaction: &mut dyn Transaction,
-) -> Result<Vec<Vec<Digest>>, Error> {
-    let bound =
-        indexes.iter().map(|index| context.binder().bound_index(table, index)).collect::<Result<Vec<_>, _>>()?;
-    let mut digests = vec![vec![Digest::default(); parts.scans.len()]; indexes.len()];
-    let mut rows = TableRows::new(Access::whole_rows(table.clone()));
-    while let Some(page) = rows.next(transaction).await? {
-        for (bound, digests) in bound.iter().zip(&mut digests) {
-            for found in &page {
-                for entry in bound.entries(table, &Scope::of(context), &found.key, &found.row)? {
-                    digests[parts.of_entry(entry.placement)].add(&entry.key, &entry.value);
-                }
-            }
-        }
-        progress.advance(page.len());
-    }
-    Ok(digests)
-}
-
-async fn stored_digests(
-    table: &Table,
-    index: &Index,
-    parts: &Parts,
-    progress: &mut Progress<'_>,
-    transaction: &mut dyn Transaction,
-) -> Result<Vec<Digest>, Error> {
-    let mut digests = vec![Digest::default(); parts.scans.len()];
-    for (&placement, digest) in parts.scans.iter().zip(&mut digests) {
-        let mut pages = Scan { placement, ..Scan::of_all(table, index.storage_id) }.pages();
-        while let Some(page) = pages.next(transaction).await? {
-            page.iter().for_each(|entry| digest.add(&entry.key, &entry.value));
-            progress.advance(page.len());
-        }
-    }
-    Ok(digests)
 }
 
 /// Looks up the entries of every row, and counts those that are stored as they should be.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::pass::Pass;
+use super::pass::{Pass, Role};
 use super::{BATCH_ROWS_MIN, REPORT_EVERY, retry_step, step};
 use crate::cancel::Timer;
 use crate::error::Error;
@@ -55,7 +55,7 @@ impl<'a> Driver<'a> {
     /// Builds the entries of as many rows as fit into `runs_max` sorted runs, in this session. It can be called again
     /// after a retryable error.
     pub(super) async fn run_pass(&mut self, runs_max: usize) -> Result<PassEnd, Error> {
-        let Some(mut pass) = Pass::begin(self.build, None, runs_max, self.context).await? else {
+        let Some(mut pass) = Pass::begin(self.build, None, Role::Whole, runs_max, self.context).await? else {
             return Ok(PassEnd::Unavailable);
         };
         let done_before = self.build.rows_done;

@@ -6,18 +6,33 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
 
 use super::pace::Pacer;
+use super::requests::PassAddress;
 use crate::cancel::Timer;
 use crate::error::Error;
-use crate::exec::maintenance::index_build::{BulkLoad, RowKeys, TablePart};
+use crate::exec::maintenance::index_build::{BulkLoad, EntryBatch, RowKeys, TablePart};
 use crate::exec::{Build, StatementContext};
 use crate::storage::Database;
 
 /// Writing one chunk takes up to this many transactions.
 const COMMITS_PER_CHUNK: u64 = 16;
 
+/// The work of a pass.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Role {
+    /// Reads rows, and loads their entries.
+    Whole,
+    /// Reads rows, and sends their entries to these loaders, one for each replica set.
+    Reader(Vec<PassAddress>),
+    /// Receives entries until its first step, and then loads them.
+    Loader,
+}
+
 pub(super) struct Pass {
+    role: Role,
     load: BulkLoad,
     /// Where the scan resumes.
     from: Option<Bytes>,
@@ -31,6 +46,7 @@ pub(super) struct Pass {
 enum Phase {
     Reading,
     Spilling,
+    Receiving,
     /// With the number of entries when the phase began.
     Writing(u64),
 }
@@ -40,7 +56,7 @@ pub(super) struct PassStep {
     /// The rows that the caller must index under locks.
     pub rows_to_lock: RowKeys,
     /// The progress of the pass. A row counts half when it is read and half when it is written, so that this moves in
-    /// both phases.
+    /// both phases. A reader counts its rows fully.
     pub rows_done: u64,
     /// Set by the last step: where the next pass begins, if more rows follow.
     pub end: Option<Option<Bytes>>,
@@ -51,19 +67,33 @@ impl Pass {
     pub(super) async fn begin(
         build: &Build,
         part: Option<TablePart>,
+        role: Role,
         runs_max: usize,
         context: &StatementContext,
     ) -> Result<Option<Pass>, Error> {
-        let Some(load) = build.bulk_load(part, runs_max, context).await? else { return Ok(None) };
+        let Some(mut load) = build.bulk_load(part, runs_max, context).await? else { return Ok(None) };
+        let phase = match role {
+            Role::Whole => Phase::Reading,
+            Role::Reader(_) => {
+                load.begin_sending();
+                Phase::Reading
+            }
+            Role::Loader => load.begin_receiving().await.map(|()| Phase::Receiving)?,
+        };
         let pacer = Pacer::new(Instant::now(), context.database.write_count());
-        Ok(Some(Pass { load, from: build.from.clone(), phase: Phase::Reading, spills: 0, pacer }))
+        Ok(Some(Pass { role, load, from: build.from.clone(), phase, spills: 0, pacer }))
+    }
+
+    /// As [`BulkLoad::receive`]. `None` if the pass is no loader, or has begun to load.
+    pub(super) async fn receive(&mut self, batch: EntryBatch) -> Result<Option<bool>, Error> {
+        if matches!(self.phase, Phase::Receiving) { self.load.receive(batch).await.map(Some) } else { Ok(None) }
     }
 
     /// Does a piece of work, and pauses if other sessions are writing.
     pub(super) async fn step(&mut self, database: &dyn Database, timer: &dyn Timer) -> Result<PassStep, Error> {
         let (began, own_commits) =
             (Instant::now(), if matches!(self.phase, Phase::Writing(_)) { COMMITS_PER_CHUNK } else { 0 });
-        let step = self.work().await?;
+        let step = self.work(database).await?;
         if let Some(pause) =
             self.pacer.pause_after(began.elapsed(), Instant::now(), database.write_count(), own_commits)
         {
@@ -72,9 +102,23 @@ impl Pass {
         Ok(step)
     }
 
-    async fn work(&mut self) -> Result<PassStep, Error> {
+    async fn work(&mut self, database: &dyn Database) -> Result<PassStep, Error> {
         let (load, mut rows_to_lock) = (&mut self.load, Vec::new());
+        if let Role::Reader(loaders) = &self.role {
+            let rows_before = load.rows;
+            let (rows_to_lock, from) = load.read_page(self.from.take()).await?;
+            // An empty batch is sent too, since it keeps its loader from being dropped as idle.
+            let batches = loaders.iter().zip(load.take_batches(load.rows - rows_before)?);
+            let sent =
+                join_all(Vec::from_iter(batches.map(|(loader, batch)| loader.deliver(batch, database.gateways()))));
+            let are_full = sent.await.into_iter().collect::<Option<Vec<_>>>();
+            let are_full = are_full.ok_or_else(|| Error::serialization_failure("a loader of index entries is gone"))?;
+            let end = (from.is_none() || are_full.contains(&true)).then(|| from.clone());
+            self.from = from;
+            return Ok(PassStep { rows_to_lock, rows_done: load.rows, end });
+        }
         match self.phase {
+            Phase::Receiving => self.phase = Phase::Writing(load.entries_left),
             Phase::Reading => {
                 (rows_to_lock, self.from) = load.read_page(self.from.take()).await?;
                 self.phase = if self.from.is_some() { Phase::Spilling } else { Phase::Writing(load.entries_left) };

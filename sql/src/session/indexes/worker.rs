@@ -1,98 +1,58 @@
-//! Runs passes of [divided index builds](super::parts) for sessions on any gateway.
+//! Runs passes of [divided index builds](super::parts), and scans of verifications, for sessions on any gateway.
 //!
-//! A pass works only while a request for its next steps is being served. A build that is cancelled, or whose session
-//! dies, therefore stops after the current request without any message, and its idle passes are dropped later.
+//! A pass works only while a request for it is being served. A build that is cancelled, or whose session dies,
+//! therefore stops after the current request without any message, and its idle passes are dropped later.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
-use super::pass::Pass;
+use super::pass::{Pass, Role};
+use super::requests::{PassSpec, Request, Response};
 use crate::error::Error;
-use crate::exec::Build;
-use crate::exec::maintenance::index_build::TablePart;
+use crate::exec::maintenance::index_build::EntryBatch;
+use crate::exec::maintenance::verify::DigestScan;
 use crate::pushdown_plan::encode_error;
 use crate::session::Session;
-use crate::storage::{Gateways, Placement};
+use crate::storage::{AsOfTarget, Placement};
 
 /// A request is answered after this much work.
 const WORK_TIME: Duration = Duration::from_millis(500);
 /// A pass without a request for this long is dropped, with its snapshot and its temporary file.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct PassSpec {
-    /// Its position is that of the part.
-    pub build: Build,
-    pub part: TablePart,
-    pub runs_max: usize,
-}
-
-/// The wire format of a request, from feature level 5 on.
-#[derive(Serialize, Deserialize)]
-pub(super) struct StepRequest {
-    /// Identifies the pass.
-    id: u64,
-    /// Counts its requests. A repeated one must not be served, because the rows in its first response may be lost.
-    number: u64,
-    /// Only in the first request.
-    spec: Option<PassSpec>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum StepResponse {
-    /// As a [`super::pass::PassStep`], with the slot of each row.
-    Worked {
-        rows_to_lock: Vec<(u16, Bytes)>,
-        rows_done: u64,
-        end: Option<Option<Bytes>>,
-    },
-    /// The pass cannot begin, or has been dropped.
-    Unavailable,
-    Failed(Vec<u8>),
-}
-
-impl StepRequest {
-    pub(super) fn first(spec: PassSpec) -> StepRequest {
-        StepRequest { id: rand::random(), number: 0, spec: Some(spec) }
-    }
-
-    pub(super) fn next(&self) -> StepRequest {
-        StepRequest { id: self.id, number: self.number + 1, spec: None }
-    }
-
-    pub(super) async fn send(&self, gateways: &dyn Gateways, gateway: u32) -> Option<StepResponse> {
-        postcard::from_bytes(&gateways.request_build_step(gateway, &postcard::to_allocvec(self).ok()?).await?).ok()
-    }
-}
-
 /// The passes of one database that wait for their next request at this gateway.
 #[derive(Default)]
-pub struct BuildWorker {
+pub struct IndexWorker {
     /// By the id and number of that request.
-    idle: Mutex<BTreeMap<(u64, u64), (RunningPass, Instant)>>,
+    idle: Mutex<BTreeMap<(u64, u64), (SharedPass, Instant)>>,
 }
+
+/// Several readers deliver to a loader at once.
+type SharedPass = Arc<futures::lock::Mutex<RunningPass>>;
 
 struct RunningPass {
     pass: Pass,
     session: Session,
 }
 
-impl BuildWorker {
-    /// Serves a request of [`Gateways::request_build_step`]. `None` if it is malformed. Each pass has an internal
-    /// session from `new_session`.
-    pub fn serve<'a>(
-        &'a self,
-        request: &'a [u8],
-        new_session: &'a (dyn Fn() -> Result<Session, Error> + Sync),
-    ) -> BoxFuture<'a, Option<Bytes>> {
+type NewSession<'a> = &'a (dyn Fn() -> Result<Session, Error> + Sync);
+
+impl IndexWorker {
+    /// Serves a request of [`Gateways::request_index_step`](crate::storage::Gateways::request_index_step). `None` if it
+    /// is malformed. The work runs in internal sessions from `new_session`.
+    pub fn serve<'a>(&'a self, request: &'a [u8], new_session: NewSession<'a>) -> BoxFuture<'a, Option<Bytes>> {
         Box::pin(async move {
-            let response = self.work(postcard::from_bytes(request).ok()?, new_session).await;
-            let response = response.unwrap_or_else(|error| StepResponse::Failed(encode_error(&error)));
+            let response = match postcard::from_bytes(request).ok()? {
+                Request::Step { id, number, spec } => self.step((id, number), spec, new_session).await,
+                Request::Deliver(id, batch) => self.deliver(id, batch).await,
+                Request::Digest(epoch, scan) => digest(epoch, &scan, new_session).await,
+            };
+            let response = response.unwrap_or_else(|error| Response::Failed(encode_error(&error)));
             postcard::to_allocvec(&response).ok().map(Bytes::from)
         })
     }
@@ -108,36 +68,67 @@ impl BuildWorker {
         self.idle.lock().is_empty()
     }
 
-    async fn work(
+    async fn step(
         &self,
-        StepRequest { id, number, spec }: StepRequest,
-        new_session: &(dyn Fn() -> Result<Session, Error> + Sync),
-    ) -> Result<StepResponse, Error> {
+        (id, number): (u64, u64),
+        spec: Option<PassSpec>,
+        new_session: NewSession<'_>,
+    ) -> Result<Response, Error> {
+        let begins_loader = spec.as_ref().is_some_and(|spec| matches!(spec.role, Role::Loader));
         let running = match spec {
-            Some(PassSpec { build, part, runs_max }) => {
+            Some(PassSpec { build, part, role, runs_max }) => {
                 let session = new_session()?;
                 let context = session.internal_context();
-                Pass::begin(&build, Some(part), runs_max, &context).await?.map(|pass| RunningPass { pass, session })
+                let pass = Pass::begin(&build, Some(part), role, runs_max, &context).await?;
+                pass.map(|pass| SharedPass::new(RunningPass { pass, session }.into()))
             }
             None => self.idle.lock().remove(&(id, number)).map(|(running, _)| running),
         };
-        let Some(mut running) = running else { return Ok(StepResponse::Unavailable) };
-        let (database, timer) = (running.session.database.clone(), running.session.environment.timer.clone());
+        let Some(running) = running else { return Ok(Response::Unavailable) };
+        let response = match begins_loader {
+            true => Response::Worked { rows_to_lock: Vec::new(), rows_done: 0, end: None },
+            false => running.lock().await.work().await?,
+        };
+        if matches!(response, Response::Worked { end: None, .. }) {
+            self.idle.lock().insert((id, number + 1), (running, Instant::now()));
+        }
+        Ok(response)
+    }
+
+    async fn deliver(&self, id: u64, batch: EntryBatch) -> Result<Response, Error> {
+        // A loader receives entries between its first request and its second.
+        let loader = self.idle.lock().get_mut(&(id, 1)).map(|(loader, since)| {
+            *since = Instant::now();
+            loader.clone()
+        });
+        let Some(loader) = loader else { return Ok(Response::Unavailable) };
+        let is_full = loader.lock().await.pass.receive(batch).await?;
+        Ok(is_full.map_or(Response::Unavailable, |is_full| Response::Delivered { is_full }))
+    }
+}
+
+impl RunningPass {
+    async fn work(&mut self) -> Result<Response, Error> {
+        let (database, timer) = (self.session.database.clone(), self.session.environment.timer.clone());
         let began = Instant::now();
         let step = loop {
-            let step = running.pass.step(&*database, &*timer).await?;
+            let step = self.pass.step(&*database, &*timer).await?;
             if step.end.is_some() || !step.rows_to_lock.is_empty() || began.elapsed() >= WORK_TIME {
                 break step;
             }
         };
         let with_slot = |(placement, key)| match placement {
             Placement::Slot(slot) => Ok((slot, key)),
-            _ => Err(Error::internal("a row of a hashed table has no slot")),
+            _ => Err(Error::internal("a row of a divided build has no slot")),
         };
         let rows_to_lock = step.rows_to_lock.into_iter().map(with_slot).collect::<Result<_, _>>()?;
-        if step.end.is_none() {
-            self.idle.lock().insert((id, number + 1), (running, Instant::now()));
-        }
-        Ok(StepResponse::Worked { rows_to_lock, rows_done: step.rows_done, end: step.end })
+        Ok(Response::Worked { rows_to_lock, rows_done: step.rows_done, end: step.end })
     }
+}
+
+async fn digest(epoch: u64, scan: &DigestScan, new_session: NewSession<'_>) -> Result<Response, Error> {
+    let session = new_session()?;
+    let context = session.internal_context();
+    let snapshot = context.database.history().historical_snapshot(AsOfTarget::Epoch(epoch)).await?;
+    scan.advance_at(&*snapshot, Instant::now() + WORK_TIME, &context).await.map(Response::Digested)
 }

@@ -34,7 +34,18 @@ impl Transaction {
         by_set: impl IntoIterator<Item = (SetId, Vec<Write>)>,
     ) -> Result<Vec<Write>, TxnError> {
         let snapshot = self.snapshot.ok_or_else(|| TxnError::Fatal("a backfill needs a snapshot".into()))?;
-        self.backfill_from(snapshot, guard, by_set).await
+        self.backfill_from(self.source_snapshot.map_or(snapshot, |source| source.min(snapshot)), guard, by_set).await
+    }
+
+    /// Declares that [`Self::backfill`] will get writes that another transaction has derived at `snapshot`. The oldest
+    /// such snapshot stays open, so that the deletions since are not garbage collected.
+    pub fn add_source_snapshot(&mut self, snapshot: Timestamp) {
+        if self.source_snapshot.is_none_or(|oldest| snapshot < oldest) {
+            self.shared.open_snapshots.open(snapshot);
+            if let Some(later) = self.source_snapshot.replace(snapshot) {
+                self.shared.open_snapshots.close(later);
+            }
+        }
     }
 
     /// Like [`Self::backfill`], for writes that other transactions have read at `snapshot` or later.

@@ -124,6 +124,8 @@ pub struct Transaction {
     /// Assigned at the first lock, staged batch or commit. A transaction that only reads has none.
     id: Option<Arc<TxnIdGuard>>,
     snapshot: Option<Timestamp>,
+    /// See [`Transaction::add_source_snapshot`].
+    source_snapshot: Option<Timestamp>,
     /// All commits that the gateway had acknowledged when the transaction began are at or below this.
     last_acknowledged: Timestamp,
     /// The set that issued the snapshot.
@@ -233,6 +235,7 @@ impl Transaction {
             options,
             id: None,
             snapshot: None,
+            source_snapshot: None,
             snapshot_origin: None,
             global_snapshot: None,
             has_local_snapshot: false,
@@ -451,7 +454,7 @@ impl Drop for Transaction {
         if !self.committing {
             self.unlock(|_| true);
         }
-        if let Some(snapshot) = self.snapshot.take() {
+        for snapshot in [self.snapshot, self.source_snapshot].into_iter().flatten() {
             self.shared.open_snapshots.close(snapshot);
         }
     }

@@ -13,7 +13,7 @@ mod slot_copy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,7 +27,9 @@ use super::log::SimSet;
 use super::world::{Feature, SimFaults, World};
 use super::{env_number, runtime, trace};
 use crate::coordinator::{Coordinator, TxnError};
-use crate::distribution::{CatalogRows, Extent, Goal, Map, MoveObserver, Mover, Phase, Schema, Slot, VersionBump};
+use crate::distribution::{
+    CatalogRows, Extent, Goal, Map, MoveObserver, MoveStep, Mover, Phase, Schema, Slot, StepResult, VersionBump,
+};
 use crate::protocol::{SetId, SetReplacement};
 use client::{AccessTrace, CatalogSnapshot, Session};
 
@@ -87,6 +89,7 @@ struct Grid {
     retention: Duration,
     /// If false, all rows are copied under locks, as below feature level 5.
     can_backfill: bool,
+    steps_served: AtomicUsize,
     drivers: Mutex<JoinSet<()>>,
     feed: Mutex<feed::Feed>,
 }
@@ -147,6 +150,17 @@ impl Schema for Manager {
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
         self.0.record_lost_slots(&self.1, lost).await.map(|()| Vec::new())
     }
+
+    fn worker_for(&self, set: SetId) -> Option<u32> {
+        Some(set)
+    }
+
+    async fn request_step(&self, _: u32, step: &MoveStep) -> Option<StepResult> {
+        let step = postcard::from_bytes(&postcard::to_allocvec(step).unwrap()).unwrap();
+        let result = Mover::serve(&self.0.world.coordinator_of(0), self, step).await.ok()??;
+        // Every third response is lost.
+        (self.0.steps_served.fetch_add(1, Ordering::Relaxed) % 3 != 1).then_some(result)
+    }
 }
 
 #[async_trait]
@@ -174,6 +188,7 @@ impl Grid {
             model: Mutex::new(Model { slots, version: 1, live_sets, assigned, stable_sets, ..Model::default() }),
             catalogs: [Mutex::new(catalog.clone()), Mutex::new(catalog)],
             traces: Mutex::default(),
+            steps_served: AtomicUsize::new(0),
             drivers: Mutex::default(),
             feed: Mutex::default(),
             initial_map,

@@ -109,6 +109,26 @@ fn rows_of_several_pages_and_owners_arrive_with_the_changes_made_after_their_sca
     });
 }
 
+#[test]
+fn a_large_extent_is_copied_and_purged_in_steps_although_responses_are_lost() {
+    runtime().block_on(async {
+        let (manager, spare) = start(&SimFaults::default()).await;
+        let (mut slots, mut rows) = ([owners(&manager)[0]; SLOTS], Vec::new());
+        assert!(reach(&manager, &manager, 2, &slots).await);
+        for (slot, count) in [9000_u16, 9000, 9000, 10].into_iter().enumerate() {
+            let row = |row: u16| (Bytes::from([&key_of(slot)[..], &row.to_be_bytes()].concat()), Bytes::from("v"));
+            rows.push(Vec::from_iter((0..count).map(row)));
+            write(&manager, slots[0], (0..count).map(row).map(|(key, value)| (key, Some(value)))).await;
+        }
+        (slots[0], slots[2]) = (spare, spare);
+        assert!(reach(&manager, &manager, 3, &slots).await);
+        assert!(rows_in(&manager, spare).await == [&rows[0][..], &rows[2]].concat());
+        assert!(rows_in(&manager, slots[1]).await == [&rows[1][..], &rows[3]].concat());
+        assert!(manager.0.steps_served.load(Ordering::Relaxed) >= 4, "a count, two copies and a purge");
+        manager.0.drivers.lock().abort_all();
+    });
+}
+
 /// Returns the rows that a target has after an outdated mover has sent it a row that was deleted meanwhile.
 async fn rows_after_an_outdated_backfill(faults: &SimFaults) -> usize {
     let (manager, spare) = start(faults).await;

@@ -4,6 +4,10 @@
 //! This path handles only entries that raise no error or conflict. If a row's entry cannot be computed, occurs twice,
 //! or has a key that another transaction has used, the row is returned to the caller, which locks and rereads it with
 //! [`Build::add`].
+//!
+//! If the entries of a divided build cross replica sets, a pass does only half of this. A *reader* derives the entries
+//! of one set's rows and sends them on. A *loader* receives one set's entries from all readers, and sorts and loads
+//! them.
 
 use std::sync::Arc;
 
@@ -11,6 +15,7 @@ use bytes::Bytes;
 use futures::future::join;
 use serde::{Deserialize, Serialize};
 
+use super::shuffle::{EntryBatch, Shuffle};
 use super::{ExternalSort, RowPage, RowScan, shadow_records};
 use crate::cancel::yield_now;
 use crate::catalog::Table;
@@ -44,6 +49,16 @@ pub(crate) struct TablePart {
     pub(crate) slot: u16,
 }
 
+/// How a large build is divided among the replica sets.
+#[derive(PartialEq)]
+pub(crate) struct Division {
+    pub(crate) layout: SetLayout,
+    /// One slot of each set that has rows of the table.
+    pub(crate) sources: Vec<u16>,
+    /// Whether an entry may belong to another set than its row.
+    pub(crate) crosses_sets: bool,
+}
+
 /// The kind of records that a build derives from each row.
 enum Output {
     Entries {
@@ -69,27 +84,33 @@ pub(crate) struct BulkLoad {
     sort: ExternalSort,
     /// The next records to load, which were sorted while the previous ones were in flight.
     next_records: Vec<Record>,
-    /// Rows read so far.
+    /// Set for a reader, which leaves `sort` empty.
+    shuffle: Option<Shuffle>,
+    /// The batches that a loader has received after its sort was full. They are sorted after the others are loaded.
+    overflow: Vec<EntryBatch>,
+    /// Rows read or received so far.
     pub(crate) rows: u64,
     /// Entries not yet loaded.
     pub(crate) entries_left: u64,
 }
 
 impl Build {
-    /// The replica sets, if the table is large and every entry stays in the set of its row. Entries that cross sets
-    /// must be sorted together, or else the files that each set receives would overlap.
-    pub(crate) async fn parts(&self, database: &dyn Database) -> Result<Option<SetLayout>, Error> {
+    /// `None` if the table is small or duplicated, or if one set has all its rows and one gets all entries.
+    pub(crate) async fn division(&self, database: &dyn Database) -> Result<Option<Division>, Error> {
         let Some(RowScan { table, mut transaction }) = self.begin_row_scan(database).await? else { return Ok(None) };
-        let is_local = match (table.index(self.index), &table.shadow_table) {
-            (Some(index), _) => !index.is_global(&table),
+        let source = Placement::of_all(&table);
+        let (is_local, destination) = match (table.index(self.index), &table.shadow_table) {
+            (Some(index), _) => (!index.is_global(&table), source),
             (None, Some(shadow)) => {
-                shadow.placement.is_none()
+                let is_local = shadow.placement.is_none()
                     && !table.hash_columns().contains(&shadow.column)
-                    && !shadow.indexes.iter().any(|index| index.is_global(&table))
+                    && !shadow.indexes.iter().any(|index| index.is_global(&table));
+                (is_local, Placement::of_all(&shadow.table(&table)))
             }
-            (None, None) => false,
+            (None, None) => return Ok(None),
         };
-        let can_divide = is_local && Placement::of_all(&table) == Placement::AllSlots;
+        let ends = [source, destination];
+        let can_divide = ends.contains(&Placement::AllSlots) && !ends.contains(&Placement::Duplicate);
         let Some(layout) = transaction.index_builds().set_layout().filter(|it| can_divide && it.slots.len() > 1) else {
             return Ok(None);
         };
@@ -100,7 +121,8 @@ impl Build {
         {
             rows += page.len();
         }
-        Ok((rows >= DIVIDED_ROWS_MIN).then_some(layout))
+        let sources = if let Placement::Slot(home) = source { vec![home] } else { layout.slots.clone() };
+        Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, sources, crosses_sets: !is_local }))
     }
 
     /// Begins a pass of at most `runs_max` sorted runs over the table, or over one part of it. `None` if storage cannot
@@ -149,6 +171,8 @@ impl Build {
             codec,
             sort,
             next_records,
+            shuffle: None,
+            overflow: Vec::new(),
             rows: 0,
             entries_left: 0,
         }))
@@ -156,6 +180,41 @@ impl Build {
 }
 
 impl BulkLoad {
+    /// Makes a new pass a reader.
+    pub(crate) fn begin_sending(&mut self) {
+        self.shuffle = Some(Shuffle::new(self.row_scan.transaction.index_builds().slots_by_set()));
+    }
+
+    /// A reader's entries of the last `rows` rows: one batch for each set of the [`SetLayout`].
+    pub(crate) fn take_batches(&mut self, rows: u64) -> Result<Vec<EntryBatch>, Error> {
+        let snapshot = self.row_scan.transaction.index_builds().snapshot_timestamp();
+        let batches = self.shuffle.as_mut().zip(snapshot).map(|(shuffle, snapshot)| shuffle.take(snapshot, rows));
+        batches.ok_or_else(|| Error::internal("a pass has no entries to send"))
+    }
+
+    /// Makes a new pass a loader. Its catalog is validated now, so that later DDL on the table does not fail it.
+    pub(crate) async fn begin_receiving(&mut self) -> Result<(), Error> {
+        self.row_scan.transaction.validate().await
+    }
+
+    /// Adds a reader's entries to a loader. Returns whether the readers should stop, because the sort is full.
+    pub(crate) async fn receive(&mut self, batch: EntryBatch) -> Result<bool, Error> {
+        self.row_scan.transaction.index_builds().add_source_snapshot(batch.snapshot);
+        (self.rows, self.entries_left) = (self.rows + batch.rows, self.entries_left + batch.count);
+        while self.spill_chunk().await {}
+        let is_full = self.is_full();
+        if is_full {
+            self.overflow.push(batch);
+        } else {
+            self.sort_batch(&batch)?;
+        }
+        Ok(is_full)
+    }
+
+    fn sort_batch(&mut self, batch: &EntryBatch) -> Result<(), Error> {
+        batch.for_each(|placement, key, value| self.sort.push(placement, key, value, false))
+    }
+
     /// Spills one chunk to free memory for more pages. Call it again until it returns false.
     pub(crate) async fn spill_chunk(&mut self) -> bool {
         let has_more = self.sort.spill_chunk();
@@ -170,7 +229,8 @@ impl BulkLoad {
         self.sort.is_full()
     }
 
-    /// Adds the entries of a page to the sort. Returns the rows that need the locking path, and where the scan resumes.
+    /// Adds the entries of a page to the sort, or to a reader's batches. Returns the rows that need the locking path,
+    /// and where the scan resumes.
     pub(crate) async fn read_page(&mut self, from: Option<Bytes>) -> Result<RowPage, Error> {
         let RowScan { table, transaction } = &mut self.row_scan;
         let page = transaction.scan(&self.scan, from.map(ScanCursor)).await?;
@@ -194,7 +254,12 @@ impl BulkLoad {
                 Ok(entries) => {
                     self.entries_left += entries.len() as u64;
                     entry_bytes += entries.iter().map(|it| it.key.len() + it.value.len()).sum::<usize>();
-                    entries.iter().for_each(|it| self.sort.push(it.placement, &it.key, &it.value, it.exclusive));
+                    match &mut self.shuffle {
+                        Some(shuffle) => entries.iter().try_for_each(|entry| shuffle.push(entry))?,
+                        None => {
+                            entries.iter().for_each(|it| self.sort.push(it.placement, &it.key, &it.value, it.exclusive))
+                        }
+                    }
                 }
                 // The row may have been corrected since the snapshot.
                 Err(_) => failed.push((Placement::of_key(table, &key)?, key)),
@@ -221,6 +286,10 @@ impl BulkLoad {
         let chunks = if is_busy { 1 } else { IDLE_CHUNKS };
         let mut records = std::mem::take(&mut self.next_records);
         if records.is_empty() {
+            records = take_sorted(&mut self.sort, chunks).await?;
+        }
+        if records.is_empty() && !self.overflow.is_empty() {
+            std::mem::take(&mut self.overflow).iter().try_for_each(|batch| self.sort_batch(batch))?;
             records = take_sorted(&mut self.sort, chunks).await?;
         }
         if records.is_empty() {

@@ -1,0 +1,96 @@
+//! The messages with which a session has other gateways work on a divided index build or verification. They exist from
+//! feature level 5 on.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::pass::Role;
+use crate::exec::Build;
+use crate::exec::maintenance::index_build::{EntryBatch, TablePart};
+use crate::exec::maintenance::verify::{DigestScan, DigestStep};
+use crate::storage::Gateways;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    Step {
+        /// Identifies the pass.
+        id: u64,
+        /// Counts its requests. A repeated one must not be served, because the rows in its first response may be lost.
+        number: u64,
+        /// Only in the first request.
+        spec: Option<PassSpec>,
+    },
+    /// Gives entries to the loader with this id.
+    Deliver(u64, EntryBatch),
+    /// Continues a scan of a verification, at an epoch.
+    Digest(u64, DigestScan),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct PassSpec {
+    /// Its position is that of the part.
+    pub build: Build,
+    pub part: TablePart,
+    pub role: Role,
+    pub runs_max: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Response {
+    /// As a [`super::pass::PassStep`], with the slot of each row.
+    Worked {
+        rows_to_lock: Vec<(u16, Bytes)>,
+        rows_done: u64,
+        end: Option<Option<Bytes>>,
+    },
+    /// The pass cannot begin, or has been dropped.
+    Unavailable,
+    Failed(Vec<u8>),
+    Delivered {
+        is_full: bool,
+    },
+    Digested(DigestStep),
+}
+
+impl Request {
+    pub(super) async fn send(self, gateways: &dyn Gateways, gateway: u32) -> Option<Response> {
+        postcard::from_bytes(&gateways.request_index_step(gateway, &postcard::to_allocvec(&self).ok()?).await?).ok()
+    }
+}
+
+/// A pass at some gateway.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct PassAddress {
+    pub gateway: u32,
+    id: u64,
+}
+
+impl PassAddress {
+    /// Returns whether the loader is full. `None` if the entries may not have arrived.
+    pub(super) async fn deliver(&self, batch: EntryBatch, gateways: &dyn Gateways) -> Option<bool> {
+        match Request::Deliver(self.id, batch).send(gateways, self.gateway).await? {
+            Response::Delivered { is_full } => Some(is_full),
+            _ => None,
+        }
+    }
+}
+
+/// The session's handle to a pass.
+pub(super) struct RemotePass {
+    pub address: PassAddress,
+    requests: u64,
+    spec: Option<PassSpec>,
+}
+
+impl RemotePass {
+    /// The pass begins with its first step.
+    pub(super) fn new(gateway: u32, spec: PassSpec) -> RemotePass {
+        RemotePass { address: PassAddress { gateway, id: rand::random() }, requests: 0, spec: Some(spec) }
+    }
+
+    pub(super) async fn step(&mut self, gateways: &dyn Gateways) -> Option<Response> {
+        let request = Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take() };
+        self.requests += 1;
+        request.send(gateways, self.address.gateway).await
+    }
+}
