@@ -9,6 +9,7 @@ mod first_rows;
 mod inlined_functions;
 mod inverted;
 mod key_conditions;
+mod large_cascades;
 mod needless_work;
 mod pace;
 mod parameter_values;

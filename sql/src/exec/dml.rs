@@ -16,6 +16,7 @@ pub(crate) mod exclusion;
 pub(crate) mod input_spool;
 pub(crate) mod integrity;
 pub(crate) mod merge;
+mod parent_keys;
 mod partition_writer;
 pub(crate) mod parts;
 mod referenced_partitions;

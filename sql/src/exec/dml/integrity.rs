@@ -17,6 +17,7 @@ use quorate_levels::Feature;
 
 use super::children::{SearchPurpose, children};
 use super::exclusion::{Exclusion, prefix_lock, take_locks};
+use super::parent_keys::{ParentKeys, Parents};
 use super::referenced_partitions::by_leaf;
 use super::referential_actions::{Actions, CycleDetector, Step, TriggerContext};
 use super::triggers::is_replica;
@@ -34,8 +35,19 @@ use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
-/// A referenced key that was removed and, if an UPDATE removed it, the row's new key.
-pub(crate) type RemovedKey = (Row, Option<Row>);
+/// The keys that a foreign key's parents have lost.
+#[derive(Default)]
+struct RemovedKeys {
+    deleted: ParentKeys,
+    updated: ParentKeys,
+}
+
+/// A check that is due after the referential actions.
+enum DueCheck {
+    InMemory(ConstraintCheck),
+    /// A check without values, and the spilled parents whose keys it must get.
+    Spilled(ConstraintCheck, ParentKeys),
+}
 
 /// The checks and referential actions that the changes of one table require. Constraints are named by their ids.
 #[derive(Default)]
@@ -43,14 +55,20 @@ pub(crate) struct PendingConstraintChecks {
     /// The values that were written, by constraint.
     added: BTreeMap<u32, Vec<Row>>,
     /// The referenced keys that were removed, by foreign key and child table.
-    removed: BTreeMap<(u32, u32), Vec<RemovedKey>>,
+    removed: BTreeMap<(u32, u32), RemovedKeys>,
     /// The number of values in `added` that failed their last check.
     unresolved: usize,
 }
 
 impl PendingConstraintChecks {
     /// Records the foreign key checks that a row change requires. Returns whether it removes a referenced key.
-    pub(crate) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
+    pub(crate) fn note(
+        &mut self,
+        table: &Table,
+        old: Option<&[Value]>,
+        new: Option<&[Value]>,
+        context: &StatementContext,
+    ) -> Result<bool, Error> {
         let mut removes_key = false;
         let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.column_values(columns, row)));
         for key in table.foreign_keys.iter().filter(|key| !key.is_unenforced) {
@@ -69,8 +87,9 @@ impl PendingConstraintChecks {
                 && !table.disabled_foreign_keys.contains(&reference.foreign_key)
             {
                 let removed = self.removed.entry((reference.foreign_key, reference.child)).or_default();
-                removed.push((old, new));
-                check_pending_limit(removed.len())?;
+                let parents = if new.is_some() { &mut removed.updated } else { &mut removed.deleted };
+                parents.rows.push(old.into_iter().chain(new.into_iter().flatten()).collect());
+                parents.spill_if_large(context)?;
                 removes_key = true;
             }
         }
@@ -81,19 +100,20 @@ impl PendingConstraintChecks {
     /// For foreign keys that reference an ancestor of `table`, this changes that deletion into an update to `new`.
     pub(super) fn note_move(
         &mut self,
-        catalog: &Catalog,
         table: &Table,
         old: &[Value],
         new: &[Value],
+        context: &StatementContext,
     ) -> Result<(), Error> {
         for reference in &table.references {
             let key = (reference.foreign_key, reference.child);
             let [old, new] = [old, new].map(|row| table.column_values(&reference.referenced, row));
-            if catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
-                && let Some(removed) =
-                    self.removed.get_mut(&key).and_then(|removed| removed.last_mut()).filter(|removed| removed.0 == old)
+            if context.catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
+                && let Some(removed) = self.removed.get_mut(&key)
+                && removed.deleted.rows.pop_if(|last| *last == old).is_some()
             {
-                removed.1 = Some(new);
+                removed.updated.rows.push([old, new].concat());
+                removed.updated.spill_if_large(context)?;
             }
         }
         Ok(())
@@ -167,27 +187,27 @@ impl PendingConstraintChecks {
             let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
             for (table, mut pending_checks) in std::mem::take(&mut changed) {
                 pending_checks.skip_on_replica(table, context);
-                constraint_checks.extend(pending_checks.take_checks(table));
+                constraint_checks.extend(pending_checks.take_checks(table).into_iter().map(DueCheck::InMemory));
                 for ((constraint, child), removed) in pending_checks.removed {
                     let link = context.catalog.link(child, constraint)?;
-                    let (updated, deleted): (Vec<RemovedKey>, _) =
-                        removed.into_iter().partition(|(_, new)| new.is_some());
-                    cycles.refuse_cycle(link, &updated)?;
-                    let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
-                    for (action, removed) in steps.into_iter().filter(|(_, removed)| !removed.is_empty()) {
-                        let (old, new): (Vec<Row>, _) = removed.into_iter().unzip();
-                        // SET DEFAULT needs the check too, because the child's default may equal the removed key.
-                        if matches!(action, Action::NoAction | Action::SetDefault) {
-                            constraint_checks.push(ConstraintCheck {
-                                table: child,
-                                constraint,
-                                values: old.clone(),
-                                is_from_parent: true,
-                            });
+                    cycles.refuse_cycle(link, removed.updated.as_parents())?;
+                    let steps = [
+                        (Step { link, action: link.key.on_delete, is_update: false }, removed.deleted),
+                        (Step { link, action: link.key.on_update, is_update: true }, removed.updated),
+                    ];
+                    for (step, keys) in steps.into_iter().filter(|(_, keys)| keys.as_parents().len() > 0) {
+                        if step.action != Action::NoAction {
+                            let actions = actions.entry(child).or_insert_with(|| Actions::new(context));
+                            actions.add(step, keys.as_parents(), context, transaction).await?;
                         }
-                        if action != Action::NoAction {
-                            let step = Step { link, action, old, new };
-                            actions.entry(child).or_default().add(step, context, transaction).await?;
+                        // SET DEFAULT needs the check too, because the child's default may equal the removed key.
+                        if matches!(step.action, Action::NoAction | Action::SetDefault) {
+                            let check =
+                                ConstraintCheck { table: child, constraint, values: Vec::new(), is_from_parent: true };
+                            constraint_checks.push(match keys.as_parents().in_memory() {
+                                Some(parents) => DueCheck::InMemory(check.with_removed_keys(parents, link)),
+                                None => DueCheck::Spilled(check, keys),
+                            });
                         }
                     }
                 }
@@ -204,7 +224,14 @@ impl PendingConstraintChecks {
             }
             may_have_changed |= !changed.is_empty();
         }
-        for mut constraint_check in constraint_checks {
+        for due in constraint_checks {
+            let mut constraint_check = match due {
+                DueCheck::InMemory(constraint_check) => constraint_check,
+                DueCheck::Spilled(check, keys) => {
+                    Box::pin(check.run_for_spilled(keys.as_parents(), context, transaction)).await?;
+                    continue;
+                }
+            };
             if constraint_check.can_defer_unchecked(context) {
                 context.deferred().queue_check(constraint_check)?;
                 continue;
@@ -226,6 +253,48 @@ impl PendingConstraintChecks {
 }
 
 impl ConstraintCheck {
+    fn with_removed_keys(&self, parents: &[Row], link: Link<'_>) -> ConstraintCheck {
+        let values = parents.iter().map(|parent| parent[..link.key.columns.len()].to_vec()).collect();
+        ConstraintCheck { values, ..*self }
+    }
+
+    /// Runs this check of a foreign key for the keys that parents have lost. A deferred check is queued only if it does
+    /// not pass yet, because the queue is in memory.
+    async fn run_for_spilled(
+        &self,
+        parents: Parents<'_>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let link = context.catalog.link(self.table, self.constraint)?;
+        let (mut missing, mut position) = (ParentKeys::default(), 0);
+        while let Some(batch) = parents.next_batch(&mut position)? {
+            let mut check = self.with_removed_keys(&batch, link);
+            check.narrow(context, transaction).await?;
+            missing.rows.append(&mut check.values);
+            missing.spill_if_large(context)?;
+        }
+        let missing = missing.as_parents();
+        if missing.len() == 0 {
+            return Ok(());
+        }
+        match ensure_no_children(link, missing, true, context, transaction).await {
+            Err(error)
+                if error.code == SqlState::FOREIGN_KEY_VIOLATION
+                    && context.deferred().defers(self, &context.catalog) =>
+            {
+                position = 0;
+                let mut values = Vec::new();
+                while let Some(batch) = missing.next_batch(&mut position)? {
+                    values.extend(batch.into_owned());
+                    check_pending_limit(values.len())?;
+                }
+                context.deferred().queue_check(ConstraintCheck { values, ..*self })
+            }
+            checked => checked,
+        }
+    }
+
     /// Whether this is a deferred check of child rows or unique values that can be queued without being run first. As
     /// in PostgreSQL, it then waits for other transactions only when the deferred check runs.
     fn can_defer_unchecked(&self, context: &StatementContext) -> bool {
@@ -292,7 +361,7 @@ impl ConstraintCheck {
         if has_rows {
             return Err(missing_parent_error(link, first));
         }
-        ensure_no_children(link, &self.values, self.is_from_parent, context, transaction).await
+        ensure_no_children(link, Parents::of(&self.values), self.is_from_parent, context, transaction).await
     }
 }
 
@@ -430,15 +499,15 @@ pub(crate) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Ac
 
 async fn ensure_no_children(
     link: Link<'_>,
-    parents: &[Row],
+    parents: Parents<'_>,
     blames_parent: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let purpose = SearchPurpose::Restrict { enough: 1, is_from_parent: blames_parent };
-    match children(link, parents, purpose, context, transaction).await?.first() {
-        Some((_, parent_index)) if blames_parent => Err(still_referenced_error(link, &parents[*parent_index])),
-        Some((_, parent_index)) => Err(missing_parent_error(link, &parents[*parent_index])),
+    match children(link, parents, purpose, &mut |_, _| Ok(()), context, transaction).await?.first {
+        Some((_, key)) if blames_parent => Err(still_referenced_error(link, &key)),
+        Some((_, key)) => Err(missing_parent_error(link, &key)),
         None => Ok(()),
     }
 }

@@ -17,8 +17,9 @@ use bytes::Bytes;
 
 use self::moves::{MovedRow, MovedRows};
 use self::triggers::ActionTriggers;
-use super::children::{SearchPurpose, children};
-use super::integrity::{PendingConstraintChecks, RemovedKey, still_referenced_error, whole_rows};
+use super::children::{SearchPurpose, children, spooled_key};
+use super::integrity::{PendingConstraintChecks, still_referenced_error, whole_rows};
+use super::parent_keys::{Parents, spill_space};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::{TriggerQueue, already_modified};
 use crate::cast::{Cast, CastContext, resolve_cast};
@@ -30,8 +31,10 @@ use crate::exec::query::Run;
 use crate::exec::query::evaluate::StoredEvaluator;
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::query::source::{FoundRow, fetch};
+use crate::exec::spill::{SortedRows, Sorter, StatementSpace};
 use crate::key::encode_key;
 use crate::logical::expression::{Expr, Scope};
+use crate::logical::query::SortKey;
 use crate::logical::target::Target;
 use crate::parse::ddl::{Action, TriggerEvent};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
@@ -48,7 +51,7 @@ pub(crate) type TriggerContext<'a> = (&'a Run, &'a mut TriggerQueue);
 pub(crate) struct CycleDetector {
     rounds: u32,
     /// The key changes so far, each with the id of its foreign key.
-    seen: HashSet<(u32, RemovedKey)>,
+    seen: HashSet<(u32, Row)>,
 }
 
 impl CycleDetector {
@@ -57,26 +60,28 @@ impl CycleDetector {
     }
 
     /// Fails with 54000 if a key has changed in the same way before.
-    pub(super) fn refuse_cycle(&mut self, Link { key, .. }: Link<'_>, updated: &[RemovedKey]) -> Result<(), Error> {
-        if self.rounds > ROUNDS_BEFORE_CYCLE_CHECK
-            && !updated.iter().all(|removed| self.seen.insert((key.id, removed.clone())))
+    pub(super) fn refuse_cycle(&mut self, Link { key, .. }: Link<'_>, updated: Parents<'_>) -> Result<(), Error> {
+        let mut position = 0;
+        while self.rounds > ROUNDS_BEFORE_CYCLE_CHECK
+            && let Some(batch) = updated.next_batch(&mut position)?
         {
-            let message = format!("the update cascades in a cycle through foreign key \"{}\"", key.name);
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .with_hint("Update the keys to unused temporary values first, and then to their final values."));
+            if !batch.iter().all(|parent| self.seen.insert((key.id, parent.clone()))) {
+                let message = format!("the update cascades in a cycle through foreign key \"{}\"", key.name);
+                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                    .with_hint("Update the keys to unused temporary values first, and then to their final values."));
+            }
+            check_pending_limit(self.seen.len())?;
         }
-        check_pending_limit(self.seen.len())
+        Ok(())
     }
 }
 
 /// The action of one foreign key for a set of parents, which were either all deleted or all updated.
+#[derive(Clone, Copy)]
 pub(crate) struct Step<'c> {
     pub link: Link<'c>,
     pub action: Action,
-    /// The keys that were removed.
-    pub old: Vec<Row>,
-    /// The new keys of the same parents; `None` for a deleted one.
-    pub new: Vec<Option<Row>>,
+    pub is_update: bool,
 }
 
 struct ColumnAssignment {
@@ -95,9 +100,9 @@ impl<'c> Step<'c> {
 
     /// The kind of change that the step makes to children.
     fn event(&self) -> Option<TriggerEvent> {
-        match (self.action, &self.new[0]) {
+        match (self.action, self.is_update) {
             (Action::NoAction | Action::Restrict, _) => None,
-            (Action::Cascade, None) => Some(TriggerEvent::Delete),
+            (Action::Cascade, false) => Some(TriggerEvent::Delete),
             _ => Some(TriggerEvent::Update),
         }
     }
@@ -105,7 +110,7 @@ impl<'c> Step<'c> {
     /// The ids of the columns that the step sets, with their ordinals in the foreign key.
     fn columns(&self) -> impl Iterator<Item = (usize, &usize)> {
         let key = self.link.key;
-        let all = self.new[0].is_some() || key.set_on_delete.is_empty();
+        let all = self.is_update || key.set_on_delete.is_empty();
         key.columns.iter().enumerate().filter(move |(_, id)| all || key.set_on_delete.contains(id))
     }
 
@@ -136,51 +141,91 @@ impl<'c> Step<'c> {
 struct Child {
     key: Bytes,
     step: usize,
-    /// The index of its parent in the step's `old`.
-    parent: usize,
+    /// The key that its parent has lost.
+    old: Row,
+    /// Its parent's new key; empty if the parent was deleted.
+    new: Row,
+}
+
+/// Reads the children of a round in the order of their keys.
+struct SortedChildren {
+    sorted: SortedRows,
+    /// The first child of the next chunk.
+    next: Option<Child>,
+}
+
+impl SortedChildren {
+    /// The children of up to [`KEYS_AT_ONCE`] rows. A row is listed once for each step that applies to it.
+    fn next_chunk(&mut self, steps: &[Step<'_>]) -> Result<Vec<Child>, Error> {
+        let mut chunk = Vec::from_iter(self.next.take());
+        let mut rows = chunk.len();
+        while let Some(mut row) = self.sorted.next_row()? {
+            let (key, step) = (spooled_key(&row)?, row[1].as_i64().unwrap_or_default() as usize);
+            let new = row.split_off(2 + steps[step].link.key.columns.len());
+            let child = Child { key, step, old: row.split_off(2), new };
+            rows += usize::from(chunk.last().is_none_or(|last| last.key != child.key));
+            if rows > KEYS_AT_ONCE {
+                self.next = Some(child);
+                break;
+            }
+            chunk.push(child);
+        }
+        Ok(chunk)
+    }
 }
 
 /// The steps of one round for one child table, with the rows that they apply to.
-#[derive(Default)]
 pub(crate) struct Actions<'c> {
     steps: Vec<Step<'c>>,
-    children: Vec<Child>,
+    /// Each child's key, the index of its step, and its parent.
+    children: Sorter,
+    count: usize,
+    space: StatementSpace,
 }
 
 impl<'c> Actions<'c> {
-    /// Finds the children of a step. Errors: 23503, 54000.
-    pub(crate) async fn add(
+    pub(super) fn new(context: &StatementContext) -> Actions<'c> {
+        let children = Sorter::new(vec![SortKey::ascending(0)]);
+        Actions { steps: Vec::new(), children, count: 0, space: spill_space(context) }
+    }
+
+    /// Finds the children of a step. Errors: 23503.
+    pub(super) async fn add(
         &mut self,
         step: Step<'c>,
+        parents: Parents<'_>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // RESTRICT tolerates children that earlier steps remove, and those steps remove at most the children that they
         // have found. If RESTRICT finds one child more than that, the constraint is certainly violated.
-        let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
+        let enough = (step.action == Action::Restrict).then_some(self.count + 1);
         let purpose = match enough {
             Some(enough) => SearchPurpose::Restrict { enough, is_from_parent: true },
             None => SearchPurpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
-        let found = children(step.link, &step.old, purpose, context, transaction).await?;
+        let number = self.steps.len() as i64;
+        let mut keep = |child: &[u8], parent: &[Value]| {
+            self.children.push([&[Value::Bytes(child.into()), Value::Int64(number)], parent].concat(), &self.space)
+        };
+        let found = children(step.link, parents, purpose, &mut keep, context, transaction).await?;
         // Keep a step without children if its table has triggers: statement triggers fire even if no row changes, and
         // UPDATE OF considers the columns of all steps.
-        if found.is_empty() && step.declaring_table(&context.catalog).triggers.is_empty() {
+        if found.count == 0 && step.declaring_table(&context.catalog).triggers.is_empty() {
             return Ok(());
         }
-        if let Some((_, first)) = found.first().filter(|_| enough.is_some_and(|enough| found.len() >= enough)) {
-            return Err(still_referenced_error(step.link, &step.old[*first]));
+        if let Some((_, key)) = found.first.filter(|_| enough.is_some_and(|enough| found.count >= enough)) {
+            return Err(still_referenced_error(step.link, &key));
         }
-        let number = self.steps.len();
-        self.children.extend(found.into_iter().map(|(key, parent)| Child { key, step: number, parent }));
+        self.count += found.count;
         self.steps.push(step);
-        check_pending_limit(self.children.len())
+        Ok(())
     }
 
     /// Deletes or updates the children, and returns the checks that this requires; `None` if there is no step. Rows
     /// that leave their partition are added to `moved`.
     pub(crate) async fn execute(
-        mut self,
+        self,
         moved: &mut Vec<MovedRows>,
         firing: Option<TriggerContext<'_>>,
         context: &StatementContext,
@@ -192,7 +237,7 @@ impl<'c> Actions<'c> {
             context.session_state.sequences.invalidate_epochs();
         }
         let target = context.binder().target(access.table.clone())?;
-        let mut children = std::mem::take(&mut self.children);
+        let mut children = SortedChildren { sorted: self.children.finish()?, next: None };
         let has_fired = firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused());
         let triggers = match firing {
             Some(firing) => Box::pin(ActionTriggers::begin(firing, &target, &self.steps, transaction)).await?,
@@ -211,10 +256,9 @@ impl<'c> Actions<'c> {
             target: &target,
             moved: BTreeMap::new(),
         };
-        children.sort_by(|a, b| a.key.cmp(&b.key));
-        let rows: Vec<&[Child]> = children.chunk_by(|a, b| a.key == b.key).collect();
         let deletes = |child: &Child| self.steps[child.step].event() == Some(TriggerEvent::Delete);
-        for chunk in rows.chunks(KEYS_AT_ONCE) {
+        while let Some(listed) = Some(children.next_chunk(&self.steps)?).filter(|listed| !listed.is_empty()) {
+            let chunk: Vec<&[Child]> = listed.chunk_by(|a, b| a.key == b.key).collect();
             let keys = chunk
                 .iter()
                 .map(|row| Ok((Placement::of_key(table, &row[0].key)?, row[0].key.clone())))
@@ -298,7 +342,7 @@ impl ChildChanges<'_, '_> {
         for child in children {
             let (step, Some(row)) = (&steps[child.step], &mut new) else { break };
             let reference = table.column_values(&step.link.key.columns, &old.row);
-            if may_be_stale && encode_key(0, &reference)? != encode_key(0, &step.old[child.parent])? {
+            if may_be_stale && encode_key(0, &reference)? != encode_key(0, &child.old)? {
                 continue;
             }
             if !versions.is_empty() {
@@ -367,16 +411,16 @@ impl ChildChanges<'_, '_> {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
-        let Step { link, action, old, new } = &self.steps[child.step];
-        let parent = match (action, &new[child.parent]) {
-            (Action::Restrict, _) => return Err(still_referenced_error(*link, &old[child.parent])),
-            (Action::Cascade, None) => return Ok(false),
-            (_, parent) => parent,
-        };
+        let Step { link, action, is_update } = self.steps[child.step];
+        match (action, is_update) {
+            (Action::Restrict, _) => return Err(still_referenced_error(link, &child.old)),
+            (Action::Cascade, false) => return Ok(false),
+            _ => {}
+        }
         for ColumnAssignment { part, position, cast, default } in &self.assignments[child.step] {
-            row[*position] = match (action, parent) {
-                (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
-                (Action::SetDefault, _) => self.evaluator.value(default, &[], context, transaction).await?,
+            row[*position] = match action {
+                Action::Cascade => cast.apply(context, child.new[*part].clone())?,
+                Action::SetDefault => self.evaluator.value(default, &[], context, transaction).await?,
                 _ => Value::Null,
             };
         }

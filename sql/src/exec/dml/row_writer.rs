@@ -153,7 +153,7 @@ pub(crate) struct RowWriter {
 impl RowWriter {
     /// Records that the row which was just deleted moves to another partition, as `new`.
     pub(super) fn note_move(&mut self, old: &[Value], new: &[Value], context: &StatementContext) -> Result<(), Error> {
-        self.pending_checks.note_move(&context.catalog, &self.target.table, old, new)
+        self.pending_checks.note_move(&self.target.table, old, new, context)
     }
 
     pub(crate) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
@@ -236,7 +236,7 @@ impl RowWriter {
         if let Some(old) = old {
             context.session_state.cursor_rows.note_change(&old.key);
         }
-        let loses_referenced_key = self.pending_checks.note(table, before, new)?;
+        let loses_referenced_key = self.pending_checks.note(table, before, new, context)?;
         let (change_kind, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
                 let value = encode(&target, (&old.key, new), None, context)?;
