@@ -7,6 +7,7 @@ step lasts until the grid is idle again, and the cost of the idle grid is subtra
 
 import argparse
 import contextlib
+import functools
 import tempfile
 import time
 from collections.abc import Callable
@@ -20,6 +21,12 @@ from local_grid import LocalGrid
 
 TARGET = 3
 JOIN_RUNS = 5
+# These steps are measured last, and have no target.
+CROSSING_SETS = {
+    "Global index": "CREATE GLOBAL INDEX ON orders (total)",
+    "Table move": "ALTER TABLE items DISTRIBUTE BY HASH (id, line)",
+}
+TARGET_STEPS = ("Co-located join", "CREATE INDEX", "Restore")
 # An idle grid of twelve instances is not quiet by the usual measure, so a step ends at this multiple of its idle cost.
 IDLE_FACTOR = 1.5
 
@@ -98,6 +105,9 @@ def measure(grid: LocalGrid, rows: Path) -> tuple[dict[str, Cost], str]:
     grid.admin("dbOpen bench -wait")
     if grid.sql(bulk.JOIN) != result:
         raise peers.BenchmarkError("the restored database has other rows")
+    costs["dbVerify"] = cost(lambda: grid.admin("dbVerify bench"))
+    for step, sql in CROSSING_SETS.items():
+        costs[step] = cost(functools.partial(grid.sql, sql))
     return costs, result
 
 
@@ -121,8 +131,8 @@ def benchmark() -> bool:
     for step, speedup in speedups.items():
         busiest = f"{small[step].busiest:.2f} | {large[step].busiest:.2f}"
         print(f"| {step} | {busiest} | {speedup:.1f} | {small[step].total:.1f} | {large[step].total:.1f} |")
-    is_met = min(speedups.values()) >= TARGET
-    print(f"\nA speedup of {TARGET}: {peers.verdict(is_met)}")
+    is_met = min(speedups[step] for step in TARGET_STEPS) >= TARGET
+    print(f"\nA speedup of {TARGET} for the first three steps: {peers.verdict(is_met)}")
     return is_met
 
 

@@ -11,6 +11,7 @@ use crate::backups::{destroy, open, take_backup};
 use crate::probes::{listen, metric};
 
 const ORDERS: i64 = 20_000;
+const NUMBERS: i64 = 300_000;
 const JOIN: &str =
     "SELECT region, count(*), sum(price + total) FROM orders JOIN items USING (id) GROUP BY 1 ORDER BY 1";
 const BULK_LOADED: &str = "quorate_bulk_loaded_rows_total";
@@ -25,6 +26,11 @@ async fn load_orders(session: &mut Session) {
     ] {
         session.batch(sql).await.unwrap();
     }
+}
+
+async fn load_numbers(session: &mut Session) {
+    session.batch("CREATE TABLE numbers (id int PRIMARY KEY, n int) DISTRIBUTE BY HASH (id)").await.unwrap();
+    session.batch(&format!("INSERT INTO numbers SELECT i, -i FROM generate_series(1, {NUMBERS}) i")).await.unwrap();
 }
 
 /// Three instances with one unreplicated set each, so that all traffic between them is rows or requests.
@@ -136,7 +142,7 @@ async fn each_leader_builds_its_part_of_an_index_and_loads_a_share_of_a_restore(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_leader_loads_its_share_of_a_global_index_a_moved_table_and_moved_slots() {
+async fn each_leader_loads_its_share_of_a_global_index_and_of_a_moved_table() {
     let mut grid = Grid::start_with(Options { k: 1, ..Options::slow_elections() }).await;
     let addresses = listen(&mut grid).await;
     let (mut session, loaded) = (grid.session(1), async || metric(&addresses, BULK_LOADED).await.unwrap());
@@ -156,37 +162,50 @@ async fn each_leader_loads_its_share_of_a_global_index_a_moved_table_and_moved_s
     assert_shared("ALTER TABLE orders DISTRIBUTE BY HASH (id)", 2 * ORDERS as u64).await;
     assert_eq!(session.rows(digest).await.unwrap(), wanted);
     assert_eq!(session.refused("INSERT INTO orders VALUES (0, 0, 0, md5('7'))").await, "23505");
-    grid.verify().await;
-
-    let before = loaded().await;
-    grid.admin().must("dbDistribute demo -replicaSets 6 -apply").await;
-    let movers = loaded().await.iter().zip(&before).filter(|(after, before)| after > before).count();
-    assert!(movers >= 2, "{movers} instances have copied rows");
-    assert_eq!(session.rows(digest).await.unwrap(), wanted);
-    assert_eq!(session.number("SELECT count(*) FROM items").await.unwrap(), 2 * ORDERS);
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_divided_verification_counts_every_entry_and_finds_a_wrong_one() {
+async fn several_leaders_copy_the_moving_slots_of_a_large_table() {
+    let mut grid = Grid::start_with(Options { k: 1, ..Options::slow_elections() }).await;
+    let addresses = listen(&mut grid).await;
+    load_numbers(&mut grid.session(1)).await;
+    grid.admin().must("dbDistribute demo -replicaSets 6 -apply").await;
+    let copied = metric(&addresses, BULK_LOADED).await.unwrap();
+    assert!(copied.iter().filter(|rows| **rows > 0).count() >= 2, "{copied:?}");
+    let sum = "SELECT sum(n) FROM numbers WHERE n = -id";
+    assert_eq!(grid.session(2).number(sum).await.unwrap(), -NUMBERS * (NUMBERS + 1) / 2);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_divided_verification_sends_only_digests_and_finds_a_wrong_entry() {
     let grid = unreplicated_grid().await;
     let mut session = grid.session(1);
-    load_orders(&mut session).await;
-    let indexes = "
-        CREATE FUNCTION unsteady(id int) RETURNS float8 IMMUTABLE LANGUAGE sql AS
-            'SELECT CASE WHEN $1 = 19999 THEN random() ELSE 0 END';
-        CREATE UNIQUE INDEX sound ON orders (note);
-        CREATE INDEX unsound ON orders (unsteady(id)) WHERE id > 19000";
-    session.batch(indexes).await.unwrap();
-    eventually("the indexes are compared", SETTLE, async || {
+    load_numbers(&mut session).await;
+    session.batch("CREATE UNIQUE INDEX sound ON numbers (n)").await.unwrap();
+    let verify = async |wanted: &[(&str, u64, u64, u64)]| {
+        let before = grid.network().bytes_sent();
         let verified = grid.admin().verify("demo").await?;
         ensure!(verified.identical && verified.indexes_message.is_empty(), "{verified:?}");
-        let found =
-            Vec::from_iter(verified.indexes.iter().map(|it| (&it.index[..], it.entries, it.missing, it.surplus)));
-        assert_eq!(found, [("sound", ORDERS as u64, 0, 0), ("unsound", 1000, 1, 1)]);
+        let found = verified.indexes.iter().map(|it| (&it.index[..], it.entries, it.missing, it.surplus));
+        assert_eq!(Vec::from_iter(found), wanted);
+        Ok(grid.network().bytes_sent() - before)
+    };
+    let sound = ("sound", NUMBERS as u64, 0, 0);
+    // The rows and entries on other instances take over 7 MB. A few pages show that the table is large.
+    eventually("only digests travel", SETTLE, async || {
+        let bytes = verify(&[sound]).await?;
+        ensure!(bytes < 3_000_000, "{bytes} bytes");
         Ok(())
     })
     .await;
+    let unsound = "
+        CREATE FUNCTION unsteady(id int) RETURNS float8 IMMUTABLE LANGUAGE sql AS
+            'SELECT CASE WHEN $1 = 777 THEN random() ELSE 0 END';
+        CREATE INDEX unsound ON numbers (unsteady(id)) WHERE id <= 1000";
+    session.batch(unsound).await.unwrap();
+    eventually("the indexes are compared", SETTLE, async || verify(&[sound, ("unsound", 1000, 1, 1)]).await).await;
     session.batch("DROP INDEX unsound").await.unwrap();
     grid.finish().await;
 }

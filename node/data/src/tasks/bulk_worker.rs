@@ -13,7 +13,7 @@ use crate::database::gateways::{INDEX_TAG, MOVE_TAG};
 use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, internal_session};
 
-/// How often abandoned passes of index builds are looked for.
+/// The interval of checks for abandoned passes of index builds.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts the task that serves the steps, each on a core of its own.

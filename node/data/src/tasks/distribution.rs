@@ -14,6 +14,7 @@ use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Distribution, ObjectDescriptor, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
+use quorate_sql::key::storage_id;
 use quorate_sql::replication::{slot_rows, valid_slot_names};
 use quorate_sql::sequences::{has_counter_in, is_usable_bound};
 use quorate_sql::storage::Placement;
@@ -59,6 +60,21 @@ fn tables_in_slots(catalog_snapshot: &CatalogSnapshot) -> Vec<&Table> {
     let mut tables: Vec<_> = stored.filter(|table| table.distribution != Distribution::Duplicate).collect();
     tables.sort_by_cached_key(|table| table.display_name());
     tables
+}
+
+/// The extent with a storage id.
+fn extent_of(catalog_snapshot: &CatalogSnapshot, id: u32) -> Option<Extent> {
+    let (start, end) = range_of(id);
+    if id == TRANSACTIONS {
+        return Some(Extent { start, end, slot_of: Some(Box::new(|key, _| Ok(slot_of_transaction(key)))) });
+    }
+    let extent = catalog_snapshot.extents().0.get(&id)?.clone();
+    let is_spread = !extent.is_duplicate();
+    let slot_of: SlotOf = Box::new(move |key, value| match extent.placement(key, value).map_err(failed)? {
+        Placement::Slot(slot) => Ok(slot),
+        other => Err(TxnError::Fatal(format!("a row of storage id {id} belongs to {other:?}"))),
+    });
+    Some(Extent { start, end, slot_of: is_spread.then_some(slot_of) })
 }
 
 #[async_trait]
@@ -140,17 +156,12 @@ impl Schema for Database {
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
         let catalog_snapshot =
             CatalogSnapshot::new(version_of(catalog)?, catalog.clone(), &self.inner.first_map).map_err(failed)?;
-        let of_sql = catalog_snapshot.extents().0.clone().into_iter().map(|(id, extent)| {
-            let is_spread = !extent.is_duplicate();
-            let slot_of: SlotOf = Box::new(move |key, value| match extent.placement(key, value).map_err(failed)? {
-                Placement::Slot(slot) => Ok(slot),
-                other => Err(TxnError::Fatal(format!("a row of storage id {id} belongs to {other:?}"))),
-            });
-            (id, is_spread.then_some(slot_of))
-        });
-        let records: SlotOf = Box::new(|key, _| Ok(slot_of_transaction(key)));
-        let extent = |(id, slot_of)| Extent { start: range_of(id).0, end: range_of(id).1, slot_of };
-        Ok(of_sql.chain([(TRANSACTIONS, Some(records))]).map(extent).collect())
+        let ids = catalog_snapshot.extents().0.keys().copied().chain([TRANSACTIONS]);
+        Ok(ids.filter_map(|id| extent_of(&catalog_snapshot, id)).collect())
+    }
+
+    fn cached_extent(&self, key: &[u8]) -> Option<Extent> {
+        extent_of(&self.inner.catalog_snapshot(), storage_id(key)?)
     }
 
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {

@@ -98,6 +98,9 @@ pub trait Schema: Send + Sync {
     /// All key ranges outside the catalog.
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError>;
 
+    /// The extent that contains a key, if this instance's cached catalog has it. An extent's placement never changes.
+    fn cached_extent(&self, key: &[u8]) -> Option<Extent>;
+
     /// Restores the invariants between rows after some slots have lost their rows. Only this call may use those slots
     /// meanwhile. Returns notes for the operator. Must be idempotent.
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;

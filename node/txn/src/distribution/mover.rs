@@ -256,7 +256,7 @@ impl Mover<'_> {
         }
     }
 
-    pub(super) async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<CatalogRows, TxnError> {
+    async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<CatalogRows, TxnError> {
         let (mut rows, mut range) = (CatalogRows::new(), scan_range(self.schema.catalog()));
         loop {
             let page = txn.scan(set, &range).await?;

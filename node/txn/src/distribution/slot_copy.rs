@@ -31,7 +31,7 @@ const ROW_OVERHEAD: usize = 128;
 /// The longest that rows are collected. A low bandwidth thus gives small batches, and not bursts.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// A key range that one instance copies has about this many rows of one owner.
-const RANGE_ROWS: u64 = 64 << 10;
+const RANGE_ROWS: u64 = if cfg!(test) { 4 << 10 } else { 64 << 10 };
 
 /// Scanned rows on the way to their targets.
 #[derive(Default)]
@@ -101,11 +101,17 @@ impl Mover<'_> {
         report(first.rows);
         let Some(rest) = first.rest else { return Ok(vec![extent]) };
         let count_in = async |set: SetId| {
-            let (mut remaining, mut bounds) = (Some(rest.clone()), Vec::new());
+            let (mut remaining, mut bounds, mut undivided) = (Some(rest.clone()), Vec::new(), 0);
             while let Some(range) = remaining {
                 let result = self.run_near(set, stored, slot_of, Work::Count(set), range).await?;
                 report(result.rows);
-                bounds.extend(result.bounds.into_iter().chain(result.rest.as_ref().map(|(start, _)| start.clone())));
+                bounds.extend(result.bounds);
+                // The rows after the last bound of each step add up to further ranges.
+                undivided += result.scanned % RANGE_ROWS;
+                if let Some((start, _)) = result.rest.as_ref().filter(|_| undivided >= RANGE_ROWS) {
+                    bounds.push(start.clone());
+                    undivided = 0;
+                }
                 remaining = result.rest;
             }
             Ok::<_, TxnError>(bounds)
@@ -115,8 +121,7 @@ impl Mover<'_> {
             counts.push(count_in(set));
         }
         let longest = try_join_all(counts).await?.into_iter().max_by_key(Vec::len).unwrap_or_default();
-        let mut bounds: Vec<Bytes> = [vec![extent.0, rest.0.clone()], longest, vec![extent.1]].concat();
-        bounds.dedup();
+        let bounds: Vec<Bytes> = [vec![extent.0], longest, vec![extent.1]].concat();
         Ok(bounds.windows(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
     }
 

@@ -92,7 +92,7 @@ impl MoveObserver for Unobserved {
 }
 
 impl Mover<'_> {
-    /// Runs a step for another instance's mover. `None` if the map has changed, or the extent is gone.
+    /// Runs a step for another instance's mover. `None` if the map has changed, or the extent is unknown here.
     ///
     /// # Errors
     /// Any transaction error.
@@ -103,15 +103,13 @@ impl Mover<'_> {
     ) -> Result<Option<StepResult>, TxnError> {
         let mover = Mover { coordinator, schema, observer: &Unobserved, faults: InjectedFaults::default() };
         let mut reader = coordinator.begin(Options::default());
-        let catalog = mover.read_catalog(&mut reader, step.source).await?;
+        let found = reader.get(step.source, &[schema.map_key()]).await?.pop().flatten();
         reader.commit().await?;
-        if catalog.get(&schema.map_key()) != step.map.as_ref() {
-            return Ok(None);
-        }
-        let map = step.map.as_ref().map_or_else(|| Ok(schema.initial_map()), |row| Map::decode(row))?;
-        let mut extents = schema.extents(&catalog)?.into_iter();
-        let extent = extents.find(|extent| extent.start <= step.range.0 && step.range.1 <= extent.end);
-        let Some(slot_of) = extent.and_then(|extent| extent.slot_of) else { return Ok(None) };
+        let slot_of = schema.cached_extent(&step.range.0).and_then(|extent| extent.slot_of);
+        let Some(slot_of) = slot_of.filter(|_| found == step.map) else { return Ok(None) };
+        let map = found.as_ref().map_or_else(|| Ok(schema.initial_map()), |row| Map::decode(row))?;
+        // Of the catalog's rows, a step needs only the map's.
+        let catalog = found.map(|row| (schema.map_key(), row)).into_iter().collect();
         let stored = StoredCatalog { map, catalog, source: step.source };
         mover.run_here(&stored, &slot_of, step.work, &step.range).await.map(Some)
     }

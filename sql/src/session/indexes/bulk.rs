@@ -1,10 +1,12 @@
 //! Drives the bulk path of an index build: locks the rows that its passes leave out, and stores its progress.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 
 use super::pass::{Pass, Role};
+use super::requests::LivePasses;
 use super::{BATCH_ROWS_MIN, REPORT_EVERY, retry_step, step};
 use crate::cancel::Timer;
 use crate::error::Error;
@@ -29,6 +31,7 @@ pub(super) struct Driver<'a> {
     last_seen: &'a mut Option<Build>,
     pub context: &'a StatementContext,
     pub timer: &'a dyn Timer,
+    pub passes: Arc<LivePasses>,
     reported: Option<Instant>,
     meter: RateMeter,
     batch_rows: usize,
@@ -47,6 +50,7 @@ impl<'a> Driver<'a> {
             last_seen,
             context,
             timer,
+            passes: Arc::default(),
             reported: None,
             batch_rows: BATCH_ROWS_MIN,
         }

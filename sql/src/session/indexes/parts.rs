@@ -2,12 +2,14 @@
 //! its rows, so no row crosses the network. Entries that belong to other sets are exchanged in [rounds](super::rounds).
 //!
 //! The session still locks the rows that passes leave out, and stores the position of every part. A position advances
-//! only after all rows of its pass are indexed. So a pass whose response is lost is simply repeated, anywhere.
+//! only after all rows of its pass are indexed. So a pass whose response is lost is simply retried, anywhere.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 
@@ -105,9 +107,16 @@ impl Driver<'_> {
             self.reset_count();
             Positions { parts: vec![Position::default(); division.sources.len()], layout: division.layout.clone() }
         });
-        match division.crosses_sets {
-            true => self.run_rounds(&division, positions).await,
-            false => self.run_independent_parts(&division, positions).await,
+        let (passes, context, timer) = (self.passes.clone(), self.context, self.timer);
+        let work = async {
+            match division.crosses_sets {
+                true => self.run_rounds(&division, positions).await,
+                false => self.run_independent_parts(&division, positions).await,
+            }
+        };
+        match select(pin!(work), pin!(passes.keep_alive(context.database.gateways(), timer))).await {
+            Either::Left((end, _)) => end,
+            Either::Right((never, _)) => match never {},
         }
     }
 
@@ -162,7 +171,7 @@ impl Driver<'_> {
         let leader = gateways.leader_of(slot).filter(|_| failures < REMOTE_FAILURES_MAX);
         let (build, part) =
             (Build { from, ..self.build.clone() }, TablePart { routing: division.layout.routing, slot });
-        RemotePass::new(leader.unwrap_or(gateways.own_number()), PassSpec { build, part, role, runs_max })
+        self.passes.add(leader.unwrap_or(gateways.own_number()), PassSpec { build, part, role, runs_max })
     }
 
     /// The step that a response reports. `None` if the pass has failed in a way that another may not.
@@ -189,7 +198,7 @@ impl Driver<'_> {
         self.advance(&step.rows_to_lock, rows_done.max(self.build.rows_done + 1)).await
     }
 
-    /// How the division ends after a failed pass. `None` if the pass is to be repeated.
+    /// How the division ends after a failed pass. `None` if the pass is to be retried.
     pub(super) async fn end_after_failure(
         &mut self,
         division: &Division,

@@ -107,8 +107,8 @@ impl Pass {
         if let Role::Reader(loaders) = &self.role {
             let rows_before = load.rows;
             let (rows_to_lock, from) = load.read_page(self.from.take()).await?;
-            // An empty batch is sent too, since it keeps its loader from being dropped as idle.
-            let batches = loaders.iter().zip(load.take_batches(load.rows - rows_before)?);
+            let batches =
+                loaders.iter().zip(load.take_batches(load.rows - rows_before)?).filter(|(_, batch)| batch.count > 0);
             let sent =
                 join_all(Vec::from_iter(batches.map(|(loader, batch)| loader.deliver(batch, database.gateways()))));
             let are_full = sent.await.into_iter().collect::<Option<Vec<_>>>();

@@ -1,14 +1,24 @@
 //! The messages with which a session has other gateways work on a divided index build or verification. They exist from
 //! feature level 5 on.
 
+use std::convert::Infallible;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
 use bytes::Bytes;
+use futures::future::join_all;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::pass::Role;
+use crate::cancel::Timer;
 use crate::exec::Build;
 use crate::exec::maintenance::index_build::{EntryBatch, TablePart};
 use crate::exec::maintenance::verify::{DigestScan, DigestStep};
 use crate::storage::Gateways;
+
+/// Well below the time after which a worker drops an idle pass.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
@@ -22,6 +32,8 @@ pub(super) enum Request {
     },
     /// Gives entries to the loader with this id.
     Deliver(u64, EntryBatch),
+    /// Keeps the pass with this id from being dropped as idle.
+    KeepAlive(u64),
     /// Continues a scan of a verification, at an epoch.
     Digest(u64, DigestScan),
 }
@@ -50,6 +62,7 @@ pub(super) enum Response {
         is_full: bool,
     },
     Digested(DigestStep),
+    Done,
 }
 
 impl Request {
@@ -77,20 +90,43 @@ impl PassAddress {
 
 /// The session's handle to a pass.
 pub(super) struct RemotePass {
-    pub address: PassAddress,
+    pub address: Arc<PassAddress>,
     requests: u64,
     spec: Option<PassSpec>,
 }
 
 impl RemotePass {
-    /// The pass begins with its first step.
-    pub(super) fn new(gateway: u32, spec: PassSpec) -> RemotePass {
-        RemotePass { address: PassAddress { gateway, id: rand::random() }, requests: 0, spec: Some(spec) }
-    }
-
     pub(super) async fn step(&mut self, gateways: &dyn Gateways) -> Option<Response> {
         let request = Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take() };
         self.requests += 1;
         request.send(gateways, self.address.gateway).await
+    }
+}
+
+/// The passes whose handles a session still has.
+#[derive(Default)]
+pub(super) struct LivePasses(Mutex<Vec<Weak<PassAddress>>>);
+
+impl LivePasses {
+    /// A new pass, which begins with its first step.
+    pub(super) fn add(&self, gateway: u32, spec: PassSpec) -> RemotePass {
+        let address = Arc::new(PassAddress { gateway, id: rand::random() });
+        self.0.lock().push(Arc::downgrade(&address));
+        RemotePass { address, requests: 0, spec: Some(spec) }
+    }
+
+    /// Keeps the passes alive while they get no other request, as when the session waits for a row lock.
+    pub(super) async fn keep_alive(&self, gateways: &dyn Gateways, timer: &dyn Timer) -> Infallible {
+        loop {
+            timer.sleep(KEEP_ALIVE_INTERVAL).await;
+            let mut requests = Vec::new();
+            self.0.lock().retain(|pass| {
+                let Some(pass) = pass.upgrade() else { return false };
+                requests.push(Request::KeepAlive(pass.id).send(gateways, pass.gateway));
+                true
+            });
+            // A gateway that hangs must not delay the next requests to the others.
+            futures::future::select(join_all(requests), timer.sleep(KEEP_ALIVE_INTERVAL)).await;
+        }
     }
 }

@@ -7,19 +7,20 @@
 //! one round:   begin the loaders → run the readers to the end, or until a loader is full → run the loaders
 //! ```
 //!
-//! The readers' positions advance only when all loaders have finished. A failure of any pass repeats the whole round.
+//! The readers' positions advance only when all loaders have finished. If any pass fails, the round is retried.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::future::join_all;
+use futures::future::{Either, join_all, select};
 use futures::stream::FuturesUnordered;
 
 use super::bulk::{Driver, PassEnd};
 use super::parts::{Attempts, Positions};
 use super::pass::Role;
 use super::requests::RemotePass;
+use super::{REPORT_EVERY, is_retryable_step};
 use crate::error::Error;
 use crate::exec::maintenance::index_build::Division;
 
@@ -29,11 +30,16 @@ enum Interruption {
     TakenOver,
 }
 
-/// The rows of each pass, and where its successor begins.
+/// The rows of each pass, and where the next pass of its part begins.
 type PassEnds = Vec<(u64, Option<Bytes>)>;
 
 impl Driver<'_> {
     pub(super) async fn run_rounds(&mut self, division: &Division, mut positions: Positions) -> Result<PassEnd, Error> {
+        // A table at home has a single reader, whose instance may be the only other one to check its disk.
+        match self.build.check_space(self.context).await {
+            Err(error) if !is_retryable_step(&error) => return Err(error),
+            _ => {}
+        }
         let mut attempts = Attempts::FIRST;
         while !positions.incomplete().is_empty() {
             if let Some(delay) = attempts.delay() {
@@ -74,7 +80,7 @@ impl Driver<'_> {
                 return Ok(ControlFlow::Break(Interruption::PassFailed));
             }
         }
-        let role = Role::Reader(loaders.iter().map(|loader| loader.address).collect());
+        let role = Role::Reader(loaders.iter().map(|loader| *loader.address).collect());
         let new_reader = |part: usize| {
             self.new_pass(
                 division,
@@ -108,7 +114,18 @@ impl Driver<'_> {
         for (position, pass) in passes.into_iter().enumerate() {
             running.push(send(position, pass));
         }
-        while let Some((position, pass, response)) = running.next().await {
+        while !running.is_empty() {
+            let next = match select(running.next(), self.timer.sleep(REPORT_EVERY)).await {
+                Either::Left((next, _)) => next,
+                Either::Right(_) => None,
+            };
+            let Some((position, pass, response)) = next else {
+                // All readers wait while a loader spills. Without progress, another instance would take over.
+                if self.advance(&[], self.build.rows_done + 1).await? {
+                    continue;
+                }
+                return Ok(ControlFlow::Break(Interruption::TakenOver));
+            };
             let Some(step) = self.step_of(&pass, response)? else {
                 return Ok(ControlFlow::Break(Interruption::PassFailed));
             };

@@ -18,7 +18,7 @@ use crate::exec::maintenance::index_build::EntryBatch;
 use crate::exec::maintenance::verify::DigestScan;
 use crate::pushdown_plan::encode_error;
 use crate::session::Session;
-use crate::storage::{AsOfTarget, Placement};
+use crate::storage::{AsOfTarget, HistoricalSnapshot, Placement};
 
 /// A request is answered after this much work.
 const WORK_TIME: Duration = Duration::from_millis(500);
@@ -30,6 +30,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct IndexWorker {
     /// By the id and number of that request.
     idle: Mutex<BTreeMap<(u64, u64), (SharedPass, Instant)>>,
+    /// The epoch of the last verification request, and its time. Opening an epoch may read its whole catalog.
+    verified: Mutex<Option<(Arc<dyn HistoricalSnapshot>, Instant)>>,
 }
 
 /// Several readers deliver to a loader at once.
@@ -50,22 +52,27 @@ impl IndexWorker {
             let response = match postcard::from_bytes(request).ok()? {
                 Request::Step { id, number, spec } => self.step((id, number), spec, new_session).await,
                 Request::Deliver(id, batch) => self.deliver(id, batch).await,
-                Request::Digest(epoch, scan) => digest(epoch, &scan, new_session).await,
+                Request::Digest(epoch, scan) => self.digest(epoch, &scan, new_session).await,
+                Request::KeepAlive(id) => {
+                    self.idle.lock().range_mut((id, 0)..=(id, u64::MAX)).for_each(|(_, pass)| pass.1 = Instant::now());
+                    Ok(Response::Done)
+                }
             };
             let response = response.unwrap_or_else(|error| Response::Failed(encode_error(&error)));
             postcard::to_allocvec(&response).ok().map(Bytes::from)
         })
     }
 
-    /// Drops the passes that have been abandoned.
+    /// Drops the passes that have been abandoned, and an epoch that is no longer verified.
     pub fn drop_idle_passes(&self) {
         let expired = Vec::from_iter(self.idle.lock().extract_if(.., |_, (_, since)| since.elapsed() >= IDLE_TIME_MAX));
         drop(expired);
+        self.verified.lock().take_if(|(_, since)| since.elapsed() >= 4 * WORK_TIME);
     }
 
-    /// Whether no pass is waiting.
+    /// Whether there is nothing left to drop.
     pub fn is_empty(&self) -> bool {
-        self.idle.lock().is_empty()
+        self.idle.lock().is_empty() && self.verified.lock().is_none()
     }
 
     async fn step(
@@ -93,6 +100,18 @@ impl IndexWorker {
             self.idle.lock().insert((id, number + 1), (running, Instant::now()));
         }
         Ok(response)
+    }
+
+    async fn digest(&self, epoch: u64, scan: &DigestScan, new_session: NewSession<'_>) -> Result<Response, Error> {
+        let session = new_session()?;
+        let context = session.internal_context();
+        let cached = self.verified.lock().clone().filter(|(snapshot, _)| snapshot.epoch() == epoch);
+        let snapshot = match cached {
+            Some((snapshot, _)) => snapshot,
+            None => context.database.history().historical_snapshot(AsOfTarget::Epoch(epoch)).await?,
+        };
+        *self.verified.lock() = Some((snapshot.clone(), Instant::now()));
+        scan.advance_at(&*snapshot, Instant::now() + WORK_TIME, &context).await.map(Response::Digested)
     }
 
     async fn deliver(&self, id: u64, batch: EntryBatch) -> Result<Response, Error> {
@@ -124,11 +143,4 @@ impl RunningPass {
         let rows_to_lock = step.rows_to_lock.into_iter().map(with_slot).collect::<Result<_, _>>()?;
         Ok(Response::Worked { rows_to_lock, rows_done: step.rows_done, end: step.end })
     }
-}
-
-async fn digest(epoch: u64, scan: &DigestScan, new_session: NewSession<'_>) -> Result<Response, Error> {
-    let session = new_session()?;
-    let context = session.internal_context();
-    let snapshot = context.database.history().historical_snapshot(AsOfTarget::Epoch(epoch)).await?;
-    scan.advance_at(&*snapshot, Instant::now() + WORK_TIME, &context).await.map(Response::Digested)
 }

@@ -147,6 +147,10 @@ impl Schema for Manager {
         Ok(rows.into_iter().chain(self.0.world.has(Feature::Epochs).then(feed::extent)).collect())
     }
 
+    fn cached_extent(&self, key: &[u8]) -> Option<Extent> {
+        self.extents(&CatalogRows::new()).ok()?.into_iter().find(|extent| extent.start <= key && extent.end > key)
+    }
+
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
         self.0.record_lost_slots(&self.1, lost).await.map(|()| Vec::new())
     }

@@ -125,6 +125,16 @@ impl Build {
         Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, sources, crosses_sets: !is_local }))
     }
 
+    /// Fails with 53100 if this instance clearly lacks the disk space for a build that has just begun.
+    pub(crate) async fn check_space(&self, context: &StatementContext) -> Result<(), Error> {
+        if self.rows_done == 0
+            && let Some(mut load) = self.bulk_load(None, usize::MAX, context).await?.filter(|load| load.checks_space)
+        {
+            load.read_page(None).await?;
+        }
+        Ok(())
+    }
+
     /// Begins a pass of at most `runs_max` sorted runs over the table, or over one part of it. `None` if storage cannot
     /// load the entries in bulk at present, or the part no longer exists.
     pub(crate) async fn bulk_load(

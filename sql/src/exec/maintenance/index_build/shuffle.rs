@@ -15,7 +15,7 @@ pub(crate) struct EntryBatch {
     pub(super) snapshot: u64,
     /// Their share of the page's rows, for the build's progress.
     pub(super) rows: u64,
-    pub(super) count: u64,
+    pub(crate) count: u64,
     /// The postcard of each entry's slot, key and value.
     encoded: Bytes,
 }

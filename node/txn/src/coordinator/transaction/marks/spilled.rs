@@ -2,7 +2,8 @@
 //!
 //! A replica set keeps only the newest staged write of a key. A spilled image therefore holds the transaction's own
 //! value at the mark, which is fetched from the set if it was already staged. If the transaction had not written the
-//! key, the image only says so. The committed value then depends on the reader's snapshot, and is read when needed.
+//! key, the image only records that. The committed value then depends on the reader's snapshot, and is read when
+//! needed.
 //!
 //! An image is spilled before any later write of its key is staged, and a key's first image is never replaced.
 
@@ -76,7 +77,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The inner error says why the images cannot be spilled.
+    /// The inner error is the reason why the images cannot be spilled.
     async fn spill_images_of(&mut self, position: usize, part_id: usize) -> Result<Result<(), String>, TxnError> {
         let part = &self.parts[part_id];
         let images = self.marks[position].images.get(&part_id).into_iter().flatten();
