@@ -132,7 +132,7 @@ def benchmark() -> bool:
         busiest = f"{small[step].busiest:.2f} | {large[step].busiest:.2f}"
         print(f"| {step} | {busiest} | {speedup:.1f} | {small[step].total:.1f} | {large[step].total:.1f} |")
     is_met = min(speedups[step] for step in TARGET_STEPS) >= TARGET
-    print(f"\nA speedup of {TARGET} for the first three steps: {peers.verdict(is_met)}")
+    print(f"\nA speedup of {TARGET} for {', '.join(TARGET_STEPS)}: {peers.verdict(is_met)}")
     return is_met
 
 

@@ -45,6 +45,12 @@ fn actions_reach_every_child_of_many_parents() {
         ("ON DELETE SET NULL", DELETE, "22500 1000 1000"),
         ("ON DELETE SET DEFAULT", DELETE, "22500 22500 1000"),
         ("ON DELETE SET DEFAULT", "DELETE FROM parent", "23503"),
+        // Few parents, and two actions for each of more children than fit into one chunk.
+        (
+            "ON DELETE SET NULL (b), ADD FOREIGN KEY (a) REFERENCES parent (id) ON DELETE SET NULL",
+            "DELETE FROM parent WHERE id <= 3000; DELETE FROM child WHERE a IS NULL AND b IS NULL",
+            "19000 19000 19000",
+        ),
         // Each new key is the old key of another parent, whose children must not move twice.
         (
             "ON UPDATE CASCADE",
@@ -82,4 +88,23 @@ fn removed_keys_beyond_the_work_memory_need_disk_space() {
     scratch.limit_spill(0);
     assert_eq!(block_on(run(session, DELETE)).unwrap_err().code.to_string(), "53100");
     block_on(run(session, "DELETE FROM parent WHERE id <= 19000")).unwrap();
+}
+
+#[test]
+fn rows_with_new_primary_keys_spill_until_all_old_keys_are_free() {
+    let scratch = scratch();
+    let session = &mut session_with_memory(MemoryDatabase::new(), scratch.clone(), Arc::new(YieldingTimer), 64 << 10);
+    for placement in ["", "DUPLICATE"] {
+        let shift = format!(
+            "CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE) {placement};
+             INSERT INTO t SELECT i, i FROM generate_series(1, 3000) i;
+             UPDATE t SET id = id + 1"
+        );
+        block_on(run(session, &shift)).unwrap();
+        let collision = block_on(run(session, "UPDATE t SET id = -(id % 2999)")).unwrap_err();
+        assert_eq!(collision.code.to_string(), "23505");
+        let count = "SELECT count(*) || ' rows' FROM t WHERE id = n + 1 AND n > 0; DROP TABLE t";
+        assert!(format!("{:?}", block_on(run(session, count)).unwrap()).contains("3000 rows"), "{placement}");
+        assert_eq!(scratch.spilled(), 0);
+    }
 }

@@ -194,7 +194,7 @@ async fn a_divided_verification_sends_only_digests_and_finds_a_wrong_entry() {
     };
     let sound = ("sound", NUMBERS as u64, 0, 0);
     // The rows and entries on other instances take over 7 MB. A few pages show that the table is large.
-    eventually("only digests travel", SETTLE, async || {
+    eventually("only digests are sent", SETTLE, async || {
         let bytes = verify(&[sound]).await?;
         ensure!(bytes < 3_000_000, "{bytes} bytes");
         Ok(())

@@ -97,21 +97,16 @@ impl Mover<'_> {
         let report =
             |rows| self.observer.enter_phase(Phase::Counting(counted.fetch_add(rows, Ordering::Relaxed) + rows));
         let sources = Vec::from_iter(stored.map.sources());
-        let first = self.count_range(stored, slot_of, &sources, &extent, Limit::SMALL_EXTENT).await?;
+        let first = self.count_range(stored, slot_of, &sources, (&extent, 0), Limit::SMALL_EXTENT).await?;
         report(first.rows);
         let Some(rest) = first.rest else { return Ok(vec![extent]) };
         let count_in = async |set: SetId| {
-            let (mut remaining, mut bounds, mut undivided) = (Some(rest.clone()), Vec::new(), 0);
+            let (mut remaining, mut bounds, mut scanned) = (Some(rest.clone()), Vec::new(), 0);
             while let Some(range) = remaining {
-                let result = self.run_near(set, stored, slot_of, Work::Count(set), range).await?;
+                let result = self.run_near(set, stored, slot_of, Work::Count(set, scanned), range).await?;
                 report(result.rows);
                 bounds.extend(result.bounds);
-                // The rows after the last bound of each step add up to further ranges.
-                undivided += result.scanned % RANGE_ROWS;
-                if let Some((start, _)) = result.rest.as_ref().filter(|_| undivided >= RANGE_ROWS) {
-                    bounds.push(start.clone());
-                    undivided = 0;
-                }
+                scanned += result.scanned;
                 remaining = result.rest;
             }
             Ok::<_, TxnError>(bounds)
@@ -130,7 +125,7 @@ impl Mover<'_> {
         stored: &StoredCatalog,
         slot_of: &SlotOf,
         sets: &[SetId],
-        range: &KeyRange,
+        (range, scanned_before): (&KeyRange, u64),
         limit: Limit,
     ) -> Result<StepResult, TxnError> {
         let (mut scanner, mut result) = (MergedScanner::new(self, sets, range), StepResult::default());
@@ -140,9 +135,11 @@ impl Mover<'_> {
             for row in rows {
                 result.rows += u64::from(target_of(&stored.map, slot_of, &row)?.is_some());
                 result.scanned += 1;
-                result
-                    .bounds
-                    .extend(result.scanned.is_multiple_of(RANGE_ROWS).then(|| Bytes::copy_from_slice(&row.key)));
+                result.bounds.extend(
+                    (scanned_before + result.scanned)
+                        .is_multiple_of(RANGE_ROWS)
+                        .then(|| Bytes::copy_from_slice(&row.key)),
+                );
             }
         }
         Ok(result.ended_at(scanner.position(), range))

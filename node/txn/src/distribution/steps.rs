@@ -23,8 +23,8 @@ const STEP_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Work {
-    /// Counts the rows that leave a set.
-    Count(SetId),
+    /// Counts the rows that leave a set. Earlier steps have scanned this many of its rows.
+    Count(SetId, u64),
     Copy {
         targets_are_new: bool,
     },
@@ -169,7 +169,7 @@ impl Mover<'_> {
         let map = stored.catalog.get(&self.schema.map_key()).cloned();
         let step = MoveStep { source: stored.source, map, work, range: range.clone() };
         let result = self.schema.request_step(instance, &step).await?;
-        if !matches!(work, Work::Count(_)) {
+        if !matches!(work, Work::Count(..)) {
             self.observer.throttle(result.rows, result.bytes).await;
         }
         Some(result)
@@ -184,7 +184,7 @@ impl Mover<'_> {
     ) -> Result<StepResult, TxnError> {
         let limit = Limit { until: Some(Instant::now() + STEP_TIME), ..Limit::NONE };
         match work {
-            Work::Count(set) => self.count_range(stored, slot_of, &[set], range, limit).await,
+            Work::Count(set, scanned) => self.count_range(stored, slot_of, &[set], (range, scanned), limit).await,
             Work::Copy { targets_are_new } => self.copy_range(stored, slot_of, targets_are_new, range, limit).await,
             Work::Purge(set) => self.purge_range(stored, slot_of, set, range, limit).await,
         }

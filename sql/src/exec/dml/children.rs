@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::exec::context::StatementContext;
 use crate::exec::query::Reader;
 use crate::exec::query::index_reader::{Entries, row_keys_of};
+use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::query::source::{FoundRow, fetch};
 use crate::exec::spill::{SpillContext as _, Spool};
 use crate::physical::access::Access;
@@ -178,9 +179,18 @@ impl ChildSearch<'_> {
         let SearchPurpose::Change { deletes } = self.purpose else { return Ok(()) };
         // Only the locked versions count.
         matches.found = Found::default();
-        let mut seen = seen.into_reader();
-        while let Some(batch) = seen.next_batch()? {
-            let keys = batch.iter().map(|row| self.placed(spooled_key(row)?)).collect::<Result<Vec<_>, _>>()?;
+        let (mut seen, mut unlocked) = (seen.into_reader(), Vec::new());
+        loop {
+            while unlocked.len() < KEYS_AT_ONCE
+                && let Some(batch) = seen.next_batch()?
+            {
+                unlocked.extend(batch);
+            }
+            if unlocked.is_empty() {
+                return Ok(());
+            }
+            let chunk = unlocked.drain(..unlocked.len().min(KEYS_AT_ONCE));
+            let keys = chunk.map(|row| self.placed(spooled_key(&row)?)).collect::<Result<Vec<_>, _>>()?;
             transaction.marks().read_as_of(None);
             let rows = fetch(&self.access, &keys, ReadMode::Lock(RowLock::for_change(deletes)), transaction).await?;
             if rows.len() < keys.len() {
@@ -188,7 +198,6 @@ impl ChildSearch<'_> {
             }
             matches.add(rows, visit)?;
         }
-        Ok(())
     }
 
     /// Scans for children. `mode` applies to the rows that are fetched through an index. With [`ReadMode::Client`], the

@@ -1,5 +1,4 @@
-//! The referenced keys that a statement has removed, and their join with the child rows. Both spill to disk, so any
-//! number of parents can be deleted or updated at once.
+//! The referenced keys that a statement has removed, and their join with the child rows. Both spill to disk.
 //!
 //! A parent is one row of values: its removed key, followed by its new key if it was updated.
 
@@ -16,17 +15,15 @@ use crate::exec::rows::BATCH_ROWS;
 use crate::exec::spill::{Sorter, SpillContext, Spool, StatementSpace};
 use crate::key::encode_key;
 use crate::logical::query::SortKey;
-use crate::value::{Row, Value};
+use crate::value::{Row, Value, row_memory};
 
 /// For more parents than this, one validated scan replaces the separate range or guard of each parent. Fewer never
 /// spill.
 pub(super) const FEW_PARENTS_MAX: usize = 20_000;
-/// The approximate memory of a parent and its entry in a hash table.
-const PARENT_BYTES: usize = 200;
 /// The size of the filter that keeps most children of other parents out of a sort.
 const FILTER_BITS_PER_PARENT: usize = 16;
 
-fn work_memory(context: &StatementContext) -> usize {
+pub(super) fn work_memory(context: &StatementContext) -> usize {
     context.settings.work_memory().unwrap_or(usize::MAX).min(context.session_state.work_memory)
 }
 
@@ -44,13 +41,23 @@ pub(super) struct ParentKeys {
     spilled: Option<Box<Spool>>,
     /// The newest parents.
     pub(super) rows: Vec<Row>,
+    /// The memory of the first `measured` rows, until any have spilled.
+    bytes: usize,
+    measured: usize,
 }
 
 impl ParentKeys {
     /// Moves all parents but the newest to disk, if they take too much memory.
     pub(super) fn spill_if_large(&mut self, context: &StatementContext) -> Result<(), Error> {
         let count = self.rows.len();
-        if count <= FEW_PARENTS_MAX || (self.spilled.is_none() && count * PARENT_BYTES <= work_memory(context)) {
+        if count <= FEW_PARENTS_MAX {
+            return Ok(());
+        }
+        self.bytes += self.rows[self.measured.min(count)..].iter().map(row_memory).sum::<usize>();
+        self.measured = count;
+        // A hash table of the keys takes about as much again.
+        if self.spilled.is_none() && 2 * self.bytes <= work_memory(context) && quorate_budget::admit(self.bytes).is_ok()
+        {
             return Ok(());
         }
         let spool = self.spilled.get_or_insert_with(|| Box::new(Spool::on_disk(spill_space(context).spool_space())));
@@ -133,8 +140,8 @@ impl<'a> ParentJoin<'a> {
             let by_key = rows.iter().map(|parent| Ok((encode_key(0, &parent[..width])?, parent)));
             return by_key.collect::<Result<_, Error>>().map(ParentJoin::Hash);
         }
-        let (sorter, filter) =
-            (Sorter::new(vec![SortKey::ascending(0)]), vec![0; (parents.len() * FILTER_BITS_PER_PARENT).div_ceil(64)]);
+        let words = (parents.len() * FILTER_BITS_PER_PARENT / 64).min(work_memory(context) / size_of::<u64>());
+        let (sorter, filter) = (Sorter::new(vec![SortKey::ascending(0)]), vec![0; words.max(1)]);
         let (mut join, mut position) = (Box::new(SortJoin { sorter, space: spill_space(context), filter }), 0);
         while let Some(batch) = parents.next_batch(&mut position)? {
             for parent in batch.iter() {

@@ -12,13 +12,15 @@
 //! After an error, some of the statement's rows may have been written. The transaction must be rolled back, at least to
 //! a savepoint.
 
-use std::collections::HashSet;
+mod postponed;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_levels::Feature;
 use quorate_sql_types::extended::xid::Xid;
 
+use self::postponed::{PostponedWrites, write_reuse_tombstone};
 use super::change_capture::{ChangeCapture, check_publications};
 use super::exclusion::group_lock;
 use super::integrity::PendingConstraintChecks;
@@ -57,57 +59,6 @@ pub(crate) enum KeyCheck {
     Storage,
 }
 
-/// Rows and index entries whose writes are postponed.
-#[derive(Default)]
-struct WriteBuffer {
-    records: Vec<Record>,
-    bytes: usize,
-}
-
-impl WriteBuffer {
-    fn push(&mut self, record: Record) {
-        self.bytes += size_of::<Record>() + record.key.len() + record.value.len();
-        self.records.push(record);
-    }
-
-    /// Writes all records, after checking that their unique keys are free. Errors: 23505.
-    async fn write(&mut self, table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        for records in std::mem::take(self).records.chunks(KEYS_AT_ONCE) {
-            let keys: Vec<_> = records
-                .iter()
-                .filter(|record| record.exclusive)
-                .map(|record| (record.placement, record.key.clone()))
-                .collect();
-            if !keys.is_empty() {
-                let stored = transaction.get(&keys, ReadMode::UniqueCheck).await?;
-                let mut seen = HashSet::with_capacity(keys.len());
-                if let Some(((_, key), _)) =
-                    keys.iter().zip(stored).find(|((_, key), stored)| stored.is_some() || !seen.insert(&key[..]))
-                {
-                    return Err(table.duplicate_key(key));
-                }
-            }
-            for record in records {
-                write_reuse_tombstone(table, record, transaction).await?;
-                transaction.put(record.placement, record.key.clone(), Some(record.value.clone()), false).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Before a record is written: if it is a new row in place of one that the transaction has deleted, records that
-/// deletion for the cursors of other transactions.
-async fn write_reuse_tombstone(table: &Table, record: &Record, transaction: &mut dyn Transaction) -> Result<(), Error> {
-    if record.exclusive
-        && key::storage_id(&record.key) == Some(table.storage_id)
-        && transaction.row_locks().may_reuse_key(record.placement, &record.key)
-    {
-        transaction.put(record.placement, key::reuse_tombstone(&record.key), None, false).await?;
-    }
-    Ok(())
-}
-
 type KeyedRow<'a> = (&'a [u8], &'a [Value]);
 
 #[derive(Clone, Copy, PartialEq)]
@@ -129,12 +80,12 @@ pub(crate) struct RowWriter {
     /// Whether `lookups_left` always starts over when it runs out.
     checks_all: bool,
     /// Inserted rows and their index entries, buffered so that their keys are looked up together.
-    inserted: WriteBuffer,
+    inserted: PostponedWrites,
     /// Rows whose key changes, with their entries. They are written after all old rows were deleted, so that `SET id =
     /// id + 1` neither reads them again nor reports false duplicates.
-    moved: WriteBuffer,
+    moved: PostponedWrites,
     /// Unique entries of updated rows, which are also buffered to avoid false duplicates.
-    unique_entries: WriteBuffer,
+    unique_entries: PostponedWrites,
     /// Below SERIALIZABLE: the keys of removed unique entries, up to `KEYS_AT_ONCE`. They are locked, so that a
     /// transaction which inserts the same key waits instead of making this transaction's commit fail.
     removed_unique_keys: Vec<(Placement, Bytes)>,
@@ -288,6 +239,9 @@ impl RowWriter {
         }
         if let (Some(capture), Some(new)) = (&mut self.capture, captured) {
             Box::pin(capture.log(&target, before, new, context, transaction)).await?;
+        }
+        if change_kind == ChangeKind::Moved {
+            self.moved.spill_if_large(context)?;
         }
         if change_kind == ChangeKind::Inserted && self.lookups_left > 0 {
             self.lookups_left -= 1;
@@ -496,11 +450,6 @@ impl RowWriter {
             }
         }
         Ok(())
-    }
-
-    /// The size of the only buffer that can grow without limit until the end of the statement.
-    pub(super) fn buffered_bytes(&self) -> usize {
-        self.moved.bytes
     }
 
     /// Records that a row gets another key, for the statements and cursors that have found it under this one.

@@ -325,7 +325,7 @@ impl<'a> Changes<'a> {
             };
             self.push_returned(output)?;
         }
-        run.check_memory(self.writer().buffered_bytes())
+        Ok(())
     }
 
     fn push_returned(&mut self, row: Row) -> Result<(), Error> {

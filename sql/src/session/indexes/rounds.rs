@@ -35,7 +35,7 @@ type PassEnds = Vec<(u64, Option<Bytes>)>;
 
 impl Driver<'_> {
     pub(super) async fn run_rounds(&mut self, division: &Division, mut positions: Positions) -> Result<PassEnd, Error> {
-        // A table at home has a single reader, whose instance may be the only other one to check its disk.
+        // Only readers check their disks, and a table at home has one reader. So check this instance's disk too.
         match self.build.check_space(self.context).await {
             Err(error) if !is_retryable_step(&error) => return Err(error),
             _ => {}
