@@ -149,6 +149,27 @@ groups:
         annotations:
           summary: "Database {{ $labels.database }} has a warning, such as a failing or overdue backup"
           next: "quorate-admin dbStatus {{ $labels.database }}"
+      - alert: QuorateStandbyBehind
+        expr: max by (database) (quorate_standby_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Standby {{ $labels.database }} is more than a minute behind its primary"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
+      - alert: QuorateStandbyStopped
+        expr: max by (database) (quorate_standby_stopped) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Standby {{ $labels.database }} has stopped, and follows again only after a repair"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
+      - alert: QuoratePrimarySuperseded
+        expr: max by (database) (quorate_standby_superseded) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Database {{ $labels.database }} is read-only, because a standby was promoted in its place"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
       - alert: QuorateGridWarning
         expr: max(quorate_grid_warnings) > 0
         for: 1h

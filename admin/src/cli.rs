@@ -5,6 +5,7 @@ mod distribution;
 mod export;
 pub mod help;
 mod model;
+mod standby;
 mod supervision;
 
 pub use backup::{BackupArgs, DeleteArgs, GridBackupArgs, GridRestoreArgs, RestoreArgs, Transfer};
@@ -13,6 +14,7 @@ pub use distribution::{ConfirmArgs, DistributeArgs};
 pub use export::{ExportArgs, ImportArgs, Tables};
 pub use model::{InstallationArgs, ModelCommand, VersionArgs};
 use quorate_proto::DEFAULT_PEER_PORT;
+pub use standby::{DemoteArgs, PromoteArgs, StandbyArgs, SwitchoverArgs};
 pub use supervision::ExecArgs;
 
 use crate::style::Colour;
@@ -510,6 +512,24 @@ pub enum Command {
     /// The new grid must have no databases. It is secured if the lost grid was. Databases that were open are opened
     /// when their restore is complete. Repeat the command to resume it.
     GridRestore(GridRestoreArgs),
+    /// Create a read-only standby of a database in another grid.
+    ///
+    /// It is restored from the primary's continuous backup, opened, and then applies each new increment. Repeat the
+    /// command to resume it.
+    DbStandby(StandbyArgs),
+    /// Swap the roles of a primary and its standby, without losing a commit.
+    ///
+    /// Runs dbDemote in this grid and dbPromote in the other. Repeat the command to resume it.
+    DbSwitchover(SwitchoverArgs),
+    /// Stop the writes of a primary, ship its last commits, and make it a standby.
+    ///
+    /// Its sessions are terminated. Run dbPromote in the standby's grid next, or in this one to undo it.
+    DbDemote(DemoteArgs),
+    /// Make a standby the primary.
+    ///
+    /// It continues the backups at the location that it has followed. Without --force, its primary must have been
+    /// demoted.
+    DbPromote(PromoteArgs),
     /// Export tables as CSV or Parquet files.
     ///
     /// Writes one file per table on this machine, all from the same snapshot.

@@ -12,8 +12,10 @@ mod instances;
 mod managers;
 mod model;
 mod secure;
+mod standby;
 mod supervision;
 mod topology;
+mod unshipped;
 
 use std::cell::{Cell, RefCell};
 use std::io::{IsTerminal as _, Write as _};
@@ -288,6 +290,10 @@ impl Session {
             Command::DbVerify { database, .. } => self.db_verify(database).await,
             Command::DbBackup(args) => self.db_backup(args).await,
             Command::DbRestore(args) => self.db_restore(args).await,
+            Command::DbStandby(args) => self.db_standby(args).await,
+            Command::DbSwitchover(args) => self.db_switchover(args).await,
+            Command::DbDemote(args) => self.db_demote(args).await,
+            Command::DbPromote(args) => self.db_promote(args).await,
             Command::DbBackupDelete(args) => self.db_backup_delete(args).await,
             Command::GridBackup(args) => self.grid_backup(args).await,
             Command::GridRestore(args) => self.grid_restore(args).await,

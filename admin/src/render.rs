@@ -11,6 +11,7 @@ use crate::zone::Zone;
 #[must_use]
 pub fn database(status: &pb::DatabaseStatus, sections: SectionArgs, zone: Zone) -> String {
     let mut parts = vec![verdict(&format!("Database {}", status.name), &status.verdict, &status.next_steps)];
+    parts[0].extend(status.standby.iter().map(|it| format!("  Standby of {}: {}\n", it.location, standby(it, zone))));
     parts[0].extend(status.warnings.iter().map(|warning| format!("  Warning: {warning}\n")));
     if sections.summary {
         parts.push(summary(status, zone) + &status.durability.map(|is| durability(is, zone)).unwrap_or_default());
@@ -28,6 +29,16 @@ pub fn database(status: &pb::DatabaseStatus, sections: SectionArgs, zone: Zone) 
         parts.push(data_space_groups(status, zone));
     }
     parts.join("\n")
+}
+
+/// The state of a standby, and how far it is.
+#[must_use]
+pub fn standby(standby: &pb::Standby, zone: Zone) -> String {
+    let lag = standby.lag_ms.map(|lag| format!(", {}.{} s behind", lag / 1000, lag % 1000 / 100));
+    let applied =
+        (standby.applied_ms != 0).then(|| format!(", with the commits up to {}", zone.exact(standby.applied_ms)));
+    let message = (!standby.message.is_empty()).then(|| format!(": {}", standby.message));
+    [Some(standby.state.clone()), lag, applied, message].into_iter().flatten().collect()
 }
 
 fn slot(slot: &pb::ReplicationSlot) -> String {

@@ -39,6 +39,12 @@ impl Zone {
         if ms == 0 { String::new() } else { self.format(ms, "%Y-%m-%d %H:%M:%S") }
     }
 
+    /// The same with milliseconds.
+    #[must_use]
+    pub fn exact(self, ms: i64) -> String {
+        self.format(ms, "%Y-%m-%d %H:%M:%S%.3f")
+    }
+
     /// Reads `2018-02-22 07:37[:25]` in this zone, or with a trailing offset.
     ///
     /// # Errors

@@ -143,6 +143,14 @@ metrics! {
             "Number of warnings that dbStatus shows for the database, such as a failed or overdue backup. \
              Absent while management is unavailable.";
     }
+    "Standby databases, from the active management instance" {
+        STANDBY_LAG: gauge quorate_standby_lag_seconds(database)
+            "Time since the primary is last known to have had the standby's rows. Absent during the first copy.";
+        STANDBY_STOPPED: gauge quorate_standby_stopped(database)
+            "1 if the standby applies nothing until an operator acts, as after a missing or damaged backup file.";
+        STANDBY_SUPERSEDED: gauge quorate_standby_superseded(database)
+            "1 if the database was the primary when a standby was promoted by force, and has not rejoined.";
+    }
     "Replication slots, from the leader of each database's first replica set" {
         SLOT_RETAINED: gauge quorate_replication_slot_retained_bytes(database, slot)
             "Size of the changes that the slot's consumer has not acknowledged, in bytes.";

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use bound::Bound;
 pub use bound::is_usable_bound;
-pub use counter::{has_counter_in, renew_bound};
+pub use counter::{has_counter_in, renew_bound, skip_headroom};
 pub(crate) use counter::{position, restore};
 use ordered::Batch;
 pub use ordered::serve;

@@ -116,7 +116,7 @@ impl S3 {
 
 /// Serves one request per connection.
 async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Result<()> {
-    let (method, url, body, from) = request(&mut stream).await?;
+    let (method, url, body, from, must_create) = request(&mut stream).await?;
     let (behavior, (mut status, mut body)) = {
         let mut state = lock(&state);
         let turn = state.served.len().checked_rem(state.behaviors.len());
@@ -125,6 +125,9 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Resul
         let answer = match behavior {
             Behavior::Failing => error(503, "SlowDown"),
             Behavior::Denying => error(403, "AccessDenied"),
+            _ if must_create && state.objects.contains_key(&url.path()[BUCKET.len() + 2..]) => {
+                error(412, "PreconditionFailed")
+            }
             _ => respond(&mut state.objects, &method, &url, body),
         };
         (behavior, answer)
@@ -152,8 +155,8 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Resul
     Ok(())
 }
 
-/// Method, address, body, and the first byte that is wanted.
-async fn request(stream: &mut TcpStream) -> anyhow::Result<(String, Url, Bytes, Option<usize>)> {
+/// Method, address, body, the first byte that is wanted, and whether the object must not exist.
+async fn request(stream: &mut TcpStream) -> anyhow::Result<(String, Url, Bytes, Option<usize>, bool)> {
     let mut read = Vec::new();
     loop {
         ensure!(stream.read_buf(&mut read).await? > 0, "the client has left");
@@ -168,7 +171,8 @@ async fn request(stream: &mut TcpStream) -> anyhow::Result<(String, Url, Bytes, 
         let from = header("range").and_then(|range| range.strip_prefix("bytes=")?.split_once('-')?.0.parse().ok());
         if read.len() >= head + length {
             let url = Url::parse("http://s3")?.join(request.path.context("no path")?)?;
-            return Ok((request.method.context("no method")?.to_owned(), url, read[head..].to_vec().into(), from));
+            let (method, must_create) = (request.method.context("no method")?, header("if-none-match") == Some("*"));
+            return Ok((method.to_owned(), url, read[head..].to_vec().into(), from, must_create));
         }
         read.reserve(head + length - read.len());
     }

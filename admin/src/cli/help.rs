@@ -93,6 +93,15 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
+        title: "Keep a standby in another grid",
+        commands: &[
+            ("dbStandby", &["shop --from s3://bucket/quorate", "shop --rejoin ./unshipped"]),
+            ("dbSwitchover", &["shop --to west1:7510,west2:7510"]),
+            ("dbDemote", &["shop"]),
+            ("dbPromote", &["shop", "shop --force"]),
+        ],
+    },
+    Group {
         title: "Start, stop, add and replace instances",
         commands: &[
             ("instanceExec", &["status", "restart --only gamma"]),

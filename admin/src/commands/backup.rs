@@ -283,7 +283,7 @@ fn backup_table(backups: &[pb::StoredBackup], zone: Zone) -> String {
     let row = |backup: &pb::StoredBackup| {
         let kind = if backup.full { "full" } else { "incremental" };
         // With milliseconds, so that `-time` selects exactly this backup.
-        let time = format!("{}.{:03}", zone.event(backup.time_ms), backup.time_ms.rem_euclid(1000));
+        let time = zone.exact(backup.time_ms);
         vec![backup.epoch.to_string(), time, kind.to_owned()]
     };
     let mut rows = Vec::new();

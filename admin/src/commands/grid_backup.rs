@@ -45,7 +45,10 @@ impl Session {
         }
         // This comes before the list of databases, so that none is created between the two unnoticed.
         let covers_later = args.continuous && self.cover_later_databases(&options, &args.transfer).await?;
-        let databases = self.existing_databases().await?;
+        let mut databases = self.existing_databases().await?;
+        for standby in databases.extract_if(.., |database| database.standby.is_some()) {
+            note(&format!("Database {} is left out, because it is a standby", printable::text(&standby.name)));
+        }
         if databases.is_empty() && !covers_later {
             return Err(refused("The grid has no database to back up", String::new()));
         }

@@ -509,6 +509,10 @@ impl BackupPort for Group {
         Err(no_peers_error().to_string())
     }
 
+    async fn unshipped_rows(&self, _: &Model, _: &Database, _: &[u8]) -> Result<pb::DbStandbyReply, String> {
+        Err(no_peers_error().to_string())
+    }
+
     fn job_progress(&self, _: u64) -> Option<quorate_management::model::backup::Progress> {
         None
     }

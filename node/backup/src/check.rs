@@ -39,8 +39,15 @@ impl ChainCheck {
         if self.first != sequences.start {
             *self = ChainCheck { first: sequences.start, ..ChainCheck::default() };
         }
-        let names = repository.list_range(sequences.clone()).await?;
-        if !names.iter().map(|name| name.sequence).eq(sequences.clone()) || names.last() != Some(&latest.name()) {
+        let mut names = repository.list_range(sequences.clone()).await?;
+        // The increment that a concurrent full backup repeats ends the previous chain.
+        if matches!(names[..], [increment, full, ..] if increment.is_same_point(full)) {
+            names.remove(0);
+        }
+        if !names.iter().map(|name| name.sequence).eq(sequences.clone())
+            || names.last() != Some(&latest.name())
+            || names.iter().skip(1).any(|name| name.is_full)
+        {
             return Ok(false);
         }
         let unread = futures::stream::iter(names.into_iter().skip(self.read).take(reads_max));

@@ -44,6 +44,18 @@ pub enum Error {
     /// An object has a newer format.
     #[error("backup file {0} was written by a newer version of Quorate")]
     Newer(String),
+    /// A standby of the database has been promoted.
+    #[error("a standby of this database has been promoted, and continues its backups")]
+    Superseded,
+    /// A standby has met a manifest of another database.
+    #[error("{0} belongs to another database")]
+    Foreign(String),
+    /// A standby has met a backup that it can never apply, with the reason.
+    #[error("{0}, so this standby needs a new copy")]
+    Discontinued(String),
+    /// Why a standby cannot be promoted.
+    #[error("{0}")]
+    Unpromotable(String),
 }
 
 impl Error {

@@ -1,16 +1,17 @@
 //! Deletes backups, by retention or on an operator's request.
 //!
 //! Backups are deleted by *chains*: a full backup with the incremental ones that build on it. Retention deletes only
-//! chains of the database itself. It spares those of an earlier database with the same name, unreadable ones, and the
-//! last chain before each [loss of rows](Losses).
+//! chains of the database itself. It spares those of an earlier database with the same name, unreadable ones, those that
+//! a standby still needs, and the last chain before each [loss of rows](Losses).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::Error;
 use crate::listing::ALL;
-use crate::manifest::{Epoch, Manifest, Name};
-use crate::repository::{BACKUPS, CHUNKS, DESCRIPTIONS, PENDING, Repository};
+use crate::manifest::{Epoch, Manifest, Name, Origin};
+use crate::markers::MARKERS;
+use crate::repository::{BACKUPS, CHUNKS, DESCRIPTIONS, PENDING, PENDING_FULL, Repository};
 use crate::take::readable;
 
 /// Manifests that are deleted together: the size of a bulk request to S3.
@@ -56,19 +57,20 @@ impl Repository {
     pub(crate) async fn expire(&self, keep: Retention, mut losses: Losses, latest: &Manifest) -> Result<(), Error> {
         // `losses` may not know of a loss that precedes a later backup.
         let names = self.list_range(0..latest.sequence + 1).await?;
-        let mut candidates = names.clone();
+        let (mut candidates, followed) = (names.clone(), self.oldest_followed().await?.unwrap_or(u64::MAX));
+        let is_own = |origin: &Origin| origin.identity == latest.origin.identity;
         // The chains of two concurrent writers are interleaved.
         if names.windows(2).any(|pair| pair[0].sequence == pair[1].sequence) {
             let mut runs = self.origins(&names).await?;
-            runs.retain(|(origin, _)| origin.as_ref() == Some(&latest.origin));
+            runs.retain(|(origin, _)| origin.as_ref().is_some_and(is_own));
             candidates = runs.into_iter().flat_map(|(_, run)| run).collect();
         }
         let (mut expired, mut later, mut is_covered) = (Vec::new(), 0, false);
         for chain in chains(&candidates).rev() {
             let first = readable(self.manifest(chain[0]).await)?;
-            let Some(first) = first.filter(|first| first.origin == latest.origin) else { continue };
+            let Some(first) = first.filter(|first| is_own(&first.origin)) else { continue };
             let precedes_loss = losses.take_later(&first.epoch);
-            if later >= keep.chains && is_covered && !precedes_loss {
+            if later >= keep.chains && is_covered && !precedes_loss && chain.iter().all(|it| it.sequence < followed) {
                 expired.push(chain);
             }
             later += 1;
@@ -102,7 +104,9 @@ impl Repository {
             self.delete_chains(&names, &selected, end).await?;
             if before_ms.is_none() && only.is_none() {
                 self.delete_range(DESCRIPTIONS, ALL).await?;
+                self.delete_range(MARKERS, ALL).await?;
                 self.delete(PENDING).await?;
+                self.delete(PENDING_FULL).await?;
             }
         }
         Ok(selected.concat())

@@ -6,17 +6,21 @@
 //!
 //! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order:
 //! `manifest` (the stored types), `seal` (each object's bytes), `location`, `cloud`, `repository`, `listing` and
-//! `origins` (storage), `take`, `upload`, `restore`, and then `check`, `expiry` and `maintenance`.
+//! `origins` (storage), `take`, `upload`, `concurrent`, `restore`, then `check`, `expiry` and `maintenance`, and for
+//! standby databases `markers` and `follow`.
 
 mod check;
 mod cloud;
+mod concurrent;
 mod error;
 mod expiry;
+mod follow;
 mod keys;
 mod listing;
 mod location;
 mod maintenance;
 mod manifest;
+mod markers;
 mod origins;
 mod repository;
 mod restore;
@@ -28,9 +32,11 @@ mod upload;
 
 use quorate_async_trait::async_trait;
 
+pub use concurrent::ConcurrentFulls;
 pub use error::Error;
 pub use expiry::{Losses, Retention};
-pub use manifest::{Epoch, Manifest, Name, Origin, Record};
+pub use follow::{Batch, CatalogChange, Follower};
+pub use manifest::{Epoch, Manifest, Name, Origin, Position, Promotion, Record};
 pub use repository::{Repository, uploaded_bytes};
 pub use restore::{Chain, Destination, Loaders, Share};
 pub use take::{BackupWriter, Kind, Source, View};

@@ -25,7 +25,8 @@ pub struct Epoch {
 pub struct Origin {
     /// Unique among all databases, whatever their names.
     pub identity: String,
-    /// How many restores lie between it and a database that was created empty.
+    /// How many restores and promotions lie between it and a database that was created empty. A promoted standby keeps
+    /// the identity, so the highest lineage is the primary's.
     pub lineage: u16,
 }
 
@@ -71,6 +72,13 @@ pub struct Name {
     pub time_ms: u64,
     /// Whether it is a full backup.
     pub is_full: bool,
+}
+
+impl Name {
+    /// Whether both have the same rows: a [concurrent](crate::concurrent) full backup repeats an incremental one.
+    pub(crate) fn is_same_point(self, other: Name) -> bool {
+        Name { is_full: other.is_full, ..self } == other
+    }
 }
 
 impl fmt::Display for Name {
@@ -136,6 +144,14 @@ impl Manifest {
         if self.parent.is_none() { self.sequence } else { self.sequence.saturating_sub(self.increments.0 + 1) }
     }
 
+    /// Counts this backup as part of the chain of a full backup that repeats it, or one of its ancestors.
+    pub(crate) fn rebased(self, full: &Manifest) -> Manifest {
+        match self.sequence.checked_sub(full.sequence + 1) {
+            Some(between) => Manifest { run: full.run, full_bytes: full.bytes(), increments: (between, 0), ..self },
+            None => full.clone(),
+        }
+    }
+
     /// The number of its own records: rows, index entries and deletions.
     #[must_use]
     pub fn records(&self) -> u64 {
@@ -153,4 +169,38 @@ impl Manifest {
     pub fn full_backup_bytes(&self) -> u64 {
         if self.parent.is_none() { self.bytes() } else { self.full_bytes }
     }
+}
+
+/// The backup that a standby database equals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Its name.
+    pub name: Name,
+    /// See [`Origin::lineage`].
+    pub lineage: u16,
+    /// See [`Manifest::layout`].
+    pub layout: u64,
+    pub(crate) catalog: Chunk,
+}
+
+impl Position {
+    /// The position of a database that equals this backup.
+    #[must_use]
+    pub fn of(backup: &Manifest) -> Position {
+        let Manifest { origin, layout, catalog, .. } = backup;
+        Position { name: backup.name(), lineage: origin.lineage, layout: *layout, catalog: catalog.clone() }
+    }
+}
+
+/// How a promoted standby continues the backups that it has followed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promotion {
+    /// The last backup that it has applied.
+    pub position: Position,
+    /// Its new lineage.
+    pub lineage: u16,
+    /// Tells it from the other standbys of the database.
+    pub standby: String,
+    /// Its own epoch with the rows of that backup.
+    pub epoch: Epoch,
 }

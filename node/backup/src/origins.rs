@@ -2,7 +2,7 @@
 //!
 //! A folder can hold the backups of several databases that had its name in turn. An incremental backup builds on the
 //! previous sequence number, so one manifest identifies a whole chain. The exception is a number that occurs twice,
-//! which two concurrent writers cause.
+//! which two concurrent writers or a [concurrent](crate::concurrent) full backup cause.
 
 use futures::{StreamExt as _, TryStreamExt as _};
 

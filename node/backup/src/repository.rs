@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
+use object_store::{ObjectStoreExt as _, PutMode};
 use quorate_platform::{RetryPolicy, retry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,6 +28,8 @@ pub(crate) const CHUNKS: &str = "chunks";
 pub(crate) const DESCRIPTIONS: &str = "grid";
 /// The progress of an unfinished backup.
 pub(crate) const PENDING: &str = "pending";
+/// The same for a [concurrent](crate::concurrent) full backup.
+pub(crate) const PENDING_FULL: &str = "pending-full";
 const PROBE: &str = "probe";
 const READ_RETRIES: RetryPolicy =
     RetryPolicy { attempts_max: Some(3), timeout: Some(Duration::from_secs(10)), ..RetryPolicy::UNLIMITED };
@@ -146,7 +148,16 @@ impl Repository {
     /// # Errors
     /// Any that names an object.
     pub async fn description(&self) -> Result<Option<Vec<u8>>, Error> {
-        let latest = self.scan(DESCRIPTIONS, ALL).await?.into_iter().max_by_key(|entry| entry.sequence);
+        self.description_of("").await
+    }
+
+    /// The latest description that one grid has stored.
+    ///
+    /// # Errors
+    /// Any that names an object.
+    pub async fn description_of(&self, grid: &str) -> Result<Option<Vec<u8>>, Error> {
+        let stored = self.scan(DESCRIPTIONS, ALL).await?.into_iter().filter(|entry| entry.name.ends_with(grid));
+        let latest = stored.max_by_key(|entry| entry.sequence);
         let Some(latest) = latest else { return Ok(None) };
         self.get(&format!("{DESCRIPTIONS}/{}", latest.name)).await.map(Some)
     }
@@ -210,7 +221,11 @@ impl Repository {
     }
 
     pub(crate) async fn has(&self, name: Name) -> Result<bool, Error> {
-        match self.location.store.head(&self.path(&format!("{BACKUPS}/{name}"))).await {
+        self.has_object(&format!("{BACKUPS}/{name}")).await
+    }
+
+    pub(crate) async fn has_object(&self, name: &str) -> Result<bool, Error> {
+        match self.location.store.head(&self.path(name)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(false),
             found => Ok(found.map(|_| true)?),
         }
@@ -260,11 +275,21 @@ impl Repository {
 
     /// Writes an object, and returns its size.
     pub(crate) async fn put(&self, name: &str, content: Vec<u8>) -> Result<u64, Error> {
+        self.write(name, content, PutMode::Overwrite).await
+    }
+
+    /// Writes an object, and fails if it exists.
+    pub(crate) async fn create(&self, name: &str, content: Vec<u8>) -> Result<u64, Error> {
+        self.write(name, content, PutMode::Create).await
+    }
+
+    async fn write(&self, name: &str, content: Vec<u8>, mode: PutMode) -> Result<u64, Error> {
         let (path, name, keys) = (self.path(name), name.to_owned(), self.keys.clone());
         let object = run_blocking(move || seal::seal(&name, &content, keys.first())).await?;
         let (bytes, location) = (object.len() as u64, self.location.clone());
         run_blocking(move || location.check()).await?;
-        self.location.with_timeout(bytes, self.location.transfers().put(&path, object.into())).await??;
+        let upload = self.location.transfers().put_opts(&path, object.into(), mode.into());
+        self.location.with_timeout(bytes, upload).await??;
         if let Some(files) = &self.location.files {
             // The library leaves files in the page cache. The folders up to the location's own may be new as well.
             let (file, depth) = (files.path_to_filesystem(&path)?, path.parts().count());

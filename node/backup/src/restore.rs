@@ -6,7 +6,7 @@
 //! The keys of a full backup are distinct, so its records need no order. Several instances load a [`Share`] of them
 //! each, and the position then advances past all of these.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -86,13 +86,13 @@ impl Share {
     }
 }
 
-fn is_within(extents: &[Range<Bytes>], record: &Record) -> bool {
+pub(crate) fn is_within(extents: &[Range<Bytes>], record: &Record) -> bool {
     let extent = extents.get(extents.partition_point(|extent| extent.end <= record.key));
     extent.is_some_and(|extent| extent.start <= record.key)
 }
 
 /// The size of a chunk for limits on memory. Short records compress very well.
-fn read_bytes(chunk: &Chunk) -> u64 {
+pub(crate) fn read_bytes(chunk: &Chunk) -> u64 {
     chunk.bytes.max(chunk.records * 16)
 }
 
@@ -104,14 +104,26 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// The chain that ends with the backup `name`.
+    /// The shortest chain that ends with the backup `name`.
     ///
     /// # Errors
     /// Any that names an object.
     pub async fn of(repository: &Repository, name: Name) -> Result<Chain, Error> {
+        Chain::starting_by(repository, name, u64::MAX).await
+    }
+
+    /// The same without the full backups after the sequence number `first`. A [concurrent](crate::concurrent) one may
+    /// appear at any time, and a restore must resume with the chain that it began with.
+    ///
+    /// # Errors
+    /// Any that names an object.
+    pub async fn starting_by(repository: &Repository, name: Name, first: u64) -> Result<Chain, Error> {
         // Each manifest names its parent, but there may be thousands, so the likely ones are read concurrently.
         let last = repository.manifest(name).await?;
-        let likely = repository.list_range(last.first_sequence()..name.sequence).await?;
+        let mut likely = repository.list_range(last.first_sequence()..name.sequence + 1).await?;
+        likely.retain(|other| *other != name && !(other.is_full && other.sequence > first));
+        let fulls = BTreeSet::from_iter(likely.iter().copied().filter(|other| other.is_full));
+        likely.retain(|other| fulls.last().is_none_or(|full| other >= full));
         let reads = futures::stream::iter(likely).map(|name| async move {
             match repository.manifest(name).await {
                 Err(error) if error.is_transient() => Err(error),
@@ -122,6 +134,7 @@ impl Chain {
         read.insert(name, Ok(last));
         let (mut manifests, mut next) = (Vec::new(), Some(name));
         while let Some(name) = next {
+            let name = fulls.get(&Name { is_full: true, ..name }).copied().unwrap_or(name);
             let manifest = match read.remove(&name) {
                 Some(read) => read?,
                 None => repository.manifest(name).await?,
@@ -140,6 +153,12 @@ impl Chain {
     #[must_use]
     pub fn newest(&self) -> &Manifest {
         self.manifests.last().expect("a chain has the backup that it is of")
+    }
+
+    /// The sequence number of its full backup.
+    #[must_use]
+    pub fn first_sequence(&self) -> u64 {
+        self.manifests.first().map_or(0, |full| full.sequence)
     }
 
     /// The number of records of the full backup, which a restore writes first.

@@ -3,6 +3,9 @@
 //! The epoch is held while it is read, and for an incremental backup the previous one too. A long backup stores its
 //! progress, so that the next writer for the same request resumes it. A backup of more than one chunk is divided among
 //! the [replicas](crate::upload).
+//!
+//! A backup builds only on one of its own lineage. A promoted standby therefore begins with an empty increment, which
+//! joins its own epoch to the last backup that it has applied.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,10 +22,11 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::check::ChainCheck;
 use crate::maintenance::Maintenance;
-use crate::manifest::{Chunk, Epoch, Manifest, Origin, Record};
+use crate::manifest::{Chunk, Epoch, Manifest, Name, Origin, Promotion, Record};
+use crate::markers::{Claim, Heartbeat};
 use crate::repository::{CHUNKS, PENDING, Repository, chunk_name, encode};
 use crate::upload::{Assignment, ChunkBuilder, Replicas, UPLOADS_MAX, UploadResult};
-use crate::{Error, JobMonitor, Losses, Retention};
+use crate::{ConcurrentFulls, Error, JobMonitor, Losses, Retention};
 
 /// The minimum time between two progress records, and the additional time per chunk, since a record names all chunks.
 const PROGRESS_INTERVAL: (Duration, Duration) =
@@ -35,6 +39,8 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const CHAIN_MAX: u64 = 20_000;
 /// A chain also ends once its incremental backups are larger than both its full one and this size.
 const CHAIN_BYTES_MIN: u64 = 64 << 20;
+/// How often a continuous backup checks whether it has standbys.
+const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A chunk's upload, and the cursor after the chunk unless it is the last.
 type Upload = (AbortOnDropHandle<Result<Chunk, Error>>, Option<Vec<u8>>);
@@ -56,13 +62,23 @@ pub trait Source: Send + Sync {
 
     /// The database at an epoch.
     async fn view(&self, epoch: &Epoch) -> Result<Box<dyn View + '_>, Error>;
+
+    /// Its last promotion, if it was a standby.
+    async fn promotion(&self) -> Result<Option<Promotion>, Error> {
+        Ok(None)
+    }
 }
 
 /// A database as it was at an epoch.
 #[async_trait]
 pub trait View: Send + Sync {
-    /// See [`Manifest::layout`]. Only epochs that agree in it can be compared.
+    /// See [`Manifest::layout`].
     fn layout(&self) -> u64;
+
+    /// Whether it can be compared with an earlier epoch that had this layout.
+    async fn can_compare(&self, _since: &Epoch, layout: u64) -> Result<bool, Error> {
+        Ok(layout == self.layout())
+    }
 
     /// All rows of its catalog.
     fn catalog(&self) -> Vec<Record>;
@@ -88,8 +104,8 @@ pub enum Kind {
 
 /// A backup whose manifest is not written yet.
 #[derive(Serialize, Deserialize)]
-struct PendingBackup {
-    manifest: Manifest,
+pub(crate) struct PendingBackup {
+    pub(crate) manifest: Manifest,
     since: Option<Epoch>,
     /// The cursor after its chunks.
     cursor: Option<Vec<u8>>,
@@ -108,16 +124,37 @@ struct Attempt {
 
 /// Takes the backups of one request. After an error, this or another writer for the same request may be called again.
 pub struct BackupWriter<'a> {
-    repository: &'a Repository,
-    source: &'a dyn Source,
+    pub(crate) repository: &'a Repository,
+    pub(crate) source: &'a dyn Source,
     monitor: &'a dyn JobMonitor,
     replicas: Option<&'a dyn Replicas>,
-    run: u64,
+    pub(crate) run: u64,
     kind: Kind,
     keep: Option<Retention>,
     /// The last backup written, if nothing has failed since.
     last: Option<Manifest>,
     maintenance: Maintenance,
+    /// The object with the progress of an unfinished backup.
+    pub(crate) progress_record: &'static str,
+    fulls: Option<&'a ConcurrentFulls>,
+    /// The chain is damaged or needs an old key, and is extended only for the standbys.
+    is_flawed: bool,
+    finished_full: Option<Manifest>,
+    /// Whether standbys follow the repository, and when that was checked.
+    has_followers: Option<(bool, Instant)>,
+}
+
+/// The size of the full backup of a chain that ends with `base`, and the number and size of its increments.
+fn chain_size(base: &Manifest) -> (u64, (u64, u64)) {
+    match base.parent {
+        None => (base.bytes(), (0, 0)),
+        Some(_) => (base.full_bytes, (base.increments.0 + 1, base.increments.1 + base.bytes())),
+    }
+}
+
+fn is_too_long(base: &Manifest) -> bool {
+    let (full, (count, bytes)) = chain_size(base);
+    count >= CHAIN_MAX || bytes > full.max(CHAIN_BYTES_MIN)
 }
 
 impl<'a> BackupWriter<'a> {
@@ -128,14 +165,35 @@ impl<'a> BackupWriter<'a> {
         monitor: &'a dyn JobMonitor,
         (run, kind, keep): (u64, Kind, Option<Retention>),
     ) -> Self {
-        let maintenance = Maintenance::default();
-        BackupWriter { repository, source, monitor, replicas: None, run, kind, keep, last: None, maintenance }
+        BackupWriter {
+            repository,
+            source,
+            monitor,
+            replicas: None,
+            run,
+            kind,
+            keep,
+            last: None,
+            maintenance: Maintenance::default(),
+            progress_record: PENDING,
+            fulls: None,
+            is_flawed: false,
+            finished_full: None,
+            has_followers: None,
+        }
     }
 
     /// Lets instances upload their own rows.
     #[must_use]
     pub fn with_replicas(self, replicas: &'a dyn Replicas) -> Self {
         BackupWriter { replicas: Some(replicas), ..self }
+    }
+
+    /// Makes a continuous backup leave full backups to [another writer](BackupWriter::take_concurrent_fulls), as long
+    /// as it can take increments.
+    #[must_use]
+    pub fn with_concurrent_fulls(self, fulls: &'a ConcurrentFulls) -> Self {
+        BackupWriter { fulls: Some(fulls), ..self }
     }
 
     /// Takes a backup and returns it. A continuous backup returns the last one again while nothing has changed.
@@ -148,7 +206,7 @@ impl<'a> BackupWriter<'a> {
             None => self.start(true).await?,
         };
         if self.kind == Kind::Continuous {
-            let retention = self.retention();
+            let retention = self.retention().filter(|_| !self.is_flawed);
             self.maintenance.start(self.repository, &taken, retention);
             return Ok(self.last.insert(taken));
         }
@@ -158,6 +216,38 @@ impl<'a> BackupWriter<'a> {
         let is_base = self.kind == Kind::Incremental || self.repository.list().await?.iter().any(|name| !name.is_full);
         self.source.hold(is_base.then_some(&taken.epoch).as_slice()).await?;
         Ok(self.last.insert(taken))
+    }
+
+    /// Takes a continuous job's backup with every commit before the call.
+    ///
+    /// # Errors
+    /// As [`BackupWriter::take`].
+    pub async fn take_final(&mut self) -> Result<Manifest, Error> {
+        // The first backup may be a resumed one.
+        let last = match self.last.take() {
+            Some(last) => last,
+            None => self.start(true).await?,
+        };
+        let epoch = self.source.create_epoch().await?;
+        self.ship(last.sequence + 1, Some(&last), epoch).await
+    }
+
+    /// The concurrent full backup that has been completed since the last call.
+    pub fn take_finished_full(&mut self) -> Option<Manifest> {
+        self.finished_full.take()
+    }
+
+    /// Tells the standbys, if there are any, that the last backup was current at this time. A failure only makes them
+    /// list the backups, and overstate their lag.
+    pub async fn send_heartbeat(&mut self, current_ms: u64) {
+        if self.has_followers.is_none_or(|(_, at)| at.elapsed() >= FOLLOWERS_INTERVAL) {
+            let has_any = self.repository.oldest_followed().await.is_ok_and(|oldest| oldest.is_some());
+            self.has_followers = Some((has_any, Instant::now()));
+        }
+        if let (Some(last), Some((true, _))) = (&self.last, self.has_followers) {
+            let heartbeat = Heartbeat { latest: last.name(), lineage: last.origin.lineage, current_ms };
+            drop(self.repository.put_heartbeat(&last.origin.identity, heartbeat).await);
+        }
     }
 
     /// The reason why a continuous backup could not check its chain or delete old backups.
@@ -170,43 +260,84 @@ impl<'a> BackupWriter<'a> {
         self.keep.filter(|_| !self.monitor.has_readers()).map(|keep| (keep, self.monitor.losses()))
     }
 
+    /// Whether increments must go on although they cannot be restored, because a standby may need them. The primary
+    /// that a standby has replaced may be about to become one.
+    async fn must_extend_chain(&self) -> Result<bool, Error> {
+        Ok(self.fulls.is_some()
+            && (self.repository.oldest_followed().await?.is_some() || self.source.promotion().await?.is_some()))
+    }
+
+    /// Whether the increment after `base` is to be repeated by a concurrent full backup.
+    fn starts_full(&self, base: &Manifest) -> bool {
+        self.fulls.is_some_and(ConcurrentFulls::is_idle)
+            && (self.is_flawed || is_too_long(base) || self.monitor.rejects_base(base))
+    }
+
     /// Takes the backup that follows one of this writer's.
-    async fn next(&mut self, last: Manifest) -> Result<Manifest, Error> {
-        if self.maintenance.has_found_damage(&last).await || self.monitor.rejects_base(&last) {
+    async fn next(&mut self, mut last: Manifest) -> Result<Manifest, Error> {
+        if let Some(full) = self.fulls.and_then(ConcurrentFulls::take_finished)
+            && full.sequence > last.first_sequence()
+        {
+            (last, self.is_flawed) = (last.rebased(&full), false);
+            self.finished_full = Some(full);
+        }
+        if self.maintenance.has_found_damage(&last).await {
+            if !self.must_extend_chain().await? {
+                return self.start(false).await;
+            }
+            self.is_flawed = true;
+        }
+        if self.fulls.is_none() && self.monitor.rejects_base(&last) {
             return self.start(false).await;
         }
-        let Some(epoch) = self.source.epoch_after(&last.epoch).await? else { return Ok(last) };
+        let epoch = match self.source.epoch_after(&last.epoch).await? {
+            Some(epoch) => epoch,
+            None if self.starts_full(&last) => self.source.create_epoch().await?,
+            None => return Ok(last),
+        };
         // An operator may have removed backups, or their volume.
         if !self.repository.has(last.name()).await? {
             return self.start(true).await;
         }
-        self.fill(self.begin(last.sequence + 1, Some(&last), epoch).await?).await
+        self.ship(last.sequence + 1, Some(&last), epoch).await
+    }
+
+    /// Takes the backup of an epoch, as an increment if that is possible.
+    async fn ship(&mut self, sequence: u64, base: Option<&Manifest>, epoch: Epoch) -> Result<Manifest, Error> {
+        let starts_full = base.is_some_and(|base| self.starts_full(base));
+        let taken = self.fill(self.begin(sequence, base, epoch, starts_full).await?).await?;
+        match self.fulls {
+            _ if taken.parent.is_none() => self.is_flawed = false,
+            Some(fulls) if starts_full => fulls.request(&taken),
+            _ => {}
+        }
+        Ok(taken)
     }
 
     /// Continues from the state of the repository: returns this run's finished backup, resumes its unfinished one, or
     /// takes a new one. That is a full backup unless `may_build` and the latest chain is intact.
     async fn start(&mut self, may_build: bool) -> Result<Manifest, Error> {
-        self.maintenance = Maintenance::default();
-        let name = self.repository.latest().await?;
+        (self.maintenance, self.is_flawed) = (Maintenance::default(), false);
+        self.repository.check_not_superseded(&self.source.origin()).await?;
+        let mut name = self.repository.latest().await?;
+        if let Some(promotion) = self.source.promotion().await?.filter(|it| it.lineage == self.source.origin().lineage)
+        {
+            name = self.continue_after(promotion, name).await?;
+        }
         let sequence = name.map_or(1, |name| name.sequence + 1);
         let latest = match name {
-            Some(name) => match self.repository.without_old_keys().manifest(name).await {
+            Some(name) => match self.repository.manifest(name).await {
                 // A forgotten key must not cause the rows to be stored unencrypted.
                 Err(error @ Error::Key(..)) if !self.repository.has_key() => return Err(error),
-                // An unreadable backup, such as one with an old key, is no base.
                 read => readable(read)?,
             },
             None => None,
         };
         let mut base = latest.filter(|latest| {
-            let is_wanted = may_build && (self.kind != Kind::Full || latest.run == self.run);
-            is_wanted && latest.origin == self.source.origin() && !self.monitor.rejects_base(latest)
+            may_build && (self.kind != Kind::Full || latest.run == self.run) && latest.origin == self.source.origin()
         });
-        let reads_max = if self.kind == Kind::Continuous { READS_BEFORE_SHIPPING } else { usize::MAX };
-        if let Some(latest) = &base
-            && !ChainCheck::default().run(self.repository, latest, reads_max).await?
-        {
-            base = None;
+        if let Some(latest) = base.take() {
+            base = self.usable_base(latest).await?;
         }
         if let Some(done) = base.take_if(|base| base.run == self.run && self.kind != Kind::Continuous) {
             return Ok(done);
@@ -218,7 +349,77 @@ impl<'a> BackupWriter<'a> {
         if base.is_none() && self.kind != Kind::Full {
             self.source.hold(&[&self.source.create_epoch().await?]).await?;
         }
-        self.fill(self.begin(sequence, base.as_ref(), self.source.create_epoch().await?).await?).await
+        let epoch = self.source.create_epoch().await?;
+        self.ship(sequence, base.as_ref(), epoch).await
+    }
+
+    /// The latest backup, if the next one may build on it.
+    async fn usable_base(&mut self, mut latest: Manifest) -> Result<Option<Manifest>, Error> {
+        // A chain must need only the current key.
+        let mut oldest = latest.name();
+        if self.fulls.is_some() {
+            let full;
+            (latest, full) = self.rebase(latest).await?;
+            oldest = full.unwrap_or(oldest);
+        } else if self.monitor.rejects_base(&latest) {
+            return Ok(None);
+        }
+        let reads_max = if self.kind == Kind::Continuous { READS_BEFORE_SHIPPING } else { usize::MAX };
+        let is_sound = readable(self.repository.without_old_keys().manifest(oldest).await)?.is_some()
+            && ChainCheck::default().run(self.repository, &latest, reads_max).await?;
+        self.is_flawed = !is_sound && self.must_extend_chain().await?;
+        Ok((is_sound || self.is_flawed).then_some(latest))
+    }
+
+    /// Counts a backup as part of the chain of the last concurrent full backup, which may have been completed after it.
+    /// Also returns the name of the chain's full backup.
+    async fn rebase(&self, backup: Manifest) -> Result<(Manifest, Option<Name>), Error> {
+        let names = self.repository.list_range(backup.first_sequence()..backup.sequence + 1).await?;
+        let name = names.into_iter().rfind(|name| name.is_full);
+        if let Some(later) = name.filter(|name| name.sequence > backup.first_sequence())
+            && let Some(full) = readable(self.repository.manifest(later).await)?
+            && full.origin == backup.origin
+        {
+            return Ok((backup.rebased(&full), name));
+        }
+        Ok((backup, name))
+    }
+
+    /// Claims the lineage of a promotion, and writes its first increment unless that exists. Returns the latest backup.
+    async fn continue_after(&self, promotion: Promotion, latest: Option<Name>) -> Result<Option<Name>, Error> {
+        let (Promotion { position, lineage, standby, epoch }, origin) = (promotion, self.source.origin());
+        // The location may have been unreachable at the promotion.
+        if !self.repository.put_claim(&origin.identity, lineage, &Claim { base: position.name, standby }).await? {
+            return Err(Error::Superseded);
+        }
+        let Some(latest) = latest else { return Ok(None) };
+        // The superseded primary may have used the same sequence number.
+        for name in self.repository.list_range(latest.sequence..latest.sequence + 1).await?.into_iter().rev() {
+            if readable(self.repository.manifest(name).await)?.is_some_and(|own| own.origin == origin) {
+                return Ok(Some(name));
+            }
+        }
+        let Some(parent) = readable(self.repository.manifest(position.name).await)? else { return Ok(Some(latest)) };
+        if !self.source.hold(&[&epoch]).await? {
+            return Ok(Some(latest));
+        }
+        let (parent, _) = self.rebase(parent).await?;
+        let ((full_bytes, (_, bytes)), sequence) = (chain_size(&parent), latest.sequence + 1);
+        let layout = self.source.view(&epoch).await?.layout();
+        let first = Manifest {
+            sequence,
+            run: self.run,
+            origin,
+            epoch,
+            layout,
+            parent: Some(parent.name()),
+            chunks: Vec::new(),
+            full_bytes,
+            // Voided backups count too, since they have numbers in the chain.
+            increments: (sequence.saturating_sub(parent.first_sequence() + 1), bytes),
+            ..parent
+        };
+        self.repository.put_manifest(&first).await.map(|()| Some(first.name()))
     }
 
     /// Finishes this run's unfinished backup if that is possible, and otherwise discards it.
@@ -247,28 +448,25 @@ impl<'a> BackupWriter<'a> {
         Ok(None)
     }
 
-    async fn resume(&self, pending: PendingBackup) -> Result<Manifest, Error> {
+    pub(crate) async fn resume(&self, pending: PendingBackup) -> Result<Manifest, Error> {
         let view = self.source.view(&pending.manifest.epoch).await?;
         self.fill((pending, view, true)).await
     }
 
-    /// Returns a backup without rows, the view to read them from, and whether it has a progress record.
-    async fn begin(
+    /// Returns a backup without rows, the view to read them from, and whether it has a progress record. With
+    /// `starts_full`, it shares no chunk with earlier backups.
+    pub(crate) async fn begin(
         &self,
         sequence: u64,
         base: Option<&Manifest>,
         epoch: Epoch,
+        starts_full: bool,
     ) -> Result<(PendingBackup, Box<dyn View + 'a>, bool), Error> {
         let view = self.source.view(&epoch).await?;
-        let behind = |base: &Manifest| match base.parent {
-            None => (base.bytes(), (0, 0)),
-            Some(_) => (base.full_bytes, (base.increments.0 + 1, base.increments.1 + base.bytes())),
-        };
-        let is_short =
-            |(full, (count, bytes)): (u64, (u64, u64))| count < CHAIN_MAX && bytes <= full.max(CHAIN_BYTES_MIN);
-        let mut base = base.filter(|base| base.layout == view.layout() && is_short(behind(base)));
+        let mut base = base.filter(|base| self.fulls.is_some() || !is_too_long(base));
         if let Some(earlier) = base
-            && !self.source.hold(&[&earlier.epoch, &epoch]).await?
+            && !(self.source.hold(&[&earlier.epoch, &epoch]).await?
+                && view.can_compare(&earlier.epoch, earlier.layout).await?)
         {
             base = None;
         }
@@ -276,14 +474,15 @@ impl<'a> BackupWriter<'a> {
             return Err(Error::EpochGone);
         }
         let rows = view.catalog();
-        let catalog = match base.filter(|base| base.catalog.hash == xxh3_128(&encode(&rows))) {
+        let catalog = match base.filter(|base| !starts_full && base.catalog.hash == xxh3_128(&encode(&rows))) {
             Some(base) => base.catalog.clone(),
             None => self.repository.put_chunk(chunk_name(sequence), rows).await?,
         };
-        let (full_bytes, between) = base.map(behind).unwrap_or_default();
+        let (full_bytes, between) = base.map(chain_size).unwrap_or_default();
         let manifest = Manifest {
             sequence,
-            run: self.run,
+            // A request for a full backup stays open until that is complete, also for the next writer.
+            run: base.filter(|base| self.monitor.rejects_base(base)).map_or(self.run, |base| base.run),
             origin: self.source.origin(),
             epoch,
             layout: view.layout(),
@@ -302,7 +501,7 @@ impl<'a> BackupWriter<'a> {
     }
 
     /// Writes the rows that a backup lacks, and then its manifest. A failed attempt frees the space that it took.
-    async fn fill(
+    pub(crate) async fn fill(
         &self,
         (mut pending, view, is_noted): (PendingBackup, Box<dyn View + 'a>, bool),
     ) -> Result<Manifest, Error> {
@@ -316,7 +515,11 @@ impl<'a> BackupWriter<'a> {
         if !is_noted && catalog.name.starts_with(&format!("{sequence:010}-")) {
             attempt.unrecorded.push(catalog.name.clone());
         }
-        if let Err(error) = self.write_chunks(&mut pending, &*view, &mut attempt).await {
+        let mut written = self.write_chunks(&mut pending, &*view, &mut attempt).await;
+        if written.is_ok() {
+            written = self.repository.check_not_superseded(&pending.manifest.origin).await;
+        }
+        if let Err(error) = written {
             self.clean_up(attempt).await;
             return Err(error);
         }
@@ -331,7 +534,7 @@ impl<'a> BackupWriter<'a> {
         }
         if attempt.has_progress_record {
             // The location may forbid deleting. The next backup ignores the record.
-            drop(self.repository.delete(PENDING).await);
+            drop(self.repository.delete(self.progress_record).await);
         }
         Ok(pending.manifest)
     }
@@ -443,7 +646,7 @@ impl<'a> BackupWriter<'a> {
         let chunks = u32::try_from(pending.manifest.chunks.len()).unwrap_or(u32::MAX);
         if attempt.progress_saved_at.elapsed() >= PROGRESS_INTERVAL.0 + PROGRESS_INTERVAL.1 * chunks {
             // The record only saves work after a failure, and the location may forbid overwriting it.
-            if self.repository.put(PENDING, encode(pending)).await.is_ok() {
+            if self.repository.put(self.progress_record, encode(pending)).await.is_ok() {
                 attempt.unrecorded.clear();
             }
             (attempt.has_progress_record, attempt.progress_saved_at) = (true, Instant::now());
@@ -452,7 +655,7 @@ impl<'a> BackupWriter<'a> {
     }
 
     /// Deletes chunks that no backup needs, as far as the location allows.
-    async fn discard(&self, names: Vec<String>) {
+    pub(crate) async fn discard(&self, names: Vec<String>) {
         drop(tokio::time::timeout(CLEANUP_TIMEOUT, self.repository.delete_all(CHUNKS, names)).await);
     }
 

@@ -1,5 +1,5 @@
 //! The work that a gateway does for a database besides its clients' statements: opening it, background tasks, backups,
-//! restores and slot moves.
+//! restores, standbys and slot moves.
 
 pub(crate) mod backup;
 mod change_feed;
@@ -12,5 +12,6 @@ mod open;
 mod outdated_objects;
 mod placement_advisor;
 mod sequence_bounds;
+mod standby;
 pub(crate) mod statistics;
 pub(crate) mod table_restore;

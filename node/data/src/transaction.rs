@@ -47,7 +47,7 @@ use quorate_sql::storage::{
 use quorate_txn::coordinator::{self, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
 
-use crate::database::errors::session_error;
+use crate::database::errors::{session_error, standby_error};
 use crate::database::state::{Access, DatabaseState};
 use crate::store::catalog::{CatalogSnapshot, transaction_key};
 use bulk_writes::BulkWrites;
@@ -420,6 +420,12 @@ impl Transaction for SessionTransaction {
         let is_refused = |durability| durability == Durability::ReadOnly && self.access == Access::Open;
         if self.has_written() && is_refused(self.database.durability.commit_durability()) {
             return Err(Durability::read_only_error("COMMIT"));
+        }
+        if (self.catalog_snapshot.map.is_read_only || self.database.is_standby())
+            && self.access == Access::Open
+            && self.has_written()
+        {
+            return Err(standby_error());
         }
         self.end_last_statement();
         if self.altered.is_none() && !self.changes.is_empty() {

@@ -14,6 +14,7 @@ pub mod keys;
 pub mod managers;
 mod refusal;
 pub mod roles;
+pub mod standby;
 pub mod topology;
 pub(crate) mod validation;
 

@@ -27,6 +27,7 @@ pub mod moves;
 pub mod options;
 mod queries;
 pub mod roles;
+pub mod standby;
 mod state;
 pub mod topology;
 

@@ -27,6 +27,7 @@ mod port;
 mod rebuild;
 mod refusal;
 mod restore;
+mod standby;
 pub mod status;
 mod stop;
 mod switch;

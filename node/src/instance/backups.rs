@@ -4,6 +4,8 @@
 //! location and the database. Transient errors are shown and retried without a limit. Any other error, or a panic, ends
 //! the job.
 
+mod standbys;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,8 +14,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use quorate_backup::{
-    BackupWriter, Chain, Epoch, Error, JobMonitor, Kind, Loaders, Losses, Manifest, Name, Origin, Repository,
-    Retention, Source as _,
+    BackupWriter, Chain, ConcurrentFulls, Epoch, Error, JobMonitor, Kind, Loaders, Losses, Manifest, Name, Origin,
+    Repository, Retention, Source as _,
 };
 use quorate_data::{BackupSource, Database, RestoreDestination, TableSelection};
 use quorate_levels::Feature;
@@ -68,6 +70,8 @@ struct JobTask {
     rate_start: Mutex<(Instant, u64)>,
     throttle: Mutex<Throttle>,
     failure: Mutex<Option<Failure>>,
+    /// Has the progress and the throttle of a continuous job's concurrent full backups.
+    full_monitor: Option<Box<JobTask>>,
 }
 
 /// A series of failed attempts.
@@ -95,12 +99,32 @@ pub(super) fn name_of(backup: &str) -> Result<Name, Error> {
 
 /// The identity of a database in its backups. A locale other than the default follows after a space, as JSON, because a
 /// restore needs it before the database is defined. Neither ever changes.
-fn origin_of(model: &Model, database: &quorate_management::model::Database) -> Origin {
+pub(super) fn origin_of(model: &Model, database: &quorate_management::model::Database) -> Origin {
     let mut identity = DatabaseIdentity::of(model, database).to_string();
     if !database.options.locale.is_default() {
         identity += &format!(" {}", serde_json::json!(database.options.locale));
     }
     Origin { identity, lineage: database.backups.lineage }
+}
+
+/// The source of a continuous backup. The backups to one location share a hold on epochs.
+pub(super) fn continuous_source<'a>(
+    database: &'a Database,
+    origin: Origin,
+    place: &BackupLocation,
+) -> BackupSource<'a> {
+    BackupSource { database, origin, hold: xxhash_rust::xxh3::xxh3_64(place.location.as_bytes()), is_continuous: true }
+}
+
+/// The source of the full backups that run beside the increments of this one.
+fn concurrent_source(source: BackupSource<'_>) -> BackupSource<'_> {
+    BackupSource { hold: source.hold.wrapping_add(1), is_continuous: false, ..source }
+}
+
+/// Releases the epochs that the backups to a location hold.
+pub(super) async fn release_holds(source: BackupSource<'_>) -> Result<(), Error> {
+    source.hold(&[]).await?;
+    concurrent_source(source).hold(&[]).await.map(drop)
 }
 
 /// The identity of the database that was backed up.
@@ -117,7 +141,13 @@ pub(super) fn locale_of(origin: &Origin) -> Result<Locale, String> {
 impl Backups {
     /// The progress of a job, if it runs on this instance.
     pub(crate) fn progress(&self, run: u64) -> Option<Progress> {
-        self.tasks.lock().get(&(run, false)).map(|(job_task, _)| job_task.progress.lock().clone())
+        let job_task = self.tasks.lock().get(&(run, false))?.0.clone();
+        let own = job_task.progress.lock().clone();
+        let full = job_task.full_monitor.as_ref().map(|monitor| monitor.progress.lock().clone());
+        Some(match full.filter(|full| full.epoch != 0) {
+            Some(full) => Progress { last_good: own.last_good, waiting: own.waiting, ..full },
+            None => own,
+        })
     }
 
     /// Starts the task that starts and ends the jobs' tasks.
@@ -146,24 +176,32 @@ impl Backups {
         for recorded in model.databases.values().filter(|recorded| recorded.target != Target::Destroyed) {
             for job in recorded.backups.jobs.iter().filter(|job| job.is_open()) {
                 let is_cancelling = matches!(job.state, State::Cancelling | State::Forgetting);
+                if job.request.kind.writes() && recorded.backups.are_suspended() && !is_cancelling {
+                    continue;
+                }
                 let database = databases.find(&recorded.name).filter(|database| database.number() == recorded.number);
                 let Some(database) = database.filter(|_| is_cancelling || recorded.target >= Target::Loaded) else {
                     continue;
                 };
-                let task = before.remove(&(job.run, is_cancelling)).unwrap_or_else(|| {
+                // A promotion changes the lineage.
+                let task = before.remove(&(job.run, is_cancelling));
+                let task = task.filter(|(it, _)| it.origin.lineage == recorded.backups.lineage).unwrap_or_else(|| {
                     let so_far = before.get(&(job.run, false)).map(|(job_task, _)| job_task.progress.lock().clone());
-                    let job_task = Arc::new(JobTask {
+                    let new = |progress, full_monitor| JobTask {
                         manager: manager.clone(),
-                        database,
+                        database: database.clone(),
                         number: recorded.number,
                         name: recorded.name.clone(),
                         origin: origin_of(&model, recorded),
                         job: job.clone(),
-                        progress: Mutex::new(so_far.unwrap_or_default()),
+                        progress: Mutex::new(progress),
                         rate_start: Mutex::new((Instant::now(), 0)),
                         throttle: Mutex::default(),
                         failure: Mutex::default(),
-                    });
+                        full_monitor,
+                    };
+                    let full_monitor = job.is_continuous().then(|| Box::new(new(Progress::default(), None)));
+                    let job_task = Arc::new(new(so_far.unwrap_or_default(), full_monitor));
                     let work = job_task.clone().run(is_cancelling);
                     (job_task, AbortOnDropHandle::new(tokio::spawn(work)))
                 });
@@ -180,6 +218,7 @@ impl JobTask {
             false => tokio::select! {
                 result = self.run_with_retries() => result,
                 never = self.report_failures() => match never {},
+                never = self.watch_for_promotion() => match never {},
             },
         };
         let (database, location) = (&self.name, &self.job.request.location.location);
@@ -202,7 +241,7 @@ impl JobTask {
         }
         if result.is_err()
             && self.job.request.kind.writes()
-            && let Err(error) = catch_panic(self.source().hold(&[])).await
+            && let Err(error) = catch_panic(release_holds(self.source())).await
         {
             tracing::info!(database, %error, "could not release the epoch of a backup; it is kept until it expires");
         }
@@ -258,6 +297,10 @@ impl JobTask {
             let why = match catch_panic(self.attempt()).await {
                 Ok(Some(completed)) => return Ok(completed),
                 Ok(None) => continue,
+                Err(error @ Error::Superseded) => {
+                    self.report_superseded().await;
+                    error.to_string()
+                }
                 Err(error) if error.is_transient() => error.to_string(),
                 Err(error) => return Err(error.to_string()),
             };
@@ -291,10 +334,10 @@ impl JobTask {
         }
     }
 
-    /// Returns `None` if a continuous backup must start over with other keys.
+    /// Returns `None` if a continuous backup must start over, with other keys or at a new feature level.
     async fn attempt(&self) -> Result<Option<CompletedBackup>, Error> {
         quorate_txn::failpoint::hit("job.backup");
-        let (request, source) = (&self.job.request, self.source());
+        let request = &self.job.request;
         let repository = open(&request.location).await?;
         let kind = match &request.kind {
             JobKind::Full => Kind::Full,
@@ -302,9 +345,14 @@ impl JobTask {
             JobKind::Continuous => Kind::Continuous,
             JobKind::Verify(backup) | JobKind::Restore(backup) => {
                 let mut chain = Chain::of(&repository, name_of(backup)?).await?;
-                match request.kind {
-                    JobKind::Verify(_) => chain.verify(self).await?,
-                    _ => self.restore(&mut chain, &repository).await?,
+                if let JobKind::Verify(_) = request.kind {
+                    chain.verify(self).await?;
+                } else {
+                    let first = RestoreDestination::pin_chain(&self.database, chain.first_sequence()).await?;
+                    if first != chain.first_sequence() {
+                        chain = Chain::starting_by(&repository, name_of(backup)?, first).await?;
+                    }
+                    self.restore(&mut chain, &repository).await?;
                 }
                 return Ok(Some(self.completed_backup(chain.newest())));
             }
@@ -320,18 +368,55 @@ impl JobTask {
             repository: &repository,
             failures: Mutex::default(),
         };
-        let mut writer = BackupWriter::new(&repository, &source, self, (self.job.run, kind, keep));
-        if self.manager.last_known().level >= Feature::ReplicaUploads.level() {
+        let (level, run) = (self.manager.last_known().level, (self.job.run, kind, keep));
+        let (source, full_source, fulls) =
+            (self.source(), concurrent_source(self.source()), ConcurrentFulls::default());
+        let mut writer = BackupWriter::new(&repository, &source, self, run);
+        if level >= Feature::ReplicaUploads.level() {
             writer = writer.with_replicas(&leaders);
         }
+        let Some(monitor) = self.full_monitor.as_deref().filter(|_| level >= Feature::Standbys.level()) else {
+            return self.write(writer, &repository, None).await;
+        };
+        let full_writer = BackupWriter::new(&repository, &full_source, monitor, run).with_replicas(&leaders);
+        tokio::select! {
+            result = self.write(writer.with_concurrent_fulls(&fulls), &repository, Some(&fulls)) => result,
+            result = full_writer.take_concurrent_fulls(&fulls) => match result? {},
+        }
+    }
+
+    /// Takes the job's backups. Returns as [`JobTask::attempt`] does.
+    async fn write(
+        &self,
+        mut writer: BackupWriter<'_>,
+        repository: &Repository,
+        fulls: Option<&ConcurrentFulls>,
+    ) -> Result<Option<CompletedBackup>, Error> {
+        let request = &self.job.request;
         let (mut reported, mut described): (Option<Instant>, _) = (None, None);
         let mut key_failure = None;
         loop {
+            if let Some(standby) = self.standby() {
+                if !standby.suspends_backups() {
+                    self.demote(standby.serial, &mut writer, repository).await?;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
             let (began, began_ms) = (Instant::now(), now_ms());
             let mut good = self.completed_backup(writer.take().await?);
-            self.save_description(&repository, &mut described).await?;
-            if kind != Kind::Continuous {
+            self.save_description(repository, &mut described).await?;
+            if request.kind != JobKind::Continuous {
                 return Ok(Some(good));
+            }
+            if let Some(full) = writer.take_finished_full() {
+                self.report(Change::Reached(self.completed_backup(&full))).await;
+                reported = None;
+            }
+            if let Some(monitor) =
+                self.full_monitor.as_ref().filter(|_| !fulls.is_some_and(ConcurrentFulls::is_running))
+            {
+                *monitor.progress.lock() = Progress::default();
             }
             let maintenance_failure =
                 writer.maintenance_error().map(|error| format!("could not check or delete old backups: {error}"));
@@ -347,12 +432,18 @@ impl JobTask {
                 }
                 *progress = Progress { last_good: Some(good.clone()), ..Progress::default() };
             }
+            if fulls.is_some() {
+                writer.send_heartbeat(u64::try_from(good.current_ms).unwrap_or(0)).await;
+            }
             if reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
                 self.report(Change::Reached(good)).await;
                 reported = Some(Instant::now());
             }
             tokio::time::sleep_until(began + SHIP_EVERY).await;
             self.throttle(0, 0).await;
+            if fulls.is_none() && self.manager.last_known().level >= Feature::Standbys.level() {
+                return Ok(None);
+            }
             let Some(key_file) = &request.location.key_file else { continue };
             match repository.have_keys_changed(key_file).await {
                 Ok(false) => {}
@@ -372,7 +463,12 @@ impl JobTask {
             return Ok(());
         }
         let has_passwords = request.with_passwords || request.location.key_file.is_some();
-        let Some(description) = GridDescriptor::of(&model, self.number, has_passwords, now_ms()) else { return Ok(()) };
+        let Some(mut description) = GridDescriptor::of(&model, self.number, has_passwords, now_ms()) else {
+            return Ok(());
+        };
+        if model.level >= Feature::Standbys.level() {
+            (description.keep, description.keep_seconds) = (request.keep, request.keep_seconds);
+        }
         if last.as_ref().is_none_or(|last| last.grid != description.grid) {
             repository.put_description(&description.grid.uuid.to_string(), description.encode()).await?;
         }
@@ -382,17 +478,14 @@ impl JobTask {
 
     fn source(&self) -> BackupSource<'_> {
         let request = &self.job.request;
-        let hold = xxhash_rust::xxh3::xxh3_64(request.location.location.as_bytes());
-        BackupSource {
-            database: &self.database,
-            origin: self.origin.clone(),
-            hold,
-            is_continuous: request.kind == JobKind::Continuous,
-        }
+        let source = continuous_source(&self.database, self.origin.clone(), &request.location);
+        BackupSource { is_continuous: request.kind == JobKind::Continuous, ..source }
     }
 
     fn completed_backup(&self, backup: &Manifest) -> CompletedBackup {
-        let (Name { epoch, time_ms, is_full, .. }, run) = (backup.name(), self.job.run);
+        let Name { epoch, time_ms, is_full, .. } = backup.name();
+        // While the full backup that a continuous job was asked for is running, its increments are of the earlier run.
+        let run = if self.job.is_continuous() && self.job.begins_full { backup.run } else { self.job.run };
         let current_ms = Millis::try_from(time_ms).unwrap_or(Millis::MAX);
         CompletedBackup { run, epoch, current_ms, is_full, rows: backup.records(), bytes: backup.bytes() }
     }

@@ -13,6 +13,7 @@ use quorate_data::{BuiltinDatabase, Database, Elements, RoleCache, Router, Share
 use quorate_gateway::{ConnectionInfo, Databases, Gateway, TerminationReason};
 use quorate_levels::FeatureLevel;
 use quorate_management::model::durability::Attempt;
+use quorate_management::model::standby::StandbyReport;
 use quorate_management::planning::desired_state::{DatabaseDirectory, DesiredState};
 use quorate_management::service::SlotReport;
 use quorate_management::{DatabaseNumber, DisconnectMode};
@@ -120,14 +121,14 @@ impl DatabaseRegistry {
         counts.into_iter().collect()
     }
 
-    /// Ends the sessions of a database that is to be unloaded; new ones are refused because it is closed.
-    fn disconnect(&self, database: &str) {
+    /// Ends the sessions of a database that `is` in a new state.
+    fn disconnect(&self, database: &str, is: &'static str) {
         let Some(gateway) = self.gateway() else { return };
         if gateway.connections().iter().any(|connection| connection.database == database) {
             let database = database.to_owned();
             tokio::spawn(async move {
                 let ended = gateway.disconnect_all(&database, TerminationReason::AdminShutdown).await;
-                tracing::info!(database, sessions = ended, "sessions ended, since the database is unloaded");
+                tracing::info!(database, sessions = ended, "sessions ended, since the database is {is}");
             });
         }
     }
@@ -174,6 +175,12 @@ impl DatabaseRegistry {
         let state = self.state.read();
         let all = state.by_name.iter().map(|(name, entry)| (entry.number, name, entry.database.replication_slots()));
         all.filter(|(.., slots)| !slots.is_empty()).map(|(number, name, slots)| (number, name.clone(), slots)).collect()
+    }
+
+    /// The progress of the standbys that this instance works on.
+    pub fn standbys(&self) -> Vec<(DatabaseNumber, StandbyReport)> {
+        let state = self.state.read();
+        state.by_name.values().filter_map(|entry| Some((entry.number, entry.database.standby_report()?))).collect()
     }
 
     /// The statuses of the background tasks of each database, by its name.
@@ -266,6 +273,7 @@ impl DatabaseRegistry {
             Arc::strong_count(router) > 1 || desired_state.databases.iter().any(|directory| directory.number == *number)
         });
         let instances = || desired_state.instances.iter().map(|instance| instance.number).collect();
+        let mut demoted = Vec::new();
         for directory in &desired_state.databases {
             let router = state.router(directory.number);
             router.set_directory(directory);
@@ -274,6 +282,9 @@ impl DatabaseRegistry {
             if let Some(entry) = state.by_name.get_mut(&directory.name).filter(|entry| entry.number == directory.number)
             {
                 (entry.open, entry.loaded) = (directory.open, directory.loaded);
+                if directory.is_standby && !storage::Database::is_standby(&*entry.database) {
+                    demoted.push(&directory.name);
+                }
                 entry.database.set_directory(directory, desired_state.level);
                 entry.database.set_gateways(instances());
                 continue;
@@ -310,7 +321,9 @@ impl DatabaseRegistry {
         }
         let unloaded =
             desired_state.databases.iter().filter(|directory| !directory.loaded).map(|directory| &directory.name);
-        unloaded.chain(&gone).for_each(|name| self.disconnect(name));
+        unloaded.chain(&gone).for_each(|name| self.disconnect(name, "unloaded"));
+        // Clients look for the new primary only when they connect.
+        demoted.into_iter().for_each(|name| self.disconnect(name, "no longer the primary"));
     }
 
     /// Whether no replica set of any open database can be reached from here.

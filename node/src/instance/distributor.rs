@@ -23,6 +23,7 @@ use quorate_txn::traits::SetRouter as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::backups::Backups;
 use super::databases::DatabaseRegistry;
 use super::panics::{self, END_PROCESS};
 use crate::management::group::{ManagementGroup, now_ms};
@@ -38,8 +39,8 @@ const PANIC_BACKOFF: Duration = Duration::from_secs(30);
 const RELEASES_PER_RETENTION: u32 = 10;
 
 /// The tasks of the distribution goals.
-#[derive(Default)]
 pub(crate) struct Distributor {
+    backups: Arc<Backups>,
     tasks: Mutex<BTreeMap<DatabaseNumber, RunningGoal>>,
 }
 
@@ -50,6 +51,7 @@ type RunningGoal = (Arc<GoalTask>, AbortOnDropHandle<()>);
 struct GoalTask {
     manager: Arc<ManagementGroup>,
     database: Arc<Database>,
+    backups: Arc<Backups>,
     number: DatabaseNumber,
     version: u64,
     goal_progress: Mutex<GoalProgress>,
@@ -98,9 +100,10 @@ impl Distributor {
         tasks: &Tasks,
         management: &Arc<ManagementMembership>,
         databases: &Arc<DatabaseRegistry>,
+        backups: &Arc<Backups>,
         retention: Duration,
     ) -> Arc<Self> {
-        let this = Arc::new(Self::default());
+        let this = Arc::new(Self { backups: backups.clone(), tasks: Mutex::default() });
         // The goals' tasks must end with this one, although other references to `this` remain.
         let guard = scopeguard::guard(this.clone(), |this| this.tasks.lock().clear());
         let (state, tick) =
@@ -134,6 +137,7 @@ impl Distributor {
                     let goal_task = Arc::new(GoalTask {
                         manager: manager.clone(),
                         database,
+                        backups: self.backups.clone(),
                         number,
                         version,
                         goal_progress: Mutex::default(),
@@ -279,6 +283,15 @@ impl MoveObserver for GoalTask {
             Phase::Purging => "deleting rows that have moved".to_owned(),
             Phase::Repairing => "repairing indexes".to_owned(),
         };
+    }
+
+    fn has_backups(&self) -> bool {
+        !Backups::shipping(&self.manager.last_known(), self.number).is_empty()
+    }
+
+    async fn await_backups(&self) {
+        self.set_state("waiting for the continuous backup".to_owned());
+        self.backups.await_shipping(|| self.manager.last_known(), self.number).await;
     }
 
     async fn throttle(&self, rows: u64, bytes: u64) {

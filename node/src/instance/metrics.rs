@@ -13,7 +13,7 @@ use quorate_management::planning::desired_state::{DesiredState, Goal};
 use quorate_management::service::{LiveView, SlotReport, status};
 use quorate_management::{Instance, Status, Target};
 use quorate_platform::{TaskStatus, Tasks};
-use quorate_proto::admin::{DatabaseStatus, ElementDetails};
+use quorate_proto::admin::{DatabaseStatus, ElementDetails, Standby};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
 
@@ -178,6 +178,7 @@ impl Monitor {
         self.write_sessions(&mut text);
         self.write_elements(&mut text);
         self.write_grid(&mut text);
+        self.write_standbys(&mut text);
         self.write_slots(&mut text);
         self.write_tasks(&mut text);
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
@@ -301,6 +302,20 @@ impl Monitor {
         };
         each(metrics::TASK_LAST_SUCCESS, |status| status.last_success);
         each(metrics::TASK_LAST_FAILURE, |status| status.last_failure);
+    }
+
+    fn write_standbys(&self, text: &mut Text) {
+        let manager = self.running.borrow().as_ref().and_then(|running| running.management.active_member());
+        let Some(manager) = manager else { return };
+        let databases = status::all_statuses(&manager.last_known(), &manager.live()).unwrap_or_default();
+        let mut each = |metric, value: fn(&Standby) -> Option<f64>| {
+            let sample =
+                |it: &DatabaseStatus| Some((format!("{{database=\"{}\"}}", it.name), value(it.standby.as_ref()?)?));
+            text.family(metric, databases.iter().filter_map(sample));
+        };
+        each(metrics::STANDBY_LAG, |standby| standby.lag_ms.map(|lag| lag as f64 / 1000.0));
+        each(metrics::STANDBY_STOPPED, |standby| Some(u8::from(standby.state == "stopped").into()));
+        each(metrics::STANDBY_SUPERSEDED, |standby| Some(u8::from(standby.state == "superseded").into()));
     }
 
     fn write_slots(&self, text: &mut Text) {

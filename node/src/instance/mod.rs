@@ -37,6 +37,7 @@ mod schedules;
 mod scrub;
 mod services;
 mod spill;
+mod standbys;
 mod uploads;
 mod verify;
 mod watchdog;
@@ -477,8 +478,9 @@ impl Instance {
         self.tasks.spawn_graceful("management_agent", END_PROCESS, agent.run(self.stop.now.clone()));
         self.databases.clone().watch_reachability(&self.tasks);
         let (tasks, databases) = (&self.management_tasks, &self.databases);
-        let distributor = Distributor::start(tasks, &management, databases, self.config.outcome_retention);
         let backups = backups::Backups::start(tasks, &management, databases);
+        let distributor = Distributor::start(tasks, &management, databases, &backups, self.config.outcome_retention);
+        standbys::start(tasks, &management, databases);
         creations::start(tasks, &management, databases);
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
         let running = Arc::new(Services {

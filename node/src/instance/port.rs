@@ -459,6 +459,18 @@ impl BackupPort for OperatorPort {
         Ok(deleted.await?.into_iter().map(stored_backup).collect())
     }
 
+    async fn unshipped_rows(
+        &self,
+        model: &Model,
+        database: &Database,
+        cursor: &[u8],
+    ) -> Result<pb::DbStandbyReply, String> {
+        let handle = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        let standby = database.backups.standby.as_ref().ok_or("the database is the primary")?;
+        let origin = backups::origin_of(model, database);
+        with_repository(super::standbys::unshipped_rows(&handle, &origin, standby, cursor)).await
+    }
+
     fn job_progress(&self, run: u64) -> Option<backup::Progress> {
         self.running()?.backups.progress(run)
     }

@@ -201,6 +201,9 @@ pub struct Report {
     /// The replication slots of the databases whose first set it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slots: Vec<(DatabaseNumber, Vec<quorate_management::service::SlotReport>)>,
+    /// The progress of the standby databases, from the active manager.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<(DatabaseNumber, quorate_management::model::standby::StandbyReport)>,
     /// Its location, if the model has recorded another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
@@ -374,6 +377,7 @@ impl Agent {
             behind_witness: self.elements.lagging_replicas(),
             epoch_attempts: self.databases.epoch_attempts(),
             slots: self.databases.slots().into_iter().map(|(number, _, slots)| (number, slots)).collect(),
+            standbys: self.databases.standbys(),
             certificate_ends_ms: self.credentials.as_ref().map(|credentials| credentials.expires_at() * 1000),
             key: self.credentials.as_ref().map(|credentials| credentials.subject().key),
             certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.warnings()).collect(),

@@ -103,6 +103,7 @@ pub fn live_view(
             .filter(|received| received.at.elapsed() < REPORT_TIMEOUT)
             .flat_map(|received| received.report.slots.clone())
             .collect(),
+        standbys: recent().flat_map(|(_, received)| received.report.standbys.clone()).collect(),
         behind_logs: recent()
             .flat_map(|(instance, received)| received.report.behind_witness.iter().map(move |copy| (*copy, *instance)))
             .collect(),

@@ -32,6 +32,16 @@ pub const CRASH_POINTS: &[&str] = &[
 /// Jobs of the active manager that panic in every attempt: `NAME=panic`.
 pub const JOB_POINTS: &[&str] = &["job.backup", "job.distribution"];
 
+/// Steps of a standby's change of role, after which the active manager dies: `NAME=exit`.
+pub const STANDBY_POINTS: &[&str] = &[
+    "standby.fenced",
+    "standby.shipped",
+    "standby.demoted",
+    "standby.claimed",
+    "standby.promoted",
+    "standby.rejoined",
+];
+
 /// Steps of an element that fail once: `NAME=fail`. With `element.hash`, it reports a wrong hash of its rows.
 pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy", "element.hash"];
 
@@ -79,6 +89,7 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
             ("exit", CRASH_POINTS),
             ("panic", CRASH_POINTS),
             ("panic", JOB_POINTS),
+            ("exit", STANDBY_POINTS),
             ("fail", FAIL_POINTS),
             ("hold", PAUSE_POINTS),
             ("break", RULE_POINTS),
@@ -121,7 +132,10 @@ fn armed(name: &str) -> Option<&'static Action> {
 /// If the point's action is `panic`.
 #[inline]
 pub fn hit(name: &'static str) {
-    debug_assert!(CRASH_POINTS.contains(&name) || JOB_POINTS.contains(&name), "{name} is listed");
+    debug_assert!(
+        [CRASH_POINTS, JOB_POINTS, STANDBY_POINTS].iter().any(|points| points.contains(&name)),
+        "{name} is listed"
+    );
     match armed(name) {
         Some(Action::Exit) => {
             drop(writeln!(std::io::stderr(), "quorate: failpoint {name}"));

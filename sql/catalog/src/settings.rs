@@ -225,6 +225,16 @@ impl Settings {
         });
     }
 
+    /// `in_hot_standby`.
+    pub fn in_recovery(&self) -> bool {
+        self.current.in_recovery
+    }
+
+    /// Sets `in_hot_standby`. To be called between transactions.
+    pub fn set_in_recovery(&mut self, in_recovery: bool) {
+        self.change_all(|values| values.in_recovery = in_recovery);
+    }
+
     /// Makes the [`EnforcedSettings`] take effect.
     pub fn enforce(&mut self) {
         self.change_all(|values| {
@@ -363,7 +373,7 @@ impl Settings {
 
     /// Whether the transaction, or the next one, is read-only.
     pub fn read_only(&self) -> bool {
-        self.current.read_only.unwrap_or(self.current.read_only_default)
+        self.current.is_read_only()
     }
 
     /// The level of the transaction, or of the next one, as SHOW prints it.
@@ -497,6 +507,11 @@ pub fn sanitize_name(name: &str) -> String {
 fn join(name: &str, parts: &[String]) -> String {
     let quote = |part: &String| if name == "search_path" { crate::keywords::quote_ident(part) } else { part.clone() };
     parts.iter().map(quote).collect::<Vec<_>>().join(", ")
+}
+
+/// The error for READ WRITE in a standby database.
+pub fn read_write_in_recovery() -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot set transaction read-write mode during recovery")
 }
 
 /// The error for a name that is no setting.

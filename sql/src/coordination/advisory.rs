@@ -212,6 +212,12 @@ impl Coordination {
     /// Tries once to acquire a lock. Returns a conflicting holder if that fails.
     async fn try_acquire(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
         self.database.require_feature("an advisory lock")?;
+        if self.database.is_standby() {
+            return Err(Error::new(
+                SqlState::READ_ONLY_SQL_TRANSACTION,
+                "cannot take an advisory lock during recovery",
+            ));
+        }
         if self.database.durability() == Durability::ReadOnly {
             return Err(Durability::read_only_error("pg_advisory_lock()"));
         }

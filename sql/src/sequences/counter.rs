@@ -212,6 +212,26 @@ pub async fn renew_bound(database: &dyn Database, sequence: &Sequence) -> Result
     Ok(())
 }
 
+/// Advances counters by the headroom of their bounds, past the values that a lost primary may have drawn since its last
+/// backup. No gateway may hold a range of them.
+///
+/// # Errors
+/// Fails if the transaction fails.
+pub async fn skip_headroom(database: &dyn Database, sequences: &[Sequence]) -> Result<(), Error> {
+    with_retries(|| async {
+        let mut transaction = database.begin(&TransactionOptions::default())?;
+        for sequence in sequences {
+            let counter = Counter::read(sequence, None, ReadMode::Validated, &mut *transaction).await?;
+            let request = Bound { epoch: counter.epoch, value: counter.last }.request(sequence.params);
+            let last = Bound::decode(request.target, sequence.params).value;
+            let skipped = Counter { last, serial: counter.serial + 1, ..counter };
+            SystemRow::counter(sequence.counter).write(Some(encode(&skipped)), &mut *transaction).await?;
+        }
+        transaction.commit().await
+    })
+    .await
+}
+
 /// Whether the sequence's counter is stored in one of these slots.
 pub fn has_counter_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
     matches!(SystemRow::counter(sequence.counter).placement, Placement::Slot(slot) if slots(slot))

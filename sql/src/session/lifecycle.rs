@@ -40,9 +40,18 @@ impl Session {
             if rights.roles.enforces_settings {
                 self.settings.enforce();
             }
+            self.follow_standby_state();
             self.enter_database(is_superuser).await?;
             self.rights().map(drop)
         })
+    }
+
+    /// Notices between transactions that the database has become a standby, or was promoted.
+    pub(super) fn follow_standby_state(&mut self) {
+        let is_standby = self.database.is_standby();
+        if is_standby != self.settings.in_recovery() && self.block == Block::None && self.open.is_none() {
+            self.settings.set_in_recovery(is_standby);
+        }
     }
 
     /// Reads the database's default settings into the gateway's cache, unless the cached ones are recent.

@@ -178,6 +178,7 @@ impl Session {
         commit_mode: CommitMode,
     ) -> BoxFuture<'a, Result<Execution, Error>> {
         Box::pin(async move {
+            self.follow_standby_state();
             self.begin_statement(compiled, false);
             if self.begin_audit(&compiled.parsed) {
                 Box::pin(self.state.audit.sync()).await;

@@ -278,6 +278,9 @@ impl Session {
     }
 
     fn set_modes(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        if modes.read_only == Some(false) && self.settings.in_recovery() {
+            return Err(crate::settings::read_write_in_recovery());
+        }
         if modes != TransactionModes::default() {
             self.refuse_late_modes(self.settings.modes(), modes)?;
             self.settings.set_modes(modes);

@@ -117,7 +117,7 @@ fn every_port_listens_on_loopback_unless_configured_otherwise() {
 async fn non_members_are_rejected_and_viewers_are_read_only() {
     const FOR_VIEWERS: &str = "ConfigCheck FailoverLog ModelShow DbAdvise DbBackup DbConnections DbDetails \
         DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance GridDisplay GridEvents GridIdentity GridOptions \
-        GridUpgrade MgmtStatus DbVerifyProgress";
+        GridUpgrade MgmtStatus DbVerifyProgress DbStandby";
     let mut grid = secured_grid(Options::default()).await;
     let display = grid.admin().display().await.unwrap();
     let active: usize =

@@ -105,6 +105,7 @@ mod shell;
 mod sql_basics;
 mod sql_errors;
 mod staged_writes;
+mod standby;
 mod statement_memory;
 mod statistics;
 mod stored_types;

@@ -9,7 +9,7 @@ use quorate_tests::sql::Session;
 use tokio::process::Command;
 
 /// pgbench on one gateway, to its end.
-async fn pgbench(grid: &mut Grid, number: usize, arguments: &[&str]) -> String {
+pub(super) async fn pgbench(grid: &mut Grid, number: usize, arguments: &[&str]) -> String {
     let mut command = Command::new("pgbench");
     command.args(["-h", "127.0.0.1", "-U", "quorate", "-p", &grid.instance(number).sql_port.to_string()]);
     command.args(arguments).arg(DATABASE).stdin(Stdio::null()).kill_on_drop(true);

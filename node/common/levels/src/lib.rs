@@ -208,4 +208,7 @@ features! {
     LargeObjects = 5,
     /// Restores of single tables. Older binaries would drop the tables from the job, and restore all.
     TableRestores = 5,
+    /// Standby databases, and continuous backups whose chain of increments is never interrupted. Older binaries can
+    /// decode neither the commands nor the flags of the distribution map.
+    Standbys = 5,
 }

@@ -117,6 +117,12 @@ pub fn map_changed_error() -> Error {
         .with_hint("The transaction might succeed if retried.")
 }
 
+/// The error for a write to a database that is not the primary.
+pub fn standby_error() -> Error {
+    Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, "cannot write to a standby database")
+        .with_hint("Connect to the primary, for example with target_session_attrs=read-write.")
+}
+
 /// The error for access to slots whose replica set was evicted or revived.
 pub fn recovering_error() -> Error {
     Error::new(SqlState::SYSTEM_ERROR, "rows of a lost replica set are being recovered")

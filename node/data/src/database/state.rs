@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use quorate_levels::{Feature, FeatureLevel};
+use quorate_management::model::standby::StandbyReport;
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_management::service::SlotReport;
@@ -45,7 +46,11 @@ pub(crate) struct DatabaseState {
     pub(crate) name: String,
     pub(crate) number: u32,
     /// See [`DatabaseDirectory::lineage`].
-    pub(crate) lineage: u16,
+    lineage: AtomicU16,
+    /// See [`DatabaseDirectory::is_standby`].
+    is_standby: AtomicBool,
+    /// The progress of a standby, if this instance works on it.
+    pub(crate) standby_report: RwLock<Option<StandbyReport>>,
     /// Numbers and names of all databases of the grid.
     pub(crate) all_databases: Arc<RwLock<Vec<(u32, String)>>>,
     pub(crate) gateway: GatewayId,
@@ -172,7 +177,9 @@ impl DatabaseState {
         let inner = DatabaseState {
             name: directory.name.clone(),
             number: directory.number,
-            lineage: directory.lineage,
+            lineage: AtomicU16::new(directory.lineage),
+            is_standby: AtomicBool::new(directory.is_standby),
+            standby_report: RwLock::default(),
             all_databases: all,
             roles,
             databases,
@@ -233,6 +240,20 @@ impl DatabaseState {
         self.coordinator.register_sets(&sets_of(directory));
         *self.management_sets.write() = (sets_of(directory), directory.map.version);
         self.durability.set_desired(directory.durability);
+        // Both must be current before a session writes. Another primary has drawn from the sequences meanwhile.
+        self.lineage.store(directory.lineage, Ordering::SeqCst);
+        if self.is_standby() != directory.is_standby {
+            self.sequence_ranges.clear();
+            self.is_standby.store(directory.is_standby, Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn lineage(&self) -> u16 {
+        self.lineage.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.is_standby.load(Ordering::SeqCst)
     }
 
     /// The grid's feature level, as far as this instance has heard.
@@ -280,7 +301,10 @@ impl DatabaseState {
     /// Whether management has a newer map. Validation cannot always detect that, since the old map's sets may be gone.
     pub(crate) fn is_outdated(&self, catalog_snapshot: &CatalogSnapshot) -> bool {
         let (sets, goal) = &*self.management_sets.read();
-        catalog_snapshot.map.goal_version < *goal || catalog_snapshot.map.members.keys().any(|set| !sets.contains(set))
+        let map = &catalog_snapshot.map;
+        map.goal_version < *goal
+            || map.members.keys().any(|set| !sets.contains(set))
+            || (map.is_read_only && !self.is_standby())
     }
 
     /// Whether the catalog was reloaded within [`CATALOG_LEASE`].

@@ -65,6 +65,11 @@ impl Database {
         Self { inner, access: Access::Open, tasks }
     }
 
+    /// A handle for the instance's own writes to a database that sessions must not write yet.
+    pub(crate) fn for_repair(&self) -> Self {
+        Self { inner: self.inner.clone(), access: Access::Repair, tasks: Vec::new() }
+    }
+
     /// Its number in the grid.
     pub fn number(&self) -> u32 {
         self.inner.number
@@ -187,6 +192,10 @@ impl storage::Database for Database {
             slots.iter().for_each(|slot| owners[usize::from(*slot)] = ordinal);
         }
         owners
+    }
+
+    fn is_standby(&self) -> bool {
+        self.inner.is_standby()
     }
 
     fn has_auto_placement(&self) -> bool {

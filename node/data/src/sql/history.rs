@@ -49,7 +49,8 @@ impl DatabaseState {
         let earlier = ended.get(..(catalog.version() >> 32) as usize);
         let earlier = earlier.ok_or_else(|| Error::serialization_failure("a replica set has been lost"))?;
         let losses = earlier.iter().filter(|ended| !intact.contains(&ended.set)).count() as u64;
-        Ok(u64::from(self.number) << 32 | u64::from(self.lineage) << 16 | losses)
+        // A standby has the slots of its primary, but no change records.
+        Ok(u64::from(self.number) << 32 | u64::from(self.lineage()) << 16 | u64::from(self.is_standby()) << 15 | losses)
     }
 
     async fn at_epoch(self: &Arc<Self>, epoch: Epoch) -> Result<Arc<dyn HistoricalSnapshot>, Error> {

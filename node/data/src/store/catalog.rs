@@ -13,6 +13,7 @@
 //! - 7: the [release row](release_key).
 //! - 8: keys that are only [locked](object_lock_key).
 //! - 9: [markers](marker_key), which never have a value.
+//! - 10: the [standby row](standby_key).
 //! - 16 and above: used by the SQL engine.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,8 @@ const ID_COUNTER: u32 = 6;
 const RELEASES: u32 = 7;
 const OBJECT_LOCKS: u32 = 8;
 const MARKERS: u32 = 9;
+/// The storage id of the [standby row](standby_key).
+pub const STANDBY: u32 = 10;
 
 /// The row that every change of the catalog writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +173,16 @@ pub fn range_of(id: u32) -> (Bytes, Bytes) {
 /// Key of the row that holds a set's restore progress.
 pub fn restored_key() -> Bytes {
     range_of(RESTORED).0
+}
+
+/// Key of the row that holds the sequence number of the full backup with which a restore began.
+pub fn restored_chain_key() -> Bytes {
+    [RESTORED, 0].map(u32::to_be_bytes).concat().into()
+}
+
+/// Key of the row that holds a standby's position, or the promotion of a former standby. Every set has it.
+pub fn standby_key() -> Bytes {
+    range_of(STANDBY).0
 }
 
 /// Key of the record of a transaction that asked for its id, and the slot where it lives.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use quorate_async_trait::async_trait;
-use quorate_backup::{self as backup, Chain, Destination, Error, Origin, Record, Source, View};
+use quorate_backup::{self as backup, Chain, Destination, Error, Origin, Promotion, Record, Source, View};
 use quorate_levels::Feature;
 use quorate_sql::catalog::ObjectDescriptor;
 use quorate_sql::error::SqlState;
@@ -23,13 +23,14 @@ use quorate_sql::storage::Placement;
 use quorate_sql::storage::changes::STORAGE_IDS;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::{Options, Transaction, TxnError};
+use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{Change, Epoch, SetId, Write, is_system_key};
 use quorate_txn::traits::SetRouter as _;
 
 use crate::database::errors::require_disk_space;
 use crate::database::state::DatabaseState;
 use crate::sql::database::Database;
-use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, range_of, restored_key, table_key};
+use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, range_of, restored_chain_key, restored_key, table_key};
 
 /// How long an epoch is pinned for an interrupted backup, or for the next incremental one.
 const EPOCH_PIN_DURATION: Duration = Duration::from_secs(3 * 24 * 3600);
@@ -50,12 +51,29 @@ pub(super) fn failed(error: quorate_sql::error::Error) -> Error {
 }
 
 impl DatabaseState {
-    fn backup_error(&self, error: TxnError) -> Error {
+    pub(super) fn backup_error(&self, error: TxnError) -> Error {
         failed(self.error(error))
+    }
+
+    /// Refuses a catalog that an instance of the previous release could not use. One row that it cannot decode fails
+    /// the catalog, and it would maintain an index of a newer level with its old results.
+    pub(super) fn check_catalog_level(&self, catalog: &[Record]) -> Result<(), Error> {
+        let descriptors = catalog.iter().filter(|record| record.key != VersionRow::key());
+        let needed =
+            descriptors.filter_map(|record| record.value.as_deref()).map(ObjectDescriptor::feature_level_to_use).max();
+        match (needed, self.feature_level()) {
+            (Some(needed), level) if needed > level => Err(Error::FeatureLevel { needed, level }),
+            _ => Ok(()),
+        }
     }
 }
 
-fn to_backup_epoch(Epoch { number, at, time_ms, sets }: Epoch) -> backup::Epoch {
+pub(super) fn from_backup_epoch(epoch: &backup::Epoch) -> Epoch {
+    let backup::Epoch { number, at, time_ms, sets } = epoch.clone();
+    Epoch { number, at: Timestamp(at), time_ms, sets }
+}
+
+pub(super) fn to_backup_epoch(Epoch { number, at, time_ms, sets }: Epoch) -> backup::Epoch {
     backup::Epoch { number, at: at.0, time_ms, sets }
 }
 
@@ -92,10 +110,21 @@ impl Source for BackupSource<'_> {
             Some(newest) => newest.sets.clone(),
             None => inner.catalog_for_new_transaction().await.sets_from(0).collect(),
         };
-        let epochs = epochs.iter().map(|epoch| Timestamp(epoch.at)).collect();
-        let held =
-            inner.coordinator.hold_epochs(&sets, self.hold, epochs, (EPOCH_PIN_DURATION, self.is_continuous)).await;
-        held.map_err(|error| inner.backup_error(error))
+        let hold = async |sets: &[SetId], epochs: &[&backup::Epoch]| {
+            let epochs = epochs.iter().map(|epoch| Timestamp(epoch.at)).collect();
+            inner.coordinator.hold_epochs(sets, self.hold, epochs, (EPOCH_PIN_DURATION, self.is_continuous)).await
+        };
+        // Once a set that is being filled owns its slots, it is compared with the last epoch before that.
+        let mut filling = inner.catalog_snapshot().map.participants();
+        filling.retain(|set| self.is_continuous && !sets.contains(set));
+        if !filling.is_empty() && inner.feature_level() >= Feature::Standbys.level() {
+            drop(hold(&filling, &epochs[epochs.len().saturating_sub(1)..]).await);
+        }
+        hold(&sets, epochs).await.map_err(|error| inner.backup_error(error))
+    }
+
+    async fn promotion(&self) -> Result<Option<Promotion>, Error> {
+        self.database.last_promotion().await
     }
 
     async fn view(&self, epoch: &backup::Epoch) -> Result<Box<dyn View + '_>, Error> {
@@ -118,8 +147,7 @@ fn decode_cursor(bytes: &[u8]) -> Result<Cursor, Error> {
 impl Database {
     /// The database at an epoch that is held for a backup.
     pub fn view_at(&self, epoch: &backup::Epoch) -> BoxFuture<'_, Result<Box<dyn View + '_>, Error>> {
-        let backup::Epoch { number, at, time_ms, sets } = epoch.clone();
-        let (inner, epoch) = (&*self.inner, Epoch { number, at: Timestamp(at), time_ms, sets });
+        let (inner, epoch) = (&*self.inner, from_backup_epoch(epoch));
         Box::pin(async move {
             let catalog_snapshot = inner.catalog_snapshot_at(&epoch).await.map_err(failed)?;
             Ok(Box::new(BackupView { inner, catalog_snapshot, epoch }) as Box<dyn View>)
@@ -148,13 +176,21 @@ impl Database {
     }
 }
 
-struct BackupView<'a> {
-    inner: &'a DatabaseState,
-    epoch: Epoch,
-    catalog_snapshot: Arc<CatalogSnapshot>,
+pub(super) struct BackupView<'a> {
+    pub(super) inner: &'a DatabaseState,
+    pub(super) epoch: Epoch,
+    pub(super) catalog_snapshot: Arc<CatalogSnapshot>,
 }
 
 impl BackupView<'_> {
+    /// The map that the first set of this view had at an earlier epoch.
+    pub(super) async fn map_at(&self, since: &backup::Epoch) -> Result<Map, Error> {
+        let mut reader = self.inner.coordinator.begin_at(&from_backup_epoch(since));
+        let row = reader.get(self.epoch.sets[0], &[table_key(MAP)]).await;
+        let map = row.and_then(|mut rows| rows.pop().flatten().map(|row| Map::decode(&row)).transpose());
+        Ok(map.map_err(|error| self.inner.backup_error(error))?.unwrap_or_else(|| self.inner.first_map.clone()))
+    }
+
     /// The first key at or after `key` that a set may contribute to the backup.
     fn next_start(&self, set: SetId, key: Bytes) -> Option<Bytes> {
         let id = key.first_chunk().map_or(0, |id| u32::from_be_bytes(*id));
@@ -198,6 +234,15 @@ impl BackupView<'_> {
 impl View for BackupView<'_> {
     fn layout(&self) -> u64 {
         self.catalog_snapshot.map.routing_version
+    }
+
+    async fn can_compare(&self, since: &backup::Epoch, layout: u64) -> Result<bool, Error> {
+        if layout == self.layout() || self.inner.feature_level() < Feature::Standbys.level() {
+            return Ok(layout == self.layout());
+        }
+        // A set that was no member then has another map, or none.
+        let earlier = self.map_at(since).await?;
+        Ok(earlier.routing_version == layout && self.catalog_snapshot.map.continues(&earlier))
     }
 
     fn catalog(&self) -> Vec<Record> {
@@ -269,6 +314,21 @@ impl<'a> RestoreDestination<'a> {
     pub fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
         database.inner.coordinator.advance_clock(Timestamp(epoch.at));
         RestoreDestination { inner: &database.inner, layout, full_records: u64::MAX }
+    }
+
+    /// The sequence number of the full backup with which the restore began. The first call makes it `first`.
+    pub async fn pin_chain(database: &Database, first: u64) -> Result<u64, Error> {
+        let (inner, key) = (&database.inner, restored_chain_key());
+        let (set, mut txn) = (inner.first_map.owner(0), inner.coordinator.begin(Options::default()));
+        let pin = async {
+            let row = txn.get(set, std::slice::from_ref(&key)).await?.pop().flatten();
+            if row.is_none() {
+                txn.put(set, key, Some(progress_row(first)), false).await?;
+            }
+            txn.commit().await?;
+            Ok(row.and_then(|row| row.first_chunk().copied()).map_or(first, u64::from_be_bytes))
+        };
+        pin.await.map_err(|error| inner.backup_error(error))
     }
 
     async fn position_of(set: SetId, txn: &mut Transaction) -> Result<u64, TxnError> {
@@ -389,16 +449,8 @@ impl Destination for RestoreDestination<'_> {
         Ok(positions.map_err(|error| self.inner.backup_error(error))?.into_iter().min().unwrap_or(0))
     }
 
-    /// Instances of the previous release may still run here, and one row that they cannot decode fails the catalog.
-    /// They would also maintain an index of a newer level with their old results.
     fn check_catalog(&self, catalog: &[Record]) -> Result<(), Error> {
-        let descriptors = catalog.iter().filter(|record| record.key != VersionRow::key());
-        let needed =
-            descriptors.filter_map(|record| record.value.as_deref()).map(ObjectDescriptor::feature_level_to_use).max();
-        match (needed, self.inner.feature_level()) {
-            (Some(needed), level) if needed > level => Err(Error::FeatureLevel { needed, level }),
-            _ => Ok(()),
-        }
+        self.inner.check_catalog_level(catalog)
     }
 
     async fn write(&self, records: Vec<(u64, Record)>, end: u64) -> Result<(), Error> {

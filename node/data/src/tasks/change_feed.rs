@@ -67,7 +67,9 @@ pub(super) fn spawn(database: &Arc<DatabaseState>) -> JoinHandle<()> {
 
 async fn maintain(database: &Arc<DatabaseState>, task: &mut FeedTask) -> Result<(), Error> {
     let (snapshot, mut result) = (database.catalog_snapshot(), Ok(()));
-    let is_ready = database.is_loaded_at_level_2() && database.feature_level() >= Feature::LogicalReplication.level();
+    let is_ready = database.is_loaded_at_level_2()
+        && database.feature_level() >= Feature::LogicalReplication.level()
+        && !database.is_standby();
     if is_ready && leads_feed(database, snapshot.sets[0].0) {
         let has_full_disk = snapshot.sets_from(0).any(|set| database.router.has_full_disk(set));
         match task.maintenance.run(&task.feed, has_full_disk).await {

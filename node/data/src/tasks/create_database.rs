@@ -44,7 +44,7 @@ fn without_settings(mut record: Record) -> Result<Record, BackupError> {
 
 impl Database {
     fn as_template(&self, request: RequestId) -> BackupSource<'_> {
-        let origin = Origin { identity: String::new(), lineage: self.inner.lineage };
+        let origin = Origin { identity: String::new(), lineage: self.inner.lineage() };
         BackupSource { database: self, origin, hold: request, is_continuous: false }
     }
 

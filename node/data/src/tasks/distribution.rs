@@ -28,12 +28,12 @@ use crate::database::state::Access;
 use crate::database::table_locks::{ALL_TABLES, DdlLock, TableHolder, WaitPolicy};
 use crate::sql::database::{Database, internal_session};
 use crate::store::catalog::{
-    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, locker_marker_key, marker_key, range_of, slot_of_transaction,
-    table_key, table_of_key, table_range,
+    CatalogSnapshot, MAP, STANDBY, TRANSACTIONS, VersionRow, locker_marker_key, marker_key, range_of,
+    slot_of_transaction, table_key, table_of_key, table_range,
 };
 
 /// Exceeds the number of table versions and storage ids by which a lost set can have been ahead of the others.
-const VERSION_GAP_AFTER_LOSS: u32 = 1 << 16;
+pub(super) const VERSION_GAP_AFTER_LOSS: u32 = 1 << 16;
 
 /// How often a mover that waits for writers checks whether a replica set was lost.
 const LOSS_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -147,7 +147,7 @@ impl Schema for Database {
         });
         let records: SlotOf = Box::new(|key, _| Ok(slot_of_transaction(key)));
         let extent = |(id, slot_of)| Extent { start: range_of(id).0, end: range_of(id).1, slot_of };
-        Ok(of_sql.chain([(TRANSACTIONS, Some(records))]).map(extent).collect())
+        Ok(of_sql.chain([(TRANSACTIONS, Some(records)), (STANDBY, None)]).map(extent).collect())
     }
 
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {

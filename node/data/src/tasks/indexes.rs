@@ -121,6 +121,11 @@ async fn check_if_due(database: &Arc<DatabaseState>, last: &mut LastCheck) -> Re
     if !database.is_loaded_at_level_2() {
         return Ok(());
     }
+    if database.is_standby() {
+        // The builds are the primary's, until a promotion.
+        *last = LastCheck::default();
+        return Ok(());
+    }
     // Reads make a leader advance its horizon through the log, so polling would keep an idle database busy.
     let writes = last_writes(database).await;
     if writes.is_none() || writes != last.writes || !last.builds.is_empty() || last.outdated.is_due(database) {

@@ -101,6 +101,7 @@ pub(super) fn spawn(database: &Arc<DatabaseState>) -> JoinHandle<()> {
 async fn review_if_in_charge(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -> Result<(), Error> {
     let is_in_charge = database.has_auto_placement.load(Ordering::Relaxed)
         && database.catalog_snapshot().sets.len() > 1
+        && !database.is_standby()
         && leads_home(database);
     if !is_in_charge {
         reviews.step_down();

@@ -97,7 +97,8 @@ pub(super) fn spawn_review(database: &Arc<DatabaseState>) -> JoinHandle<()> {
 }
 
 async fn review(database: &Arc<DatabaseState>, last: &mut Option<Review>) -> Result<(), Error> {
-    let leads = database.catalog_snapshot().sets_from(0).next().is_some_and(|first| database.router.leads(first));
+    let leads = database.catalog_snapshot().sets_from(0).next().is_some_and(|first| database.router.leads(first))
+        && !database.is_standby();
     if !leads || !database.is_loaded_at_level_2() || database.feature_level() < Feature::SequenceBounds.level() {
         return Ok(());
     }

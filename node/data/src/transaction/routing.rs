@@ -82,7 +82,7 @@ impl SessionTransaction {
         id[..2].copy_from_slice(&slot.to_be_bytes());
         id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
         // The gateways of the grid that a backup came from had the same numbers.
-        id[6..8].copy_from_slice(&self.database.lineage.to_be_bytes());
+        id[6..8].copy_from_slice(&self.database.lineage().to_be_bytes());
         id[8..].copy_from_slice(&number.to_be_bytes());
         id
     }

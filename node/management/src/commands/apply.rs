@@ -21,6 +21,7 @@ mod moves;
 mod relocation;
 mod report;
 mod roles;
+mod standby;
 mod topology;
 
 use quorate_levels::Feature;
@@ -97,6 +98,7 @@ impl Model {
             Command::Topology { change, .. } => self.change_topology(change, at),
             Command::Distribute { name, change, .. } => self.distribute(name, change, at),
             Command::Backup { name, change, .. } => self.change_backups(name, change, at),
+            Command::Standby { name, change, .. } => self.change_standby(name, change, at),
             Command::GridBackup { location, request, .. } => self.change_grid_backup(location, request.as_ref(), at),
             Command::BackupSchedule { location, change, .. } => self.change_schedule(location, change, at),
             Command::Durability { name, change, .. } => self.change_durability(name, *change, at),

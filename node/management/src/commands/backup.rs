@@ -146,6 +146,9 @@ pub enum BackupError {
     /// Why the tables of a restore cannot be selected.
     #[error("The tables cannot be restored: {0}")]
     NoTables(String),
+    /// Why a standby cannot be created, or a database cannot change its role, and the remedy.
+    #[error("{0}")]
+    Standby(String, String),
 }
 
 impl BackupError {
@@ -160,6 +163,7 @@ impl BackupError {
             Self::GridInUse(_) => 65,
             Self::Ambiguous(..) | Self::Renamed(..) | Self::WrongId(..) | Self::Unidentified(_) => 66,
             Self::TooManyGridBackups(_) => 67,
+            Self::Standby(..) => 85,
         }
     }
 
@@ -196,6 +200,7 @@ impl BackupError {
                  -time"
                     .to_owned()
             }
+            Self::Standby(_, hint) => hint.clone(),
             Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
         }
     }

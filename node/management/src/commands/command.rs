@@ -256,6 +256,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// Creates a standby database, or changes its role.
+    Standby {
+        /// Its name.
+        name: String,
+        /// The requested operation.
+        change: super::standby::Change,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// Starts or ends the continuous backup of the databases that are created from now on.
     GridBackup {
         /// The backup location.
@@ -375,6 +384,7 @@ impl Command {
             | Self::Distribute { at_ms, .. }
             | Self::Backup { at_ms, .. }
             | Self::GridBackup { at_ms, .. }
+            | Self::Standby { at_ms, .. }
             | Self::BackupSchedule { at_ms, .. }
             | Self::Durability { at_ms, .. }
             | Self::Databases { at_ms, .. }
@@ -396,6 +406,7 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
+            Self::Standby { .. } => Feature::Standbys.level(),
             Self::BackupSchedule { .. } => Feature::BackupSchedules.level(),
             Self::GridBackup { .. } => Feature::ContinuousGridBackups.level(),
             Self::CreateDatabase { auto_placement: true, .. } | Self::DefaultPlacement { .. } => {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::Millis;
 use super::options::Locale;
+use super::standby::Standby;
 
 /// The default age in seconds at which a daily backup is overdue.
 const WARN_AFTER: u64 = 25 * 3600;
@@ -214,7 +215,8 @@ impl Job {
     }
 
     /// Whether it is a continuous backup that has not ended.
-    pub(crate) fn is_continuous(&self) -> bool {
+    #[must_use]
+    pub fn is_continuous(&self) -> bool {
         self.request.kind == JobKind::Continuous && self.is_open()
     }
 
@@ -232,8 +234,17 @@ impl Job {
 pub struct Backups {
     /// The oldest first.
     pub jobs: Vec<Job>,
-    /// How many restores lie between the database and one that was created empty.
+    /// How many restores and promotions lie between the database and one that was created empty.
     pub lineage: u16,
+    /// The [identity](super::backup_identity) of the primary whose standby it was created as, which it keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+    /// Set unless the database is the primary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Standby>,
+    /// At its last promotion, it had the commits up to this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promoted_ms: Option<Millis>,
 }
 
 /// The active manager's progress on a job. Not replicated.
@@ -266,6 +277,12 @@ impl Backups {
         self.jobs.iter().find(|job| matches!(job.request.kind, JobKind::Restore(_)) && job.state != State::Done)
     }
 
+    /// Whether its jobs that take backups wait for a promotion.
+    #[must_use]
+    pub fn are_suspended(&self) -> bool {
+        self.standby.as_ref().is_some_and(Standby::suspends_backups)
+    }
+
     /// The latest job that takes backups to a location.
     pub(crate) fn writer(&self, location: &str) -> Option<&Job> {
         self.jobs.iter().find(|job| job.request.kind.writes() && job.request.location.location == location)
@@ -292,7 +309,9 @@ impl Backups {
         let good_at = |job: &Job| job.last_good.as_ref().map(|good| good.current_ms);
         let newest = self.jobs.iter().filter(|job| job.request.kind.writes()).filter_map(good_at).max();
         let mut warnings = Vec::new();
-        for job in self.jobs.iter().filter(|job| !matches!(job.request.kind, JobKind::Restore(_))) {
+        let is_suspended = |job: &Job| job.request.kind.writes() && self.are_suspended();
+        for job in self.jobs.iter().filter(|job| !matches!(job.request.kind, JobKind::Restore(_)) && !is_suspended(job))
+        {
             let BackupRequest { location: BackupLocation { location, .. }, kind: work, warn_after, .. } = &job.request;
             if let State::Failed(why) = &job.state {
                 let what = if work.writes() { "the last backup to" } else { "verification of the backup at" };

@@ -1,4 +1,6 @@
 //! The identity by which backups know a database. Unlike its name, it never changes and is never reused.
+//!
+//! A standby has the identity of its primary, so their backups form one series whichever of them is the primary.
 
 use std::fmt;
 
@@ -29,6 +31,9 @@ impl DatabaseIdentity {
     /// The identity of a database of this model.
     #[must_use]
     pub fn of(model: &Model, database: &Database) -> Self {
+        if let Some(inherited) = database.backups.identity.as_deref().and_then(Self::parse) {
+            return inherited;
+        }
         let grid = model.grid.as_ref().map(|grid| grid.uuid).unwrap_or_default();
         Self { created_ms: database.created_ms, grid, number: database.number }
     }

@@ -8,6 +8,7 @@ use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::backup_identity::DatabaseIdentity;
 use super::backup_schedule::ScheduleDefinition;
 use super::database::Database;
 use super::encoding::{self, DecodeError};
@@ -30,6 +31,12 @@ pub struct GridDescriptor {
     pub database: DatabaseNumber,
     /// The content.
     pub grid: GridState,
+    /// The retention of the job that has stored it, which a promoted standby continues. From feature level 5 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<u32>,
+    /// See `keep`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_seconds: Option<u64>,
 }
 
 /// The state of a grid, apart from its rows and its instances.
@@ -76,6 +83,19 @@ pub struct DatabaseSettings {
     /// database's own folder has them, because they are large.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<Vec<SetId>>,
+    /// See [`Backups::identity`](super::backup::Backups::identity).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+}
+
+impl GridState {
+    /// Whether the backups of the database with this number have this identity.
+    pub(crate) fn has_identity(&self, number: DatabaseNumber, identity: DatabaseIdentity) -> bool {
+        match self.databases.get(&number).and_then(|settings| settings.identity.as_deref()) {
+            Some(inherited) => DatabaseIdentity::parse(inherited) == Some(identity),
+            None => (self.uuid, number) == (identity.grid, identity.number),
+        }
+    }
 }
 
 impl DatabaseSettings {
@@ -87,6 +107,7 @@ impl DatabaseSettings {
             is_relaxed: database.durability.is_zero,
             is_closed: database.target != Target::Open,
             slots: with_slots.then(|| database.map.renumbered()).flatten(),
+            identity: database.backups.identity.clone(),
         }
     }
 }
@@ -115,7 +136,12 @@ impl GridDescriptor {
             options: (model.level >= Feature::GridOptions.level()).then_some(model.options),
             schedules: model.backup_schedules.iter().map(|(to, it)| (to.clone(), it.definition.clone())).collect(),
         };
-        Some(Self { saved_ms: now, sequence: model.sequence, database, grid })
+        Some(Self { saved_ms: now, sequence: model.sequence, database, grid, keep: None, keep_seconds: None })
+    }
+
+    /// The settings of the database whose backups it is stored with, if those have this identity.
+    pub(crate) fn settings_of(&self, identity: DatabaseIdentity) -> Option<&DatabaseSettings> {
+        self.grid.databases.get(&self.database).filter(|_| self.grid.has_identity(self.database, identity))
     }
 
     /// The grouping of slots for a restore from the folder of this description.

@@ -79,6 +79,15 @@ impl LocationIndex<'_> {
         of_grid.filter_map(|it| Some((it, it.grid.databases.get(&number)?))).max_by_key(|(it, _)| it.sequence)
     }
 
+    /// The same for the database with this identity, which a promoted standby may have described.
+    pub(crate) fn described_as(&self, identity: DatabaseIdentity) -> Option<(&GridDescriptor, &DatabaseSettings)> {
+        let all = self.folders.values().flatten().flatten();
+        match all.filter(|it| it.settings_of(identity).is_some()).max_by_key(|it| it.saved_ms) {
+            Some(latest) => self.described(latest.grid.uuid, latest.database),
+            None => self.described(identity.grid, identity.number),
+        }
+    }
+
     fn local(&self, grid: Uuid, number: DatabaseNumber) -> Option<&Database> {
         self.model.grid.as_ref().filter(|own| own.uuid == grid)?;
         self.model.databases.get(&number).filter(|database| !database.is_hidden())
@@ -100,10 +109,11 @@ impl LocationIndex<'_> {
                 None => Owner { name: self.name_of_folder(folder).to_owned(), identity, exists: false },
             };
         };
-        if let Some(database) = self.local(known.grid, known.number).filter(|it| it.created_ms == known.created_ms) {
+        let mut visible = self.model.databases.values().filter(|database| !database.is_hidden());
+        if let Some(database) = visible.find(|database| DatabaseIdentity::of(self.model, database) == known) {
             return Owner::of(self.model, database);
         }
-        let name = self.described(known.grid, known.number).map_or(name_in_folder(folder), |(_, it)| &it.name);
+        let name = self.described_as(known).map_or(name_in_folder(folder), |(_, it)| &it.name);
         Owner { name: name.to_owned(), identity, exists: false }
     }
 

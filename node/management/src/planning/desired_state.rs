@@ -117,6 +117,9 @@ pub struct DatabaseDirectory {
     /// How many restores lie between it and a database that was created empty.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub lineage: u16,
+    /// Sessions only read, because the database is not the primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby: bool,
     /// `None` if the durability has always been 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DesiredDurability>,
@@ -361,6 +364,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
             first_sets: database.distribution.first_sets,
             first_slots: database.distribution.first_slots.clone(),
             lineage: database.backups.lineage,
+            is_standby: database.backups.standby.is_some(),
             isolation: database.isolation,
             options: database.options.clone(),
             is_hidden: model.level >= Feature::SqlDatabases.level() && database.is_hidden(),

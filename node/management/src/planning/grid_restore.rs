@@ -49,7 +49,7 @@ fn latest_state(folders: &[Folder]) -> Option<GridState> {
 }
 
 fn is_own(owner: &Owner, state: &GridState, number: DatabaseNumber) -> bool {
-    owner.identity.is_some_and(|identity| (identity.grid, identity.number) == (state.uuid, number))
+    owner.identity.is_some_and(|identity| state.has_identity(number, identity))
 }
 
 /// The latest backup of a database, or else that of its predecessor with the same name.

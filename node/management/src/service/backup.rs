@@ -51,7 +51,7 @@ pub(super) fn location_root(location: &str, key_file: Option<&String>) -> Result
 }
 
 /// Normalizes a location, so that different spellings compare equal.
-fn normalize_location(location: &str) -> &str {
+pub(super) fn normalize_location(location: &str) -> &str {
     Some(location.trim_end_matches('/')).filter(|trimmed| !trimmed.is_empty()).unwrap_or(location)
 }
 
@@ -176,7 +176,7 @@ impl AdminService {
         // The description that a backup replaces may be the only record of a dropped database's last name.
         let description = self.port.description(&named).await.ok().flatten();
         let is_of_renamed = description.is_some_and(|it| {
-            (it.grid.uuid, it.database) != (identity.grid, identity.number)
+            it.settings_of(identity).is_none()
                 && it.grid.databases.get(&it.database).is_some_and(|owner| owner.name != database.name)
         });
         if is_free(&named) && !is_of_renamed {
@@ -396,6 +396,9 @@ impl AdminService {
 fn job_row(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
     let (state, message) = match &job.state {
         State::Running if database.target < Target::Loaded => ("waiting", "the database is not loaded".to_owned()),
+        State::Running if job.request.kind.writes() && database.backups.are_suspended() => {
+            ("waiting", "the database is a standby".to_owned())
+        }
         State::Running if !progress.waiting.is_empty() => ("waiting", progress.waiting),
         State::Running => ("running", String::new()),
         State::Paused => ("paused", String::new()),

@@ -69,7 +69,8 @@ impl AdminService {
     /// If management is unavailable. The next round tries again.
     pub async fn start_scheduled_backups(&self, model: &Model) -> Result<(), PortError> {
         let is_ready = |database: &&Database| {
-            database.target >= Target::Loaded && !database.is_hidden() && database.backups.incomplete().is_none()
+            let is_primary = database.backups.incomplete().is_none() && database.backups.standby.is_none();
+            database.target >= Target::Loaded && !database.is_hidden() && is_primary
         };
         for (location, schedule) in &model.backup_schedules {
             for database in model.databases.values().filter(is_ready) {

@@ -477,6 +477,14 @@ impl pb::Admin for AdminService {
         self.on_active(&request, || self.restore(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
+    async fn db_standby(
+        &self,
+        request: Request<pb::DbStandbyRequest>,
+    ) -> Result<Response<pb::DbStandbyReply>, GrpcStatus> {
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_standby(request).await };
+        self.on_active(&request, || self.standby(request.get_ref()), there).await.map_err(forwarded_change)
+    }
+
     async fn db_backup_delete(
         &self,
         request: Request<pb::DbBackupDeleteRequest>,

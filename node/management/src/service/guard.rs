@@ -148,6 +148,7 @@ guarded! {
         *request == pb::DbBackupRequest { database: request.database.clone(), ..Default::default() }
     };
     db_restore(DbRestoreRequest) -> DbBackupReply, |_| false;
+    db_standby(DbStandbyRequest) -> DbStandbyReply, |request| request.action.is_empty();
     db_backup_delete(DbBackupDeleteRequest) -> DbBackupReply, |_| false;
     grid_restore(GridRestoreRequest) -> GridRestoreReply, |_| false;
     db_durability(DbDurabilityRequest) -> DbChangeReply, |_| false;

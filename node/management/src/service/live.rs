@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_levels::FeatureLevel;
 
+use crate::model::standby::StandbyReport;
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SetId};
 
 /// The reason shown for an instance whose process exists but does not respond.
@@ -50,6 +51,8 @@ pub struct LiveView {
     pub certificates: BTreeMap<InstanceNumber, (Millis, Vec<String>)>,
     /// The replication slots of the databases that have any.
     pub slots: BTreeMap<DatabaseNumber, Vec<SlotReport>>,
+    /// The progress of the standby databases.
+    pub standbys: BTreeMap<DatabaseNumber, StandbyReport>,
 }
 
 /// A replication slot, as the instance that maintains it reports it.

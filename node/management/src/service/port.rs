@@ -247,6 +247,14 @@ pub trait BackupPort: Send + Sync {
         is_dry_run: bool,
     ) -> Result<Vec<pb::StoredBackup>, String>;
 
+    /// A page of the rows that a superseded primary has changed since the backup that its successor continues.
+    async fn unshipped_rows(
+        &self,
+        model: &Model,
+        database: &Database,
+        cursor: &[u8],
+    ) -> Result<pb::DbStandbyReply, String>;
+
     /// This instance's progress on a job.
     fn job_progress(&self, run: u64) -> Option<Progress>;
 }

@@ -72,6 +72,38 @@ fn identity_note(model: &Model, selector: Selector<'_>, choice: &SelectedBackup)
     }
 }
 
+/// The change that creates a database for the restore of a backup.
+pub(super) fn creation(
+    index: &LocationIndex<'_>,
+    choice: &SelectedBackup,
+    request: BackupRequest,
+    replica_sets: Option<u32>,
+) -> Change {
+    let (model, described) = (index.model, choice.owner.identity.and_then(|identity| index.described_as(identity)));
+    let has_postgresql_locks = model.level >= Feature::RowLockModes.level()
+        && described.as_ref().is_some_and(|(_, settings)| settings.options.has_postgresql_locks);
+    let has_ordered_sequences = model.level >= Feature::OrderedSequences.level()
+        && described.as_ref().is_some_and(|(_, settings)| settings.options.has_ordered_sequences);
+    let has_auto_placement = model.level >= Feature::HomePlacement.level()
+        && described.as_ref().is_some_and(|(_, settings)| settings.options.has_auto_placement);
+    let spreads_by_size = model.level >= Feature::SpreadBySize.level()
+        && described.as_ref().is_some_and(|(_, settings)| settings.options.spreads_by_size);
+    let slots = index.folders.get(&request.location.database).and_then(|own| own.as_ref().ok()?.as_ref()?.slots());
+    let isolation = described.and_then(|(_, settings)| settings.isolation);
+    Change::Create {
+        request,
+        lineage: choice.origin.lineage,
+        replica_sets: replica_sets.or(Some(choice.origin.replica_sets)),
+        locale: choice.origin.locale.clone(),
+        has_postgresql_locks,
+        has_ordered_sequences,
+        has_auto_placement,
+        spreads_by_size,
+        slots: slots.filter(|_| model.level >= Feature::RestoredSlots.level()),
+        isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
+    }
+}
+
 /// Merges the folders of each database for a listing. Of the databases with one name, the newest comes first.
 fn by_database(all: Vec<Series>) -> Vec<pb::DatabaseBackups> {
     let mut databases = BTreeMap::<Owner, pb::DatabaseBackups>::new();
@@ -136,31 +168,9 @@ impl AdminService {
             if let Some(Err(why)) = index.folders.get(&request.location.database) {
                 notes.push(format!("The roles and settings in the backup could not be read: {why}"));
             }
-            let described = choice.owner.identity.and_then(|identity| index.described(identity.grid, identity.number));
+            let described = choice.owner.identity.and_then(|identity| index.described_as(identity));
             notes.extend(described.and_then(|(description, _)| missing_roles(&model, description)));
-            let has_postgresql_locks = model.level >= Feature::RowLockModes.level()
-                && described.as_ref().is_some_and(|(_, settings)| settings.options.has_postgresql_locks);
-            let has_ordered_sequences = model.level >= Feature::OrderedSequences.level()
-                && described.as_ref().is_some_and(|(_, settings)| settings.options.has_ordered_sequences);
-            let has_auto_placement = model.level >= Feature::HomePlacement.level()
-                && described.as_ref().is_some_and(|(_, settings)| settings.options.has_auto_placement);
-            let spreads_by_size = model.level >= Feature::SpreadBySize.level()
-                && described.as_ref().is_some_and(|(_, settings)| settings.options.spreads_by_size);
-            let slots =
-                index.folders.get(&request.location.database).and_then(|own| own.as_ref().ok()?.as_ref()?.slots());
-            let isolation = described.and_then(|(_, settings)| settings.isolation);
-            change = Change::Create {
-                request: request.clone(),
-                lineage: choice.origin.lineage,
-                replica_sets: args.replica_sets.or(Some(choice.origin.replica_sets)),
-                locale: choice.origin.locale,
-                has_postgresql_locks,
-                has_ordered_sequences,
-                has_auto_placement,
-                spreads_by_size,
-                slots: slots.filter(|_| model.level >= Feature::RestoredSlots.level()),
-                isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
-            };
+            change = creation(&index, &choice, request.clone(), args.replica_sets);
             let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };
             self.check_placement(&*self.port.read().await?, &command).await?;
         }
@@ -186,7 +196,7 @@ impl AdminService {
     }
 
     /// Refuses a restore that cannot finish on the instances that its new databases would get.
-    async fn check_placement(&self, model: &Model, command: &Command) -> Result<(), PortError> {
+    pub(super) async fn check_placement(&self, model: &Model, command: &Command) -> Result<(), PortError> {
         let mut after = model.clone();
         after.apply(command)?;
         let new = Vec::from_iter(after.databases.values().filter(|it| !model.databases.contains_key(&it.number)));

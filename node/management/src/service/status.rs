@@ -6,6 +6,7 @@
 mod damage;
 mod health;
 mod outage;
+mod standby;
 mod view;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 use quorate_proto::admin as pb;
 
 pub(super) use self::outage::{Outage, lost_sets};
+pub(super) use self::standby::standby_status;
 use self::view::{DatabaseView, ObservedElement};
 use super::live::{LiveView, SlotReport};
 use crate::commands::Refused;
@@ -213,6 +215,7 @@ impl<'a> DatabaseView<'a> {
         };
         pb::DatabaseStatus {
             replication_slots: slots.iter().map(shown).collect(),
+            standby: standby_status(self.database, self.live),
             name: self.database.name.clone(),
             as_of_ms: self.live.now_ms,
             sequence: self.model.sequence,
@@ -239,6 +242,7 @@ impl<'a> DatabaseView<'a> {
                 .chain(contents.and_then(Self::slot_warning))
                 .chain(self.database.backups.warnings(self.live.now_ms))
                 .chain(self.model.backup_warnings(self.database))
+                .chain(standby::warnings(self.model, self.database, self.live))
                 .chain(self.epoch_warning())
                 .chain(slots.iter().filter_map(SlotReport::warning))
                 .chain(self.database.distribution.history.warning(&self.database.name))

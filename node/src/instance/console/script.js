@@ -54,6 +54,11 @@ function banner(tone, headline, ...more) {
   patch(byId("verdict"), [make("div", { class: `banner ${tone}` }, make("strong", {}, headline), more)]);
 }
 
+function standbyText({ state, location, lag_ms }) {
+  const lag = typeof lag_ms === "number" ? `, ${(lag_ms / 1000).toFixed(1)} s behind` : "";
+  return `Standby of ${location}: ${state}${lag}`;
+}
+
 function showVerdict({ grid, databases, warnings }) {
   const all = [{ ...grid, name: `Grid ${grid.name}`, warnings }, ...databases.map(database => ({ ...database, name: `Database ${database.name}` }))];
   const isWell = it => /^(healthy|all instances are up$)/.test(it.verdict) && it.warnings.length === 0;
@@ -61,6 +66,7 @@ function showVerdict({ grid, databases, warnings }) {
   const said = new Set();
   const lines = all.map(it => [
     make("p", {}, make("b", {}, `${it.name}: `), it.verdict),
+    it.standby ? [make("p", {}, standbyText(it.standby))] : [],
     it.warnings.map(warning => make("p", {}, `Warning: ${warning}`)),
     it.next_steps.filter(text => !said.has(text) && said.add(text)).map(step),
   ]);

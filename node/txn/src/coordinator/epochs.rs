@@ -60,9 +60,8 @@ impl Coordinator {
         sets: &[SetId],
         mut last_number: u64,
     ) -> Result<Option<Epoch>, TxnError> {
-        let at =
-            reader.global_snapshot_at().ok_or_else(|| TxnError::Fatal("an epoch needs a global snapshot".into()))?;
-        let time_ms = self.shared.clock.time().physical_ms();
+        let snapshot = reader.global_snapshot_at().zip(reader.global_snapshot_time_ms());
+        let (at, time_ms) = snapshot.ok_or_else(|| TxnError::Fatal("an epoch needs a global snapshot".into()))?;
         for _ in 0..ATTEMPTS_MAX {
             let epoch = Epoch { number: last_number + 1, at, time_ms, sets: sets.to_vec() };
             let sets_to_mark = if self.shared.config.faults.mark_first_set_only { &sets[..1] } else { sets };

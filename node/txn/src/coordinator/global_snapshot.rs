@@ -35,6 +35,8 @@ const ATTEMPTS_MAX: usize = 10;
 #[derive(Debug)]
 pub(crate) struct GlobalSnapshot {
     pub(crate) at: Timestamp,
+    /// The wall clock while all sets were frozen, in milliseconds since 1970.
+    pub(crate) time_ms: u64,
     /// For each readable set, the log index that an element must have applied to serve reads at the snapshot.
     pub(crate) indexes: BTreeMap<SetId, LogIndex>,
 }
@@ -108,11 +110,12 @@ impl CoordinatorState {
                 continue;
             }
             let Some(at) = frozen.iter().flatten().map(|frozen| frozen.at).max() else { continue };
+            let time_ms = self.clock.time().physical_ms();
             let unfreezes = links.iter().zip(&frozen).map(|(link, frozen)| async move {
                 Some((link.set, self.end_freeze(link, frozen.as_ref()?, Some(at)).await?))
             });
             if let Some(indexes) = join_all(unfreezes).await.into_iter().collect::<Option<Vec<_>>>() {
-                return Some(GlobalSnapshot { at, indexes: indexes.into_iter().take(sets.len()).collect() });
+                return Some(GlobalSnapshot { at, time_ms, indexes: indexes.into_iter().take(sets.len()).collect() });
             }
         }
         None

@@ -19,6 +19,10 @@ pub(super) const NO_OWNER: SetId = 0;
 
 /// The first byte of the map's catalog row. The rest is encoded with postcard.
 const FORMAT_VERSION: u8 = 1;
+/// The first byte of a map with flags, which are the second byte. From feature level 5 on.
+const FORMAT_WITH_FLAGS: u8 = 2;
+const READ_ONLY: u8 = 1;
+const COPIED: u8 = 2;
 
 /// The assignment of slots to replica sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +43,12 @@ pub struct Map {
     pub(super) notes: Vec<String>,
     pub(super) owners: Vec<SetId>,
     pub(super) targets: BTreeMap<Slot, SetId>,
+    /// Sessions must not write. Every writer validates the map, so none commits after this was set.
+    #[serde(skip)]
+    pub is_read_only: bool,
+    /// The targets have all rows of their slots, and all duplicated rows. Set only while a backup follows the move.
+    #[serde(skip)]
+    pub(super) is_copied: bool,
 }
 
 /// The state of a set in the map.
@@ -65,7 +75,19 @@ impl Map {
             notes: Vec::new(),
             owners,
             targets: BTreeMap::new(),
+            is_read_only: false,
+            is_copied: false,
         }
+    }
+
+    /// Whether each set already had, under the `earlier` map, all rows that it serves under this one. The changes
+    /// between the two can then be read in this map's sets alone.
+    #[must_use]
+    pub fn continues(&self, earlier: &Map) -> bool {
+        let had_slot =
+            |(slot, set)| earlier.owner(slot) == set || (earlier.is_copied && earlier.target(slot) == Some(set));
+        let had_duplicates = |set| earlier.members.get(&set).is_some_and(|it| !it.filling || earlier.is_copied);
+        self.losses == earlier.losses && self.slots().all(had_slot) && self.complete_sets().all(had_duplicates)
     }
 
     /// The set where a slot is read and written, unless the slot is closed.
@@ -111,7 +133,9 @@ impl Map {
     /// Encodes the map as the value of its catalog row.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![FORMAT_VERSION]).expect("a map has no unserialisable parts").into()
+        let flags = (u8::from(self.is_read_only) * READ_ONLY) | (u8::from(self.is_copied) * COPIED);
+        let header = if flags == 0 { vec![FORMAT_VERSION] } else { vec![FORMAT_WITH_FLAGS, flags] };
+        postcard::to_extend(self, header).expect("a map has no unserialisable parts").into()
     }
 
     /// Decodes the value of the map's catalog row.
@@ -119,7 +143,15 @@ impl Map {
     /// # Errors
     /// [`TxnError::Fatal`] if it is damaged or of another version.
     pub fn decode(row: &[u8]) -> Result<Map, TxnError> {
-        let map = row.strip_prefix(&[FORMAT_VERSION]).and_then(|rest| postcard::from_bytes::<Map>(rest).ok());
+        let parts = match row {
+            [FORMAT_VERSION, rest @ ..] => Some((0, rest)),
+            [FORMAT_WITH_FLAGS, flags, rest @ ..] if flags & !(READ_ONLY | COPIED) == 0 => Some((*flags, rest)),
+            _ => None,
+        };
+        let map = parts.and_then(|(flags, rest)| {
+            let (is_read_only, is_copied) = (flags & READ_ONLY != 0, flags & COPIED != 0);
+            Some(Map { is_read_only, is_copied, ..postcard::from_bytes(rest).ok()? })
+        });
         map.filter(|map| map.complete_sets().next().is_some())
             .ok_or_else(|| TxnError::Fatal("the stored distribution map is damaged or of another version".into()))
     }
@@ -133,8 +165,24 @@ mod tests {
     fn map_round_trips_and_truncations_are_rejected() {
         let mut map = Map::initial(vec![1, 2, 1 << 20 | 1]);
         (map.targets, map.closed, map.notes) = ([(0, 7)].into(), [2].into(), vec!["said".to_owned()]);
-        let row = map.encode();
-        assert_eq!(Map::decode(&row), Ok(map));
-        assert!((0..row.len()).all(|length| Map::decode(&row[..length]).is_err()));
+        for flags in [(false, false), (true, false), (false, true), (true, true)] {
+            (map.is_read_only, map.is_copied) = flags;
+            let row = map.encode();
+            assert_eq!(row[0] == FORMAT_VERSION, flags == (false, false));
+            assert_eq!(Map::decode(&row).as_ref(), Ok(&map));
+            assert!((0..row.len()).all(|length| Map::decode(&row[..length]).is_err()));
+        }
+    }
+
+    #[test]
+    fn a_map_continues_another_only_if_its_owners_had_complete_copies() {
+        let (mut before, after) = (Map::initial(vec![1, 1]), Map::initial(vec![1, 2]));
+        assert!(before.continues(&before) && !after.continues(&before));
+        before.targets = [(1, 2)].into();
+        before.members.insert(2, Member { filling: true, has_moved_rows: true });
+        assert!(!after.continues(&before));
+        before.is_copied = true;
+        assert!(after.continues(&before) && !Map::initial(vec![2, 2]).continues(&before));
+        assert!(!Map { losses: 1, ..after }.continues(&before));
     }
 }

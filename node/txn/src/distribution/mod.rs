@@ -121,6 +121,15 @@ pub trait MoveObserver: Send + Sync {
 
     /// Reports the rows and bytes processed in this phase since the last call. The mover continues when this returns.
     async fn throttle(&self, rows: u64, bytes: u64);
+
+    /// Whether a continuous backup has to stay incremental across the move. See [`Map::continues`].
+    fn has_backups(&self) -> bool {
+        false
+    }
+
+    /// Lets such backups ship an epoch at which the copies are complete, before the slots change owners. Correctness
+    /// does not depend on this.
+    async fn await_backups(&self) {}
 }
 
 /// Each flag disables one rule, to prove that the tests detect the anomaly. All are false in production.

@@ -11,7 +11,8 @@
 //! | has slots without an owner | Give them to the goal's sets, empty |
 //! | has closed slots | Copy duplicated rows to the filling sets, repair, and open the slots |
 //! | lacks targets | Add the targets |
-//! | has the goal's targets | Copy the rows, make the targets owners, and remove sets without slots |
+//! | has the goal's targets, and a backup follows the move | Copy the rows, and record that in the map |
+//! | has the goal's targets | Copy the rows unless that is recorded, make the targets owners, remove empty sets |
 //! | has a set without slots | Remove the set |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,10 +157,18 @@ impl Mover<'_> {
                 .for_each(|(set, member)| member.has_moved_rows |= targets.values().any(|to| to == set));
             (next.targets, *targets_are_new) = (targets, true);
         } else if !targets.is_empty() {
-            self.fill(stored).await?;
-            self.copy(stored, std::mem::take(targets_are_new)).await?;
+            if map.is_copied {
+                self.observer.await_backups().await;
+            } else {
+                self.fill(stored).await?;
+                self.copy(stored, std::mem::take(targets_are_new)).await?;
+                if self.observer.has_backups() {
+                    next.is_copied = true;
+                    return Ok(Some((next, VersionBump::Quiet)));
+                }
+            }
             let sources = map.sources();
-            (next.owners, next.targets) = (goal.slots.clone(), BTreeMap::new());
+            (next.owners, next.targets, next.is_copied) = (goal.slots.clone(), BTreeMap::new(), false);
             next.members = goal
                 .slots
                 .iter()
@@ -383,6 +392,7 @@ async fn write_differences(
 /// Cancels all moves, and removes the sets that were added only for them.
 fn clear_targets(map: &mut Map) {
     map.targets.clear();
+    map.is_copied = false;
     map.members.retain(|set, member| !member.filling || map.owners.contains(set));
 }
 

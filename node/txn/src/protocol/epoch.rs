@@ -14,7 +14,7 @@ pub struct Epoch {
     pub number: u64,
     /// The timestamp of its global snapshot.
     pub at: Timestamp,
-    /// The wall clock of the instance that created the epoch, just after the snapshot, in milliseconds since 1970.
+    /// The wall clock of the instance that created the epoch, during the snapshot, in milliseconds since 1970.
     pub time_ms: u64,
     /// The sets that it covers.
     pub sets: Vec<SetId>,

@@ -131,7 +131,7 @@ pub(super) static SESSION_SETTINGS: &[SettingDefinition] = &[
         "How long a session may be idle inside a transaction.",
     ),
     setting("idle_session_timeout", "0", Kind::Milliseconds, "How long a session may be idle outside a transaction."),
-    reported("in_hot_standby", "off", Kind::ReadOnly, "Always off."),
+    reported("in_hot_standby", "off", Kind::ReadOnly, "Whether the database is a standby."),
     reported("integer_datetimes", "on", Kind::ReadOnly, "Always on."),
     reported("IntervalStyle", "postgres", Kind::Format, "How intervals are printed."),
     setting("jit", "off", Kind::Bool, ACCEPTED),

@@ -85,7 +85,7 @@ impl SettingsSnapshot {
 
     /// Whether the transaction, or the next one, is read-only.
     pub fn read_only(&self) -> bool {
-        self.0.read_only.unwrap_or(self.0.read_only_default)
+        self.0.is_read_only()
     }
 
     /// Whether `client_min_messages` lets a notice of this severity through.

@@ -27,6 +27,8 @@ pub(super) struct Values {
     pub isolation: Option<Isolation>,
     pub read_only_default: bool,
     pub read_only: Option<bool>,
+    /// The database is a standby, so every transaction is read-only.
+    pub in_recovery: bool,
     pub partial_results: bool,
     pub work_memory: Option<usize>,
     pub plan_cache_mode: PlanCacheMode,
@@ -49,6 +51,10 @@ pub(super) struct Values {
 }
 
 impl Values {
+    pub(super) fn is_read_only(&self) -> bool {
+        self.in_recovery || self.read_only.unwrap_or(self.read_only_default)
+    }
+
     pub(super) fn reports_18(&self) -> bool {
         self.texts.get("quorate.postgres_version").is_some_and(|version| version == "18")
     }
@@ -60,9 +66,8 @@ impl Values {
             "server_version" if self.reports_18() => return Some(definitions::VERSION_18[0].to_owned()),
             "server_version_num" if self.reports_18() => return Some(definitions::VERSION_18[1].to_owned()),
             "intervalstyle" => return Some(self.format.interval_style_name().to_owned()),
-            "transaction_read_only" => {
-                return Some(on_off(self.read_only.unwrap_or(self.read_only_default)).to_owned());
-            }
+            "transaction_read_only" => return Some(on_off(self.is_read_only()).to_owned()),
+            "in_hot_standby" => return Some(on_off(self.in_recovery).to_owned()),
             "transaction_isolation" | "transaction_deferrable" if !self.texts.contains_key(&lower) => {
                 return self.get(&format!("default_{lower}"));
             }
@@ -82,6 +87,9 @@ impl Values {
             }
             return Err(unknown_setting(name));
         };
+        if self.in_recovery && definition.name == "transaction_read_only" && boolean(value) == Some(false) {
+            return Err(super::read_write_in_recovery());
+        }
         let invalid = || {
             Error::new(
                 SqlState::INVALID_PARAMETER_VALUE,

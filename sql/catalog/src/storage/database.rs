@@ -69,6 +69,10 @@ pub trait Database: Send + Sync {
     fn has_ordered_sequences(&self) -> bool {
         false
     }
+    /// Whether the database follows another, or has stopped accepting writes for one. Its sessions only read.
+    fn is_standby(&self) -> bool {
+        false
+    }
     /// Whether new tables without a DISTRIBUTE clause start whole in the home slot.
     fn has_auto_placement(&self) -> bool {
         false

@@ -58,6 +58,11 @@ pub struct BoundRequest {
 }
 
 impl SequenceRanges {
+    /// Gives up all reserved values.
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+
     pub fn for_counter(&self, counter: u128) -> Arc<RangeCache> {
         let mut all = self.0.lock();
         if all.len() > COUNTERS_MAX {

@@ -122,6 +122,10 @@ pub(super) fn is_visible(context: Context<'_>, catalog: &str, a: &[Value]) -> Re
     Ok(context.has_system_row(catalog, super::catalog::oid(&a[0]))?.then_some(true).into())
 }
 
+pub(super) fn is_in_recovery(context: Context<'_>, _: &[Value]) -> Result<Value> {
+    Ok(Value::Bool(context.setting("in_hot_standby").is_some_and(|value| value == "on")))
+}
+
 pub(super) fn always_false(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::Bool(false))
 }

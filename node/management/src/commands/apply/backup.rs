@@ -72,6 +72,14 @@ impl Model {
             }
         }
         let (run, number) = (self.sequence + 1, self.existing_database(name)?.number);
+        if matches!(change, Change::Start(job_request) if job_request.kind.writes())
+            && self.databases[&number].backups.standby.is_some()
+        {
+            let hint = "Back up its primary instead".to_owned();
+            return Err(
+                BackupError::Standby(format!("Database {name} is a standby, and takes no backups"), hint).into()
+            );
+        }
         // A database may have been renamed since the folder was chosen.
         if let Change::Start(job_request) = change
             && job_request.kind.writes()
@@ -101,8 +109,15 @@ impl Model {
             }
             Change::Control { location, control } => Some(control_jobs(database, location.as_deref(), *control)?),
             Change::Reached(good) => {
+                // The increments beside a requested full backup still belong to the job's previous run.
+                let awaits_full = |job: &Job| {
+                    level >= Feature::Standbys.level()
+                        && job.begins_full
+                        && job.last_good.as_ref().is_some_and(|last| last.run == good.run)
+                };
                 let jobs = database.backups.jobs.iter_mut();
-                jobs.filter(|job| job.run == good.run).for_each(|job| job.last_good = Some(good.clone()));
+                jobs.filter(|job| job.run == good.run || awaits_full(job))
+                    .for_each(|job| job.last_good = Some(good.clone()));
                 None
             }
             Change::Ended { run, result } => end(&mut database.backups, *run, result),
@@ -197,7 +212,7 @@ fn may_start(database: &Database, job_request: &BackupRequest) -> Result<bool, R
     }
 }
 
-fn start(database: &mut Database, job_request: &BackupRequest, run: u64, at: Millis) -> String {
+pub(super) fn start(database: &mut Database, job_request: &BackupRequest, run: u64, at: Millis) -> String {
     let jobs = &mut database.backups.jobs;
     let before = jobs.iter().position(|job| job.is_replaced_by(job_request)).map(|place| jobs.remove(place));
     if jobs.len() >= JOBS_MAX {

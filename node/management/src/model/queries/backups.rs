@@ -31,7 +31,7 @@ impl Model {
 
     /// Warnings about the grid backups that leave a database out, and about folders that it shares.
     pub(crate) fn backup_warnings(&self, database: &Database) -> Vec<String> {
-        if database.is_hidden() || database.backups.incomplete().is_some() {
+        if database.is_hidden() || database.backups.incomplete().is_some() || database.backups.standby.is_some() {
             return Vec::new();
         }
         let is_settled = |job: &Job| job.is_continuous() || job.request.warn_after == Some(0);

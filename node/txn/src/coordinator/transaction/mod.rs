@@ -309,6 +309,10 @@ impl Transaction {
         self.global_snapshot.as_ref().map(|global_snapshot| global_snapshot.at)
     }
 
+    pub(super) fn global_snapshot_time_ms(&self) -> Option<u64> {
+        self.global_snapshot.as_ref().map(|global_snapshot| global_snapshot.time_ms)
+    }
+
     /// The transaction's id, for `txid_current()`. Assigns one if it has none yet.
     pub fn id(&mut self) -> TxnId {
         self.id_guard().txn()

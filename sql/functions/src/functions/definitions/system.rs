@@ -30,7 +30,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("to_regclass(text) -> regclass", system::to_regclass).reads_catalog(),
     function("pg_table_is_visible(oid) -> bool", catalog::table_is_visible).reads_catalog(),
     function("pg_type_is_visible(oid) -> bool", user_types::is_visible).reads_catalog(),
-    function("pg_is_in_recovery() -> bool", system::always_false).stable(),
+    function("pg_is_in_recovery() -> bool", system::is_in_recovery).stable(),
     function("pg_advisory_lock(int8) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
     function("pg_advisory_lock(int4, int4) -> text", sessions::lock::<SESSION, EXCLUSIVE>).volatile(),
     function("pg_advisory_lock_shared(int8) -> text", sessions::lock::<SESSION, SHARED>).volatile(),

@@ -1,0 +1,71 @@
+//! A faulty backup file stops a standby until it is repaired.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::*;
+use crate::backups::await_job;
+use crate::probes::metric;
+
+/// The finished objects in a directory, oldest first.
+fn files(directory: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| !path.to_string_lossy().contains('#')).collect()
+}
+
+async fn ship(primary: &Grid, statement: &str) {
+    primary.session(1).batch(statement).await.unwrap();
+    let time = now_ms();
+    await_job(primary, "it is shipped", |job| job.last_good.is_some_and(|good| good.current_ms > time)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_missing_or_foreign_file_stops_the_standby_and_is_never_skipped() {
+    let (primary, mut standby) = two_grids(one_instance(1), one_instance(1)).await;
+    let folder = tempfile::tempdir().unwrap();
+    let (location, manifests) = (folder.path().display().to_string(), folder.path().join("demo/backups"));
+    primary.session(1).batch("CREATE TABLE t (n int)").await.unwrap();
+    create_standby(&primary, &standby, &location).await;
+    standby.kill(1);
+    primary.admin().must("dbCreate other -replicaSets 1 -wait").await;
+    primary.admin().must(&format!("dbBackup other -to {location}")).await;
+    let foreign = fs::read(files(&folder.path().join("other/backups")).first().unwrap()).unwrap();
+    ship(&primary, "INSERT INTO mark DEFAULT VALUES").await;
+    let (old_manifests, old_chunks) = (files(&manifests), files(&folder.path().join("demo/chunks")));
+    ship(&primary, "INSERT INTO t VALUES (1)").await;
+    ship(&primary, "INSERT INTO t VALUES (2)").await;
+    let manifest = files(&manifests).difference(&old_manifests).next().unwrap().clone();
+    let chunk = files(&folder.path().join("demo/chunks")).difference(&old_chunks).next().unwrap().clone();
+    let (sound_manifest, sound_chunk) = (fs::read(&manifest).unwrap(), fs::read(&chunk).unwrap());
+    let damaged = |sound: &[u8]| [&sound[..sound.len() - 1], &[!sound[sound.len() - 1]]].concat();
+
+    fs::write(&chunk, damaged(&sound_chunk)).unwrap();
+    fs::write(&manifest, damaged(&sound_manifest)).unwrap();
+    let http = format!("127.0.0.1:{}", standby.port());
+    standby.configure(1, "http_listen", &http);
+    standby.restart(1);
+    let assert_stopped = async |path: &Path, cause: &str| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let is_stopped =
+            |it: &Standby| it.state == "stopped" && it.message.contains(name) && it.message.contains(cause);
+        await_standby(&standby, cause, is_stopped).await;
+        assert_eq!(standby.session(1).number("SELECT count(*) FROM t").await.unwrap(), 0);
+    };
+    assert_stopped(&manifest, "is damaged").await;
+    assert_eq!(standby.session(1).number("SELECT count(*) FROM mark").await.unwrap(), 1);
+    assert!(standby.admin().must("dbStatus demo").await.contains("Warning: the standby has stopped"));
+    assert_eq!(metric(std::slice::from_ref(&http), "quorate_standby_stopped").await.unwrap(), [1]);
+    assert!(crate::probes::get(&http, "/metrics").await.unwrap().1.contains("quorate_standby_lag_seconds{"));
+    fs::remove_file(&manifest).unwrap();
+    assert_stopped(&manifest, "is missing").await;
+    fs::write(&manifest, foreign).unwrap();
+    assert_stopped(&manifest, "is damaged").await;
+    fs::write(&manifest, sound_manifest).unwrap();
+    assert_stopped(&chunk, "is damaged").await;
+    fs::write(&chunk, sound_chunk).unwrap();
+    await_caught_up(&primary, &standby).await;
+    await_standby(&standby, "it follows again", |it| it.state == "following" && it.message.is_empty()).await;
+    assert_eq!(checksums(&standby).await, checksums(&primary).await);
+    tokio::join!(primary.finish(), standby.finish());
+}
