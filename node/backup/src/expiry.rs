@@ -1,8 +1,8 @@
 //! Deletes backups, by retention or on an operator's request.
 //!
 //! Backups are deleted by *chains*: a full backup with the incremental ones that build on it. Retention deletes only
-//! chains of the database itself. It spares those of an earlier database with the same name, unreadable ones, those that
-//! a standby still needs, and the last chain before each [loss of rows](Losses).
+//! chains of the database itself. It spares those of an earlier database with the same name, unreadable ones, those
+//! that a standby still needs, and the last chain before each [loss of rows](Losses).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,6 +3,7 @@
 mod bucket;
 mod faults;
 mod replicas;
+mod standbys;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -107,12 +107,11 @@ pub(super) async fn propose(manager: &ManagementGroup, number: DatabaseNumber, c
     let mut model = Model::clone(&manager.last_known());
     let Some(name) = model.databases.get(&number).map(|database| database.name.clone()) else { return Ok(()) };
     let command = Command::Standby { name, change, at_ms: now_ms() };
-    let failed = |why: String| Error::Database(why);
-    if let Reply::Already { .. } = model.apply(&command).map_err(|refused| failed(refused.to_string()))? {
+    if let Reply::Already { .. } = model.apply(&command).map_err(|refused| Error::Database(refused.to_string()))? {
         return Ok(());
     }
-    let proposed = manager.propose(command).await.map_err(|error| failed(error.to_string()))?;
-    proposed.map(drop).map_err(|refused| failed(refused.to_string()))
+    let proposed = manager.propose(command).await.map_err(|error| Error::Database(error.to_string()))?;
+    proposed.map(drop).map_err(|refused| Error::Database(refused.to_string()))
 }
 
 /// Identifies a standby at the location of its primary's backups.

@@ -50,6 +50,16 @@ async fn await_standby(grid: &Grid, what: &str, holds: impl Fn(&Standby) -> bool
     .await
 }
 
+async fn await_superseded(grid: &Grid) {
+    await_standby(grid, "the old primary has noticed", |standby| standby.state == "superseded").await;
+    eventually("it refuses writes", SETTLE, async || {
+        let result = grid.session(1).batch("DELETE FROM mark WHERE n < 0").await;
+        ensure!(result.as_ref().is_err_and(|failure| failure.code() == Some("25006")), "{result:?}");
+        Ok(())
+    })
+    .await;
+}
+
 /// Waits until the standby has all commits before the call.
 async fn await_caught_up(primary: &Grid, standby: &Grid) {
     let insert = async || Ok(primary.session(1).number("INSERT INTO mark DEFAULT VALUES RETURNING n").await?);
@@ -79,7 +89,7 @@ async fn every_read_is_consistent_through_ddl_table_moves_a_redistribution_and_a
     let ((primary, standby), folder) = (two_grids(one_instance(2), two_instances).await, tempfile::tempdir().unwrap());
     let (mut session, location) = (primary.session(1), folder.path().display().to_string());
     session.batch(ALL_KINDS).await.unwrap();
-    session.batch("CREATE TABLE account (id int PRIMARY KEY, bank int NOT NULL, balance bigint)").await.unwrap();
+    session.batch("CREATE TABLE account (id int, bank int, balance bigint, PRIMARY KEY (id, bank))").await.unwrap();
     session.batch("INSERT INTO account SELECT i, i % 7, 100 FROM generate_series(0, 199) AS g(i)").await.unwrap();
     create_standby(&primary, &standby, &location).await;
 
@@ -175,8 +185,7 @@ async fn follow_the_manual(location: &str) {
     run_next().await;
     await_caught_up(&west, &east).await;
     run_next().await;
-    await_standby(&west, "the old primary has noticed", |standby| standby.state == "superseded").await;
-    assert_eq!(west.session(1).refused("DELETE FROM mark").await, "25006");
+    await_superseded(&west).await;
     run_next().await;
     await_caught_up(&east, &west).await;
     assert_eq!(blocks.next(), None);

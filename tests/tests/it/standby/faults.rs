@@ -36,11 +36,14 @@ async fn a_damaged_missing_or_foreign_file_stops_the_standby_and_is_never_skippe
     ship(&primary, "INSERT INTO t VALUES (1)").await;
     ship(&primary, "INSERT INTO t VALUES (2)").await;
     let manifest = files(&manifests).difference(&old_manifests).next().unwrap().clone();
-    let chunk = files(&folder.path().join("demo/chunks")).difference(&old_chunks).next().unwrap().clone();
-    let (sound_manifest, sound_chunk) = (fs::read(&manifest).unwrap(), fs::read(&chunk).unwrap());
+    let chunks = &files(&folder.path().join("demo/chunks")) - &old_chunks;
+    let chunks = Vec::from_iter(chunks.iter().map(|path| (path, fs::read(path).unwrap())));
+    let sound_manifest = fs::read(&manifest).unwrap();
     let damaged = |sound: &[u8]| [&sound[..sound.len() - 1], &[!sound[sound.len() - 1]]].concat();
 
-    fs::write(&chunk, damaged(&sound_chunk)).unwrap();
+    for (path, sound) in &chunks {
+        fs::write(path, damaged(sound)).unwrap();
+    }
     fs::write(&manifest, damaged(&sound_manifest)).unwrap();
     let http = format!("127.0.0.1:{}", standby.port());
     standby.configure(1, "http_listen", &http);
@@ -53,17 +56,27 @@ async fn a_damaged_missing_or_foreign_file_stops_the_standby_and_is_never_skippe
         assert_eq!(standby.session(1).number("SELECT count(*) FROM t").await.unwrap(), 0);
     };
     assert_stopped(&manifest, "is damaged").await;
-    assert_eq!(standby.session(1).number("SELECT count(*) FROM mark").await.unwrap(), 1);
-    assert!(standby.admin().must("dbStatus demo").await.contains("Warning: the standby has stopped"));
-    assert_eq!(metric(std::slice::from_ref(&http), "quorate_standby_stopped").await.unwrap(), [1]);
+    eventually("the earlier increments are applied", SETTLE, async || {
+        ensure!(standby.session(1).number("SELECT count(*) FROM mark").await? == 1);
+        Ok(())
+    })
+    .await;
+    eventually("the operator is told", SETTLE, async || {
+        ensure!(standby.admin().must("dbStatus demo").await.contains("Warning: the standby has stopped"));
+        ensure!(metric(std::slice::from_ref(&http), "quorate_standby_stopped").await? == [1]);
+        Ok(())
+    })
+    .await;
     assert!(crate::probes::get(&http, "/metrics").await.unwrap().1.contains("quorate_standby_lag_seconds{"));
     fs::remove_file(&manifest).unwrap();
     assert_stopped(&manifest, "is missing").await;
     fs::write(&manifest, foreign).unwrap();
     assert_stopped(&manifest, "is damaged").await;
     fs::write(&manifest, sound_manifest).unwrap();
-    assert_stopped(&chunk, "is damaged").await;
-    fs::write(&chunk, sound_chunk).unwrap();
+    assert_stopped(Path::new("chunks"), "is damaged").await;
+    for (path, sound) in &chunks {
+        fs::write(path, sound).unwrap();
+    }
     await_caught_up(&primary, &standby).await;
     await_standby(&standby, "it follows again", |it| it.state == "following" && it.message.is_empty()).await;
     assert_eq!(checksums(&standby).await, checksums(&primary).await);

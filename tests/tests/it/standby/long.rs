@@ -54,7 +54,7 @@ async fn the_lag_stays_below_5_seconds_at_a_third_of_the_highest_pgbench_rate() 
         for change in [
             "ALTER TABLE pgbench_tellers ADD note text",
             "CREATE INDEX ON pgbench_history (aid)",
-            "ALTER TABLE pgbench_tellers DISTRIBUTE BY HASH (bid)",
+            "ALTER TABLE pgbench_branches DUPLICATE",
         ] {
             eventually(change, SETTLE, async || Ok(primary.session(1).batch(change).await?)).await;
             await_caught_up(&primary, &standby).await;

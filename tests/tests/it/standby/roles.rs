@@ -139,7 +139,7 @@ pub(super) async fn fail_over(options: Options) -> Duration {
     session.batch("CREATE TABLE fixed AS SELECT generate_series(1, 3) AS n").await.unwrap();
     create_standby(&east, &west, &folder.path().display().to_string()).await;
     let (mut commits, mut shipped) = (Vec::new(), BTreeSet::new());
-    while shipped.len() < 20 || commits.len() % 50 != 0 {
+    while shipped.len() < 20 || !commits.len().is_multiple_of(50) {
         let (began, insert) = (now_ms(), format!("INSERT INTO item (note) VALUES ('n{}') RETURNING id", commits.len()));
         commits.push((session.number(&insert).await.unwrap(), began, now_ms()));
         shipped = numbers(&west, "SELECT id FROM item").await;
@@ -165,13 +165,13 @@ pub(super) async fn fail_over(options: Options) -> Duration {
 
     east.restart_with(1, &["standby.rejoined=exit".to_owned()]);
     (2..=east.size()).for_each(|number| east.restart(number));
-    await_standby(&east, "the old primary has noticed", |standby| standby.state == "superseded").await;
+    await_superseded(&east).await;
     east.settled().await;
-    assert_eq!(east.session(1).refused("DELETE FROM item").await, "25006");
     assert_admin_refused(&east, "dbPromote demo -force -yes", "superseded").await;
     let saved = east.folder().join("saved");
     let rejoin = format!("dbStandby demo -rejoin {}", saved.display());
-    east.admin().must(&format!("{rejoin} -nowait")).await;
+    // The instance may end before it responds.
+    east.admin().run(&["dbStandby", "demo", "-rejoin", saved.to_str().unwrap(), "-nowait"]).await;
     if east.size() == 1 {
         east.instance(1).await_exit(SETTLE).await;
     }
