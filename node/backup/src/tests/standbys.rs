@@ -165,6 +165,8 @@ async fn only_one_standby_is_promoted_and_later_backups_of_the_old_primary_are_v
     let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (0, Kind::Continuous, None));
     let first = writer.take().await.unwrap().clone();
     let (one, mut other) = (Standby::at(&repository, &database, &first), Standby::at(&repository, &database, &first));
+    database.write(20);
+    assert_ne!(writer.take().await.unwrap().name(), first.name());
     assert!(matches!(one.follower.claim(&one.position, "one", false).await, Err(Error::Unpromotable(_))));
     repository.put_demotion("test", first.name()).await.unwrap();
     for _ in 0..2 {
@@ -172,8 +174,7 @@ async fn only_one_standby_is_promoted_and_later_backups_of_the_old_primary_are_v
     }
     assert!(matches!(other.follower.claim(&other.position, "other", false).await, Err(Error::Unpromotable(_))));
     assert_eq!(repository.check_not_superseded(&database.origin()).await, Err(Error::Superseded));
-    database.write(20);
-    assert_ne!(writer.take().await.unwrap().name(), first.name());
+    assert_eq!(writer.take().await.err(), Some(Error::Superseded));
     other.catch_up().await.unwrap();
     other.assert_equals(&database, &first);
     assert_eq!(repository.common_point(&database.origin(), None).await, Ok((one.position, first.epoch)));

@@ -67,7 +67,7 @@ async fn the_lag_stays_below_5_seconds_at_a_third_of_the_highest_pgbench_rate() 
         await_caught_up(&primary, &standby).await;
         // At this bandwidth, it takes longer than the lag may be.
         primary.admin().must("dbBackup demo -bandwidth 1").await;
-        take_backup(&primary, &format!("dbBackup demo -to {location} -bandwidth 1")).await;
+        take_backup(&primary, &format!("dbBackup demo -to {location}")).await;
         await_caught_up(&primary, &standby).await;
         has_ended.store(true, Ordering::Relaxed);
     };

@@ -72,12 +72,13 @@ pub(super) async fn switch_there_and_back(options: Options) -> Duration {
     let (acknowledged, stored) = (acknowledged.into_inner().unwrap(), numbers(&east, "SELECT id FROM item").await);
     assert!(acknowledged.iter().all(|(id, _)| stored.contains(id)));
     assert_eq!(checksums(&east).await, checksums(&west).await);
-    for query in [
-        "SELECT rolname, rolcanlogin FROM pg_roles ORDER BY 1",
-        "SELECT sequencename, last_value FROM pg_sequences ORDER BY 1",
-    ] {
+    for query in ["SELECT rolname, rolcanlogin FROM pg_roles ORDER BY 1", "SELECT last_value FROM parent_id_seq"] {
         assert_eq!(east.session(1).rows(query).await.unwrap(), west.session(1).rows(query).await.unwrap(), "{query}");
     }
+    // A standby counts the values that the primary's gateways have reserved as used.
+    let drawn = "SELECT last_value FROM item_id_seq";
+    assert!(west.session(1).number(drawn).await.unwrap() >= east.session(1).number(drawn).await.unwrap());
+    assert!(acknowledged.is_sorted_by(|earlier, later| earlier.0 < later.0));
     let roles = "SELECT string_agg(rolname, ' ') FROM pg_roles WHERE rolname IN ('clerk', 'early')";
     assert_eq!(east.session(1).value(roles).await.unwrap(), "clerk");
     let listed = east.admin().must(&format!("--json dbRestore demo -from {} -list", folder.path().display())).await;
