@@ -9,7 +9,7 @@ use crate::model::descriptor::GridDescriptor;
 use crate::model::standby::StandbyReport;
 
 /// The first four come from an operator. The others come from the active manager, and count only if their `serial` is
-/// still the [standby's](crate::model::standby::Standby::serial).
+/// still the [standby's](crate::model::backup::Standby::serial).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -17,7 +17,7 @@ pub enum Change {
     Create {
         /// The [`backup::Change::Create`] that makes its first copy.
         restore: Box<backup::Change>,
-        /// See [`Standby::request`](crate::model::standby::Standby::request).
+        /// See [`Standby::request`](crate::model::backup::Standby::request).
         request: BackupRequest,
         /// See [`Backups::identity`](crate::model::backup::Backups::identity).
         identity: String,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::Millis;
 use super::options::Locale;
-use super::standby::Standby;
+use super::standby::{Phase, PrimaryGrid, StandbyReport};
 
 /// The default age in seconds at which a daily backup is overdue.
 const WARN_AFTER: u64 = 25 * 3600;
@@ -225,6 +225,34 @@ impl Job {
         let (own, other) = (&self.request.kind, &request.kind);
         self.request.location.location == request.location.location
             && (own.as_str() == other.as_str() || (own.writes() && other.writes()))
+    }
+}
+
+/// The record of a database that is not the primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standby {
+    /// The continuous backup that it follows, and runs itself after a promotion.
+    pub request: BackupRequest,
+    /// Its step.
+    pub phase: Phase,
+    /// The model's sequence when the phase began. The database refuses work with a lower one than it has seen.
+    pub serial: u64,
+    /// Recorded about once a minute.
+    #[serde(default)]
+    pub report: StandbyReport,
+    /// Why the last promotion was given up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotion_failure: Option<String>,
+    /// The source of its roles.
+    #[serde(default)]
+    pub primary: PrimaryGrid,
+}
+
+impl Standby {
+    /// Whether the database's backup jobs must wait, because another database writes its backups.
+    #[must_use]
+    pub fn suspends_backups(&self) -> bool {
+        !matches!(self.phase, Phase::Demoting | Phase::Resuming)
     }
 }
 

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::backup::BackupRequest;
 use super::ids::Millis;
 
 /// The step that a standby is in. Sessions only read in all of them.
@@ -64,32 +63,4 @@ pub struct PrimaryGrid {
     pub is_secured: bool,
     /// The description has password verifiers.
     pub has_passwords: bool,
-}
-
-/// The record of a database that is not the primary.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standby {
-    /// The continuous backup that it follows, and runs itself after a promotion.
-    pub request: BackupRequest,
-    /// Its step.
-    pub phase: Phase,
-    /// The model's sequence when the phase began. The database refuses work with a lower one than it has seen.
-    pub serial: u64,
-    /// Recorded about once a minute.
-    #[serde(default)]
-    pub report: StandbyReport,
-    /// Why the last promotion was given up.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub promotion_failure: Option<String>,
-    /// The source of its roles.
-    #[serde(default)]
-    pub primary: PrimaryGrid,
-}
-
-impl Standby {
-    /// Whether the database's backup jobs must wait, because another database writes its backups.
-    #[must_use]
-    pub fn suspends_backups(&self) -> bool {
-        !matches!(self.phase, Phase::Demoting | Phase::Resuming)
-    }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use quorate_backup::{BackupWriter, Error, Position, Repository, Source as _};
 use quorate_levels::Feature;
 use quorate_management::commands::standby::Change;
-use quorate_management::model::backup::State;
+use quorate_management::model::backup::{Standby, State};
 use quorate_management::model::descriptor::GridDescriptor;
-use quorate_management::model::standby::{Phase, Standby};
+use quorate_management::model::standby::Phase;
 use quorate_management::{DatabaseNumber, Model};
 use quorate_txn::failpoint;
 

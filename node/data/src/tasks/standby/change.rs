@@ -26,7 +26,7 @@ use crate::tasks::backup::failed;
 /// The value of [`standby_key`], as postcard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StandbyRow {
-    /// The highest [serial](quorate_management::model::standby::Standby::serial) that has changed the database's role.
+    /// The highest [serial](quorate_management::model::backup::Standby::serial) that has changed the database's role.
     serial: u64,
     pub(super) position: Option<Position>,
     /// The replica sets that had lost rows when the following began.

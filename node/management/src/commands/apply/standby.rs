@@ -11,13 +11,13 @@ use crate::commands::refusal::Refused;
 use crate::commands::roles;
 use crate::commands::standby::Change;
 use crate::commands::validation::require_level;
-use crate::model::backup::{BackupRequest, Job, JobKind, State};
+use crate::model::backup::{BackupRequest, Job, JobKind, Standby, State};
 use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::descriptor::GridDescriptor;
 use crate::model::lifecycle::Target;
 use crate::model::options::Options;
 use crate::model::roles::Role;
-use crate::model::standby::{Phase, PrimaryGrid, Standby, StandbyReport};
+use crate::model::standby::{Phase, PrimaryGrid, StandbyReport};
 use crate::model::{Database, DatabaseNumber, Millis, Model};
 
 /// The running continuous backup with which a database is demoted.
