@@ -32,12 +32,12 @@ use crate::database::state::Access;
 use crate::database::table_locks::{ALL_TABLES, DdlLock, TableHolder, WaitPolicy};
 use crate::sql::database::{Database, internal_session};
 use crate::store::catalog::{
-    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, locker_marker_key, marker_key, range_of, slot_of_transaction,
-    table_key, table_of_key, table_range,
+    CatalogSnapshot, MAP, STANDBY, TRANSACTIONS, VersionRow, locker_marker_key, marker_key, range_of,
+    slot_of_transaction, table_key, table_of_key, table_range,
 };
 
 /// Exceeds the number of table versions and storage ids by which a lost set can have been ahead of the others.
-const VERSION_GAP_AFTER_LOSS: u32 = 1 << 16;
+pub(super) const VERSION_GAP_AFTER_LOSS: u32 = 1 << 16;
 
 /// How often a mover that waits for writers checks whether a replica set was lost.
 const LOSS_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -67,6 +67,9 @@ fn extent_of(catalog_snapshot: &CatalogSnapshot, id: u32) -> Option<Extent> {
     let (start, end) = range_of(id);
     if id == TRANSACTIONS {
         return Some(Extent { start, end, slot_of: Some(Box::new(|key, _| Ok(slot_of_transaction(key)))) });
+    }
+    if id == STANDBY {
+        return Some(Extent { start, end, slot_of: None });
     }
     let extent = catalog_snapshot.extents().0.get(&id)?.clone();
     let is_spread = !extent.is_duplicate();
@@ -156,7 +159,7 @@ impl Schema for Database {
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
         let catalog_snapshot =
             CatalogSnapshot::new(version_of(catalog)?, catalog.clone(), &self.inner.first_map).map_err(failed)?;
-        let ids = catalog_snapshot.extents().0.keys().copied().chain([TRANSACTIONS]);
+        let ids = catalog_snapshot.extents().0.keys().copied().chain([TRANSACTIONS, STANDBY]);
         Ok(ids.filter_map(|id| extent_of(&catalog_snapshot, id)).collect())
     }
 

@@ -144,6 +144,15 @@ pub trait MoveObserver: Send + Sync {
     fn is_throttling(&self) -> bool {
         false
     }
+
+    /// Whether a continuous backup has to stay incremental across the move. See [`Map::continues`].
+    fn has_backups(&self) -> bool {
+        false
+    }
+
+    /// Lets such backups ship an epoch at which the copies are complete, before the slots change owners. Correctness
+    /// does not depend on this.
+    async fn await_backups(&self) {}
 }
 
 /// Each flag disables one rule, to prove that the tests detect the anomaly. All are false in production.
