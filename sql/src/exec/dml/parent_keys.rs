@@ -53,7 +53,7 @@ impl ParentKeys {
         if count <= FEW_PARENTS_MAX {
             return Ok(());
         }
-        self.bytes += self.rows[self.measured.min(count)..].iter().map(row_memory).sum::<usize>();
+        self.bytes += self.rows[self.measured.min(count)..].iter().map(|row| row_memory(row)).sum::<usize>();
         self.measured = count;
         // A hash table of the keys takes about as much again.
         if self.spilled.is_none() && 2 * self.bytes <= work_memory(context) && quorate_budget::admit(self.bytes).is_ok()
