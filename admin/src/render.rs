@@ -14,7 +14,9 @@ pub fn database(status: &pb::DatabaseStatus, sections: SectionArgs, zone: Zone) 
     parts[0].extend(status.standby.iter().map(|it| format!("  Standby of {}: {}\n", it.location, standby(it, zone))));
     parts[0].extend(status.warnings.iter().map(|warning| format!("  Warning: {warning}\n")));
     if sections.summary {
-        parts.push(summary(status, zone) + &status.durability.map(|is| durability(is, zone)).unwrap_or_default());
+        let is_standby = status.standby.is_some();
+        let mode = status.durability.map(|is| pb::Durability { read_only: is.read_only || is_standby, ..is });
+        parts.push(summary(status, zone) + &mode.map(|is| durability(is, zone)).unwrap_or_default());
         parts.extend(
             (!status.replication_slots.is_empty()).then(|| status.replication_slots.iter().map(slot).collect()),
         );

@@ -145,7 +145,7 @@ metrics! {
     }
     "Standby databases, from the active management instance" {
         STANDBY_LAG: gauge quorate_standby_lag_seconds(database)
-            "Time since the primary is last known to have had the standby's rows. Absent during the first copy.";
+            "Age of the newest state of the primary that the standby has applied. Absent during the first copy.";
         STANDBY_STOPPED: gauge quorate_standby_stopped(database)
             "1 if the standby applies nothing until an operator acts, as after a missing or damaged backup file.";
         STANDBY_SUPERSEDED: gauge quorate_standby_superseded(database)

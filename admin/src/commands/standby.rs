@@ -117,8 +117,15 @@ impl Session {
         let transfer = &args.transfer;
         let began = match &args.rejoin {
             Some(directory) => {
-                if state(&role(&self.grid, &args.database).await?) == "superseded" {
-                    unshipped::export(&self.grid, &args.database, directory).await?;
+                let now = role(&self.grid, &args.database).await?;
+                match state(&now) {
+                    "superseded" => unshipped::export(&self.grid, &args.database, directory).await?,
+                    "rejoining" | "following" | "stopped" => {}
+                    // It may be superseded when the request arrives, and would then lose rows that were not saved.
+                    _ => {
+                        let why = format!("Database {} has not been superseded by a forced promotion", now.database);
+                        return Err(refused(why, status_hint(&now)));
+                    }
                 }
                 request(&args.database, "rejoin")
             }

@@ -3,8 +3,10 @@
 //! The grid reverts those rows next, so each export gets a new directory, and is on disk when it returns.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_proto::admin as pb;
@@ -14,13 +16,21 @@ use super::{SCAN_TIMEOUT, note};
 use crate::client::{Failure, Grid};
 use crate::printable;
 
+/// File systems allow 255 bytes in a name.
+const NAME_BYTES_MAX: usize = 200;
+
 /// A name without characters that have a meaning in paths. Different names stay different.
 fn escaped(name: &str) -> String {
     let escape = |letter: char| match letter.is_alphanumeric() || "_-.".contains(letter) {
         true => letter.to_string(),
         false => format!("%{:X}%", u32::from(letter)),
     };
-    name.chars().map(escape).collect()
+    let escaped: String = name.chars().map(escape).collect();
+    if escaped.len() <= NAME_BYTES_MAX {
+        return escaped;
+    }
+    let start: String = escaped.chars().take(NAME_BYTES_MAX / 4).collect();
+    format!("{start}-{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(name))
 }
 
 fn file_of(directory: &Path, table: &str) -> PathBuf {
@@ -41,7 +51,7 @@ pub(super) async fn export(grid: &Grid, database: &str, parent: &Path) -> Result
     let failed = |error: io::Error| {
         Failure::Other(format!("cannot write to {}: {error}; the database is unchanged", directory.display()))
     };
-    fs::create_dir_all(parent).and_then(|()| fs::create_dir(&directory)).map_err(failed)?;
+    fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&directory)).map_err(failed)?;
     let (grid, mut counts, mut cursor) = (grid.unescaped(), BTreeMap::<String, u64>::new(), Vec::new());
     loop {
         let page = send(&grid, pb::DbStandbyRequest { cursor, ..request(database, "export") }, SCAN_TIMEOUT).await?;
@@ -71,5 +81,11 @@ mod tests {
     fn a_table_name_cannot_leave_the_directory() {
         assert_eq!(file_of(Path::new("out"), "../a/b%"), Path::new("out/..%2F%a%2F%b%25%.csv"));
         assert_eq!(file_of(Path::new("out"), "shop.größe"), Path::new("out/shop.größe.csv"));
+    }
+
+    #[test]
+    fn long_names_fit_a_file_system_and_stay_different() {
+        let [first, second] = ["a", "b"].map(|last| escaped(&("/".repeat(120) + last)));
+        assert!(first.len() <= NAME_BYTES_MAX && first != second, "{first}");
     }
 }

@@ -111,6 +111,14 @@ impl Repository {
         self.put(&marker("demotion", identity, last.sequence), encode(&last)).await.map(drop)
     }
 
+    /// Withdraws the record of [`Repository::put_demotion`].
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub async fn delete_demotion(&self, identity: &str, last: Name) -> Result<(), Error> {
+        self.delete(&marker("demotion", identity, last.sequence)).await
+    }
+
     pub(crate) async fn is_demoted_at(&self, identity: &str, backup: Name) -> Result<bool, Error> {
         let last = self.read_marker::<Name>(&marker("demotion", identity, backup.sequence)).await?;
         Ok(last.is_some_and(|last| last.is_same_point(backup)))

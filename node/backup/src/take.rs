@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -39,6 +39,8 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const CHAIN_MAX: u64 = 20_000;
 /// A chain also ends once its incremental backups are larger than both its full one and this size.
 const CHAIN_BYTES_MIN: u64 = 64 << 20;
+/// For its standbys, a continuous backup creates an epoch instead of shipping one that is older than this.
+const EPOCH_AGE_MAX: Duration = Duration::from_millis(250);
 /// How often a continuous backup checks whether it has standbys.
 const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -152,6 +154,10 @@ fn chain_size(base: &Manifest) -> (u64, (u64, u64)) {
     }
 }
 
+fn is_stale(epoch: &Epoch) -> bool {
+    (UNIX_EPOCH + Duration::from_millis(epoch.time_ms)).elapsed().is_ok_and(|age| age > EPOCH_AGE_MAX)
+}
+
 fn is_too_long(base: &Manifest) -> bool {
     let (full, (count, bytes)) = chain_size(base);
     count >= CHAIN_MAX || bytes > full.max(CHAIN_BYTES_MIN)
@@ -237,8 +243,8 @@ impl<'a> BackupWriter<'a> {
         self.finished_full.take()
     }
 
-    /// Tells the standbys, if there are any, that the last backup was current at this time. A failure only makes them
-    /// list the backups, and overstate their lag.
+    /// Reports to the standbys, if there are any, that the last backup was current at this time. A failure only makes
+    /// them list the backups, and overstate their lag.
     pub async fn send_heartbeat(&mut self, current_ms: u64) {
         if self.has_followers.is_none_or(|(_, at)| at.elapsed() >= FOLLOWERS_INTERVAL) {
             let has_any = self.repository.oldest_followed().await.is_ok_and(|oldest| oldest.is_some());
@@ -291,6 +297,10 @@ impl<'a> BackupWriter<'a> {
             return self.start(false).await;
         }
         let epoch = match self.source.epoch_after(&last.epoch).await? {
+            // An existing epoch may be a second old, which would add to the lag of the standbys.
+            Some(epoch) if matches!(self.has_followers, Some((true, _))) && is_stale(&epoch) => {
+                self.source.create_epoch().await?
+            }
             Some(epoch) => epoch,
             None if self.starts_full(&last) => self.source.create_epoch().await?,
             None => return Ok(last),

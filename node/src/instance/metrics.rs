@@ -306,8 +306,8 @@ impl Monitor {
 
     fn write_standbys(&self, text: &mut Text) {
         let manager = self.running.borrow().as_ref().and_then(|running| running.management.active_member());
-        let Some(manager) = manager else { return };
-        let databases = status::all_statuses(&manager.last_known(), &manager.live()).unwrap_or_default();
+        let databases = manager.and_then(|it| status::all_statuses(&it.last_known(), &it.live()).ok());
+        let databases = databases.unwrap_or_default();
         let mut each = |metric, value: fn(&Standby) -> Option<f64>| {
             let sample =
                 |it: &DatabaseStatus| Some((format!("{{database=\"{}\"}}", it.name), value(it.standby.as_ref()?)?));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_backup::{Error, Follower, Origin, Position, Repository, Source as _};
+use quorate_backup::{Error, Follower, Name, Origin, Position, Repository, Source as _};
 use quorate_data::{BackupSource, Database};
 use quorate_management::commands::standby::Change;
 use quorate_management::model::backup::{JobKind, Standby};
@@ -74,6 +74,7 @@ fn reconcile(running: &mut Running, manager: Option<Arc<ManagementGroup>>, datab
                     grid: model.grid.as_ref().map(|grid| grid.uuid.to_string()).unwrap_or_default(),
                     standby: standby.clone(),
                     began: (Instant::now(), now_ms()),
+                    failing_since: Mutex::default(),
                 };
                 AbortOnDropHandle::new(tokio::spawn(task.run()))
             });
@@ -138,6 +139,8 @@ struct StandbyTask {
     grid: String,
     standby: Standby,
     began: (Instant, Millis),
+    /// The first failure of the location since a forced promotion last applied an increment.
+    failing_since: Mutex<Option<Instant>>,
     report: Mutex<StandbyReport>,
 }
 
@@ -214,14 +217,10 @@ impl StandbyTask {
 
     /// Returns the change that ends the phase.
     async fn attempt(&self) -> Result<Change, Error> {
-        let serial = self.standby.serial;
         match self.standby.phase {
             Phase::Following => match self.follow().await? {},
             Phase::Promoting { is_forced } => self.promote(is_forced).await,
-            Phase::Resuming => {
-                self.database.set_read_only(serial, false).await?;
-                Ok(Change::Promoted { serial, continues: None })
-            }
+            Phase::Resuming => self.resume().await,
             Phase::Superseded | Phase::Rejoining => self.rejoin().await,
             Phase::Demoting => std::future::pending().await,
         }
@@ -256,11 +255,13 @@ impl StandbyTask {
         let copied =
             jobs.find_map(|job| if let JobKind::Restore(name) = &job.request.kind { Some(name) } else { None });
         let copied = name_of(copied.ok_or_else(|| Error::Discontinued("its first copy is unknown".to_owned()))?)?;
-        repository.put_follower(&self.id(), Some(copied)).await?;
+        // The restore reads the whole chain, although the primary may begin a newer one meanwhile.
+        let manifest = repository.manifest(copied).await?;
+        repository.put_follower(&self.id(), Some(Name { sequence: manifest.first_sequence(), ..copied })).await?;
         while is_copying() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.database.begin_following(self.standby.serial, Position::of(&repository.manifest(copied).await?)).await?;
+        self.database.begin_following(self.standby.serial, Position::of(&manifest)).await?;
         let position = self.database.standby_position().await?;
         position.ok_or_else(|| Error::Database("the role of the database has just changed".to_owned()))
     }

@@ -83,6 +83,13 @@ async fn checksums(grid: &Grid) -> Vec<(String, String)> {
     sums
 }
 
+/// Under load, a distribution may take longer than one command may run.
+async fn distribute(grid: &Grid, sets: u32) {
+    grid.admin().must(&format!("dbDistribute demo -replicaSets {sets} -apply -nowait")).await;
+    let has_ended = async || grid.admin().run(&["dbDistribute", "demo", "-wait=10"]).await.done();
+    eventually("the distribution ends", 4 * SETTLE, has_ended).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_read_is_consistent_through_ddl_table_moves_a_redistribution_and_a_full_backup() {
     let two_instances = Options { instances: 2, managers: Some(1), ..one_instance(1) };
@@ -129,10 +136,10 @@ async fn every_read_is_consistent_through_ddl_table_moves_a_redistribution_and_a
             }
             await_caught_up(&primary, &standby).await;
         }
-        primary.admin().must("dbDistribute demo -replicaSets 3 -apply").await;
+        distribute(&primary, 3).await;
         await_caught_up(&primary, &standby).await;
         take_backup(&primary, &format!("dbBackup demo -to {location}")).await;
-        standby.admin().must("dbDistribute demo -replicaSets 2 -apply").await;
+        distribute(&standby, 2).await;
         await_caught_up(&primary, &standby).await;
         has_ended.store(true, Ordering::Relaxed);
     };

@@ -110,10 +110,12 @@ impl CleanupState {
         let Some(replica) = leader(database, set) else { return Ok(()) };
         let status = replica.epoch_status();
         let readable_from = status.readable_from();
+        // A standby that rejoins brings back the tables that it dropped while it was superseded.
+        let catalog_snapshot = database.catalog_snapshot();
         let due: Vec<u32> = self
             .dead
             .iter()
-            .filter(|(_, since)| **since <= readable_from)
+            .filter(|(id, since)| **since <= readable_from && is_dead(&catalog_snapshot, **id))
             .map(|(id, _)| *id)
             .take(BATCH_IDS_MAX)
             .collect();

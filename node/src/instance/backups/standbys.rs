@@ -30,7 +30,7 @@ impl Backups {
         running.map(|job| job.run).collect()
     }
 
-    /// Waits until each of them has shipped an epoch that is created after this call.
+    /// Waits until each [such backup](Backups::shipping) has shipped an epoch that is created after this call.
     pub(crate) async fn await_shipping(&self, model: impl Fn() -> Arc<Model>, number: DatabaseNumber) {
         let mut wanted = None;
         let shipped = async {
@@ -85,11 +85,17 @@ impl JobTask {
         repository.put_follower(&standby_id(&self.manager.last_known(), self.number), Some(position.name)).await?;
         repository.put_demotion(&self.origin.identity, position.name).await?;
         failpoint::hit("standby.demoted");
+        // An operator may have undone the demotion while the location was slow.
+        let model = self.manager.last_known();
+        let standby = model.databases.get(&self.number).and_then(|database| database.backups.standby.as_ref());
+        if standby.is_none_or(|standby| standby.phase == Phase::Resuming) {
+            return repository.delete_demotion(&self.origin.identity, position.name).await;
+        }
         let roles = described.into_iter().flat_map(|description| description.grid.roles.into_keys()).collect();
         propose(&self.manager, self.number, Change::Joined { serial, roles }).await
     }
 
-    /// Looks for a promotion, also while the job is paused or failing. The job reports the errors of the location.
+    /// Checks for a promotion, also while the job is paused or failing. The job reports the errors of the location.
     pub(super) async fn watch_for_promotion(&self) -> Infallible {
         if !self.job.is_continuous() {
             return std::future::pending().await;

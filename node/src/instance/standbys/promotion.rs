@@ -8,10 +8,11 @@ use std::time::Duration;
 use quorate_backup::{Error, Follower, Position, Promotion, Source as _};
 use quorate_management::commands::standby::Change;
 use quorate_txn::failpoint;
+use tokio::time::Instant;
 
 use super::{StandbyTask, millis};
 
-/// How long a forced promotion tries to reach the location.
+/// How long a forced promotion waits for a response of the location, and how long it retries after a failure.
 const LOCATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
@@ -38,11 +39,28 @@ impl StandbyTask {
         if is_forced {
             self.database.skip_sequence_values().await?;
         }
-        // Otherwise the entry expires.
-        drop(with_timeout(async { self.open().await?.put_follower(&self.id(), None).await }).await);
         let Promotion { lineage, position, .. } = promotion;
+        // The superseded primary needs this backup to rejoin, so retention must keep it until the entry expires.
+        let kept = is_forced.then_some(position.name);
+        drop(with_timeout(async { self.open().await?.put_follower(&self.id(), kept).await }).await);
         tracing::info!(database = self.number, backup = %position.name, is_forced, "the standby is promoted");
         Ok(Change::Promoted { serial, continues: Some((lineage, millis(position.name.time_ms))) })
+    }
+
+    /// Undoes a demotion. Its record at the location would let a standby be promoted without force.
+    pub(super) async fn resume(&self) -> Result<Change, Error> {
+        let serial = self.standby.serial;
+        if let Some(position) = self.database.standby_position().await? {
+            let withdrawal = async {
+                let repository = self.open().await?;
+                repository.delete_demotion(&self.origin.identity, position.name).await?;
+                repository.put_follower(&self.id(), None).await
+            };
+            // The next increment outdates the record too.
+            drop(with_timeout(withdrawal).await);
+        }
+        self.database.set_read_only(serial, false).await?;
+        Ok(Change::Promoted { serial, continues: None })
     }
 
     async fn prepare_promotion(&self, is_forced: bool) -> Result<Promotion, Error> {
@@ -67,7 +85,9 @@ impl StandbyTask {
 
     fn can_ignore(&self, error: &Error, is_forced: bool) -> bool {
         match error {
-            Error::Storage(_) | Error::Configuration(_) => is_forced && self.began.0.elapsed() >= LOCATION_TIMEOUT,
+            Error::Storage(_) | Error::Configuration(_) => {
+                is_forced && self.failing_since.lock().get_or_insert_with(Instant::now).elapsed() >= LOCATION_TIMEOUT
+            }
             Error::Unpromotable(_) => false,
             _ => is_forced && !error.is_transient(),
         }
@@ -101,7 +121,7 @@ impl StandbyTask {
             let poll = follower.poll(position, true);
             let Some(batch) = if is_forced { with_timeout(poll).await } else { poll.await }? else { break };
             self.database.apply_batch(&batch).await?;
-            *position = batch.end;
+            (*position, *self.failing_since.lock()) = (batch.end, None);
             self.report_position(position, position.name.time_ms);
         }
         Ok(())

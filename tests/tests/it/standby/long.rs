@@ -59,11 +59,7 @@ async fn the_lag_stays_below_5_seconds_at_a_third_of_the_highest_pgbench_rate() 
             eventually(change, SETTLE, async || Ok(primary.session(1).batch(change).await?)).await;
             await_caught_up(&primary, &standby).await;
         }
-        primary.admin().must("dbDistribute demo -replicaSets 4 -apply -nowait").await;
-        eventually("the distribution ends", 4 * SETTLE, async || {
-            primary.admin().run(&["dbDistribute", "demo", "-wait=10"]).await.done()
-        })
-        .await;
+        super::distribute(&primary, 4).await;
         await_caught_up(&primary, &standby).await;
         // At this bandwidth, it takes longer than the lag may be.
         primary.admin().must("dbBackup demo -bandwidth 1").await;

@@ -140,7 +140,9 @@ pub(super) async fn fail_over(options: Options) -> Duration {
     session.batch("CREATE TABLE fixed AS SELECT generate_series(1, 3) AS n").await.unwrap();
     create_standby(&east, &west, &folder.path().display().to_string()).await;
     let (mut commits, mut shipped) = (Vec::new(), BTreeSet::new());
+    let deadline = Instant::now() + 2 * SETTLE;
     while shipped.len() < 20 || !commits.len().is_multiple_of(50) {
+        assert!(Instant::now() < deadline, "the standby has {} of {} rows", shipped.len(), commits.len());
         let (began, insert) = (now_ms(), format!("INSERT INTO item (note) VALUES ('n{}') RETURNING id", commits.len()));
         commits.push((session.number(&insert).await.unwrap(), began, now_ms()));
         shipped = numbers(&west, "SELECT id FROM item").await;
@@ -148,7 +150,7 @@ pub(super) async fn fail_over(options: Options) -> Duration {
     east.admin().must("dbBackup demo -pause").await;
     let last = session.number("INSERT INTO item (note) VALUES ('a \"last\", row') RETURNING id").await.unwrap();
     session.batch("DELETE FROM fixed WHERE n = 1; UPDATE fixed SET n = 20 WHERE n = 2").await.unwrap();
-    session.batch("CREATE TABLE unshipped AS SELECT 7 AS n").await.unwrap();
+    session.batch("CREATE TABLE unshipped AS SELECT -7 AS n, '=1+1' AS cell").await.unwrap();
     (1..=east.size()).for_each(|number| east.kill(number));
 
     let began = Instant::now();
@@ -189,7 +191,7 @@ pub(super) async fn fail_over(options: Options) -> Duration {
     let lost = lost.map(|(n, (id, ..))| format!("insert,{id},n{n}")).chain([format!("insert,{last},a last, row")]);
     assert_eq!((exports.len(), lines("item")), (1, lost.collect()));
     assert_eq!(Vec::from_iter(lines("fixed")), ["delete,1", "update,20"]);
-    assert_eq!(Vec::from_iter(lines("unshipped")), ["insert,7"]);
+    assert_eq!(Vec::from_iter(lines("unshipped")), ["insert,-7,'=1+1"]);
     await_caught_up(&west, &east).await;
     assert_eq!(checksums(&east).await, checksums(&west).await);
     assert_eq!(numbers(&east, "SELECT id FROM item WHERE note = 'a \"last\", row'").await, BTreeSet::new());

@@ -74,16 +74,21 @@ impl<'a> Comparison<'a> {
     }
 }
 
+/// An apostrophe marks text that a spreadsheet would evaluate, as in `dbExport -spreadsheet`.
 fn csv_field(text: &str) -> String {
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+        && !text.parse::<f64>().is_ok_and(f64::is_finite);
+    let text =
+        &if is_formula || text.starts_with(['\'', '\t', '\r', '\n']) { format!("'{text}") } else { text.to_owned() };
     let needs_quotes = text.is_empty() || text.contains([',', '"', '\n', '\r']);
-    if needs_quotes { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
+    if needs_quotes { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.clone() }
 }
 
 fn csv_line(first: &str, others: impl Iterator<Item = String>) -> String {
     Vec::from_iter([first.to_owned()].into_iter().chain(others)).join(",") + "\n"
 }
 
-/// Changed rows of one table as COPY's CSV. A deleted row has its old values, and any other its new ones.
+/// Changed rows of one table as CSV. A deleted row has its old values, and any other its new ones.
 fn to_csv(table: &Table, rows: &[ChangedRow]) -> Result<pb::UnshippedRows, Error> {
     let (row_codec, format) = (codec(table), FormatSettings::default());
     let (ids, mut csv) = (Vec::from_iter(table.columns.iter().map(|column| column.id)), String::new());
@@ -113,7 +118,10 @@ fn schema_note(before: &Catalog, after: &Catalog) -> Option<String> {
         before.tables().chain(after.tables()).filter(|it| definition(before, it.id) != definition(after, it.id));
     let names = Vec::from_iter(BTreeSet::from_iter(changed.map(|table| table.display_name())));
     (!names.is_empty()).then(|| {
-        format!("These tables were created, altered, truncated or dropped, which is undone too: {}", names.join(", "))
+        format!(
+            "These tables were created, altered, rewritten, truncated or dropped, which is undone too: {}",
+            names.join(", ")
+        )
     })
 }
 
