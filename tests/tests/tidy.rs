@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -461,6 +462,17 @@ fn every_file_starts_with_a_module_comment() {
     assert_no_violations(
         silent.collect(),
         "a file opens with `//!`: a reader must learn what it is for, and what it relies on, before its first line of code",
+    );
+}
+
+#[test]
+fn every_benchmark_can_be_started() {
+    let paths = std::fs::read_dir(root().join("bench")).unwrap().map(|entry| entry.unwrap().path());
+    let is_executable = |path: &PathBuf| path.metadata().unwrap().permissions().mode() & 0o100 != 0;
+    let broken = paths.filter(|path| path.extension().is_none() && !is_executable(path));
+    assert_no_violations(
+        broken.map(|path| path.display().to_string()).collect(),
+        "`make bench NAME=…` runs this file: make it executable, or a symbolic link to lib/launch",
     );
 }
 
