@@ -206,6 +206,9 @@ impl Session {
         let name = printable::text(database);
         note(&printable::text(&format!("Standby {name}: {}", render::standby(standby, self.zone))));
         note("It first applies the increments that it can still read. All later commits of the primary are lost.");
+        note(
+            "The old primary accepts writes until it sees the promotion at the location, so keep clients away from it.",
+        );
         if is_confirmed {
             return Ok(());
         }

@@ -64,6 +64,17 @@ pub struct Batch {
     pub epoch: Epoch,
     chunks: Vec<Chunk>,
     extents: Vec<Range<Bytes>>,
+    /// How long its reader waits for one object.
+    pub read_timeout: Duration,
+}
+
+/// Limits the wait for the location. A directory on a lost file server may never respond.
+///
+/// # Errors
+/// Those of `work`, and [`Error::Storage`] after `limit`.
+pub async fn with_timeout<T>(limit: Duration, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let result = tokio::time::timeout(limit, work).await;
+    result.unwrap_or_else(|_| Err(Error::Storage("it does not respond".to_owned())))
 }
 
 impl Batch {
@@ -75,9 +86,10 @@ impl Batch {
         if self.start.catalog.hash == self.end.catalog.hash {
             return Ok(None);
         }
-        let rows = self.repository.chunk(&self.end.catalog).await?;
+        let read = |chunk| with_timeout(self.read_timeout, self.repository.chunk(chunk));
+        let rows = read(&self.end.catalog).await?;
         // Without the earlier catalog, every row counts as changed.
-        let earlier = readable(self.repository.chunk(&self.start.catalog).await)?.unwrap_or_default();
+        let earlier = readable(read(&self.start.catalog).await)?.unwrap_or_default();
         let earlier = BTreeMap::from_iter(earlier.into_iter().map(|row| (row.key, row.value)));
         let unchanged = rows.iter().filter(|row| earlier.get(&row.key) == Some(&row.value));
         Ok(Some(CatalogChange { unchanged: unchanged.map(|row| row.key.clone()).collect(), rows }))
@@ -92,7 +104,12 @@ impl Batch {
             records.retain(|record| is_within(&self.extents, record));
             Ok(records)
         });
-        reads.buffered(if is_small { READS_MAX } else { LARGE_READS_MAX }).boxed()
+        let reads = reads.buffered(if is_small { READS_MAX } else { LARGE_READS_MAX }).boxed();
+        // Reads stand still while the caller writes a chunk, so only its waiting counts.
+        let limited = futures::stream::try_unfold(reads, move |mut reads| async move {
+            Ok(with_timeout(self.read_timeout, reads.try_next()).await?.map(|records| (records, reads)))
+        });
+        limited.boxed()
     }
 }
 
@@ -174,7 +191,15 @@ impl Follower {
         }
         let last = last?;
         let (repository, start, end) = (self.repository.clone(), position.clone(), Position::of(&last));
-        Some(Batch { repository, start, end, epoch: last.epoch, chunks, extents: last.extents })
+        Some(Batch {
+            repository,
+            start,
+            end,
+            epoch: last.epoch,
+            chunks,
+            extents: last.extents,
+            read_timeout: Duration::MAX,
+        })
     }
 
     async fn timeline(&self, position: &Position) -> Result<Timeline, Error> {

@@ -35,7 +35,7 @@ use quorate_async_trait::async_trait;
 pub use concurrent::ConcurrentFulls;
 pub use error::Error;
 pub use expiry::{Losses, Retention};
-pub use follow::{Batch, CatalogChange, Follower};
+pub use follow::{Batch, CatalogChange, Follower, with_timeout};
 pub use manifest::{Epoch, Manifest, Name, Origin, Position, Promotion, Record};
 pub use repository::{Repository, uploaded_bytes};
 pub use restore::{Chain, Destination, Loaders, Share};

@@ -261,6 +261,7 @@ impl StandbyTask {
         while is_copying() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        quorate_txn::failpoint::hit("standby.copied");
         self.database.begin_following(self.standby.serial, Position::of(&manifest)).await?;
         let position = self.database.standby_position().await?;
         position.ok_or_else(|| Error::Database("the role of the database has just changed".to_owned()))

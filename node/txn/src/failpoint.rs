@@ -34,6 +34,7 @@ pub const JOB_POINTS: &[&str] = &["job.backup", "job.distribution"];
 
 /// Steps of a standby's change of role, after which the active manager dies: `NAME=exit`.
 pub const STANDBY_POINTS: &[&str] = &[
+    "standby.copied",
     "standby.fenced",
     "standby.shipped",
     "standby.demoted",

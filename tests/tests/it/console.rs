@@ -10,10 +10,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
 /// `tests/drivers/console.py`.
-struct Browser(Child, Lines<BufReader<ChildStdout>>);
+pub(super) struct Browser(Child, Lines<BufReader<ChildStdout>>);
 
 impl Browser {
-    fn open(address: &str) -> Browser {
+    pub(super) fn open(address: &str) -> Browser {
         let mut command = super::drivers::command(&["console.py", &format!("http://{address}/")]);
         let mut child = command
             .args(std::env::var_os("QUORATE_PICTURES"))
@@ -31,8 +31,13 @@ impl Browser {
     }
 
     /// Waits until a part of the page has this text.
-    async fn await_text(&mut self, part: &str, text: &str) {
+    pub(super) async fn await_text(&mut self, part: &str, text: &str) {
         self.send(&format!("until document.querySelector({part:?})?.innerText.includes({text:?})")).await;
+    }
+
+    pub(super) async fn close(mut self) {
+        drop(self.0.stdin.take());
+        assert!(self.0.wait().await.unwrap().success());
     }
 }
 
@@ -100,7 +105,6 @@ async fn the_console_shows_failures_at_once_with_the_commands_to_run() {
     browser.send("look silent").await;
     (1..=3).for_each(|number| grid.restart(number));
     browser.await_text("#verdict", "All is well").await;
-    drop(browser.0.stdin.take());
-    assert!(browser.0.wait().await.unwrap().success());
+    browser.close().await;
     grid.finish().await;
 }

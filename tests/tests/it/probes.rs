@@ -1,6 +1,6 @@
 //! The health endpoints and metrics for supervisors and Prometheus.
 
-mod alerts;
+pub(super) mod alerts;
 
 use anyhow::{Context as _, ensure};
 use quorate_tests::grid::{Grid, SETTLE};

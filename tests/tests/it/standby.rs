@@ -1,6 +1,8 @@
 //! A standby database in another grid always shows a state that its primary had, and can take over from it.
 
+mod access;
 mod faults;
+mod kills;
 mod long;
 mod roles;
 

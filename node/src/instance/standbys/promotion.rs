@@ -16,8 +16,7 @@ use super::{StandbyTask, millis};
 const LOCATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let result = tokio::time::timeout(LOCATION_TIMEOUT, work).await;
-    result.unwrap_or_else(|_| Err(Error::Storage("it does not respond".to_owned())))
+    quorate_backup::with_timeout(LOCATION_TIMEOUT, work).await
 }
 
 impl StandbyTask {
@@ -117,9 +116,12 @@ impl StandbyTask {
 
     /// Applies the stored increments. A primary that still runs must not keep a forced promotion waiting.
     async fn catch_up(&self, follower: &mut Follower, position: &mut Position, is_forced: bool) -> Result<(), Error> {
+        let limit = if is_forced { LOCATION_TIMEOUT } else { Duration::MAX };
         while !(is_forced && millis(position.name.time_ms) >= self.began.1) {
-            let poll = follower.poll(position, true);
-            let Some(batch) = if is_forced { with_timeout(poll).await } else { poll.await }? else { break };
+            let Some(mut batch) = quorate_backup::with_timeout(limit, follower.poll(position, true)).await? else {
+                break;
+            };
+            batch.read_timeout = limit;
             self.database.apply_batch(&batch).await?;
             (*position, *self.failing_since.lock()) = (batch.end, None);
             self.report_position(position, position.name.time_ms);

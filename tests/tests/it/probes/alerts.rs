@@ -20,7 +20,7 @@ fn program() -> PathBuf {
     if unpacked.exists() { unpacked } else { "prometheus".into() }
 }
 
-fn start_prometheus(folder: &Path, address: &str, targets: &[String]) -> Child {
+pub(crate) fn start_prometheus(folder: &Path, address: &str, targets: &[String]) -> Child {
     // Alerts fire without their usual delay. The trend of the disk depends on the machine.
     let rules = RULES.lines().filter(|line| !line.trim_start().starts_with("for:"));
     let rules = Vec::from_iter(rules).join("\n").replace("86400) < 0", "0) < 0");
@@ -37,7 +37,7 @@ fn start_prometheus(folder: &Path, address: &str, targets: &[String]) -> Child {
 }
 
 /// The result of an instant query.
-async fn query(address: &str, expression: &str) -> anyhow::Result<Vec<Value>> {
+pub(crate) async fn query(address: &str, expression: &str) -> anyhow::Result<Vec<Value>> {
     let escaped: String = expression.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let (mut stream, mut answer) = (TcpStream::connect(address).await?, String::new());
     // An answer to HTTP/1.0 is not chunked.

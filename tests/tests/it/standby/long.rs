@@ -1,9 +1,11 @@
-//! The time limits of standbys, on grids of three instances.
+//! The time limits of standbys, on grids of three instances, and their monitoring.
 
 use std::time::Duration;
 
 use super::*;
+use crate::console::Browser;
 use crate::pgbench::pgbench;
+use crate::probes::alerts::{query, start_prometheus};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_pauses_writes_for_less_than_15_seconds() {
@@ -73,4 +75,45 @@ async fn the_lag_stays_below_5_seconds_at_a_third_of_the_highest_pgbench_rate() 
     println!("the lag was at most {worst} ms, at a third of {highest} transactions a second");
     assert!(worst < 5000);
     tokio::join!(primary.finish(), standby.finish());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium and Prometheus"]
+async fn the_console_and_the_alerts_report_lag_damage_and_a_superseded_primary() {
+    let ((mut east, mut west), folder) =
+        (two_grids(one_instance(1), one_instance(1)).await, tempfile::tempdir().unwrap());
+    let (location, address) = (folder.path().display().to_string(), format!("127.0.0.1:{}", east.port()));
+    let targets = [crate::probes::listen(&mut east).await, crate::probes::listen(&mut west).await].concat();
+    create_standby(&east, &west, &location).await;
+    let (_prometheus, mut browser) = (start_prometheus(east.folder(), &address, &targets), Browser::open(&targets[1]));
+    let await_alert = async |name: &str, is_firing: bool| {
+        eventually(name, 2 * SETTLE, async || {
+            let alerts = query(&address, &format!("ALERTS{{alertname='{name}', alertstate='firing'}}")).await?;
+            ensure!(alerts.len() == usize::from(is_firing), "{alerts:?}");
+            Ok(())
+        })
+        .await;
+    };
+    browser.await_text("body", &format!("Standby of {location}: following")).await;
+    east.admin().must("dbBackup demo -pause").await;
+    await_alert("QuorateStandbyBehind", true).await;
+    browser.await_text("body", "s behind: its primary may be down").await;
+    east.admin().must("dbBackup demo -resume").await;
+    await_alert("QuorateStandbyBehind", false).await;
+
+    west.kill(1);
+    let manifests = folder.path().join("demo/backups");
+    let old_manifests = faults::files(&manifests);
+    faults::ship(&east, "INSERT INTO mark DEFAULT VALUES").await;
+    for manifest in &faults::files(&manifests) - &old_manifests {
+        std::fs::write(manifest, "damaged").unwrap();
+    }
+    west.restart(1);
+    await_alert("QuorateStandbyStopped", true).await;
+    browser.await_text("body", "the standby has stopped").await;
+    west.admin().must("dbPromote demo -force -yes").await;
+    await_alert("QuoratePrimarySuperseded", true).await;
+    await_alert("QuorateStandbyStopped", false).await;
+    browser.close().await;
+    tokio::join!(east.finish(), west.finish());
 }

@@ -100,38 +100,6 @@ async fn a_switchover_there_and_back_loses_nothing_and_clients_follow() {
     println!("writes paused for {:?}", switch_there_and_back(one_instance(2)).await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_resumes_after_a_kill_at_every_step() {
-    let ((mut east, mut west), folder) =
-        (two_grids(one_instance(1), one_instance(1)).await, tempfile::tempdir().unwrap());
-    create_standby(&east, &west, &folder.path().display().to_string()).await;
-    east.session(1).batch("CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await.unwrap();
-    let (expected, admin, to) = (checksums(&east).await, east.admin().clone(), address(&mut west));
-    let switch = async || admin.run(&["dbSwitchover", "demo", "-to", &to]).await.done();
-    for (grid, steps) in [(&mut east, &["fenced", "shipped", "demoted"][..]), (&mut west, &["claimed", "promoted"])] {
-        grid.kill(1);
-        for step in steps {
-            grid.restart_with(1, &[format!("standby.{step}=exit")]);
-            // The command is killed too.
-            tokio::select! {
-                _ = grid.instance(1).await_exit(2 * SETTLE) => {}
-                _ = eventually("the switchover ends", 2 * SETTLE, &switch) => panic!("there is no step {step}"),
-            }
-        }
-        grid.restart(1);
-    }
-    eventually("the switchover ends", SETTLE, &switch).await;
-    west.settled().await;
-    assert_eq!(checksums(&west).await, expected);
-    await_caught_up(&west, &east).await;
-
-    west.admin().must("dbDemote demo").await;
-    assert_eq!(west.session(1).refused("DELETE FROM t").await, "25006");
-    west.admin().must("dbPromote demo").await;
-    await_caught_up(&west, &east).await;
-    tokio::join!(east.finish(), west.finish());
-}
-
 /// Kills a busy primary, promotes its standby, and lets the old primary rejoin. Returns how long the promotion took.
 pub(super) async fn fail_over(options: Options) -> Duration {
     let ((mut east, west), folder) = (two_grids(options.clone(), options).await, tempfile::tempdir().unwrap());
@@ -151,6 +119,8 @@ pub(super) async fn fail_over(options: Options) -> Duration {
     let last = session.number("INSERT INTO item (note) VALUES ('a \"last\", row') RETURNING id").await.unwrap();
     session.batch("DELETE FROM fixed WHERE n = 1; UPDATE fixed SET n = 20 WHERE n = 2").await.unwrap();
     session.batch("CREATE TABLE unshipped AS SELECT -7 AS n, '=1+1' AS cell").await.unwrap();
+    let namesakes = "CREATE SCHEMA a; CREATE TABLE a.b AS SELECT 1 AS n; CREATE TABLE \"a.b\" AS SELECT 2 AS n";
+    session.batch(namesakes).await.unwrap();
     (1..=east.size()).for_each(|number| east.kill(number));
 
     let began = Instant::now();
@@ -192,6 +162,8 @@ pub(super) async fn fail_over(options: Options) -> Duration {
     assert_eq!((exports.len(), lines("item")), (1, lost.collect()));
     assert_eq!(Vec::from_iter(lines("fixed")), ["delete,1", "update,20"]);
     assert_eq!(Vec::from_iter(lines("unshipped")), ["insert,-7,'=1+1"]);
+    assert_eq!(Vec::from_iter(lines("a.b")), ["insert,1"]);
+    assert_eq!(Vec::from_iter(lines("%22%public%22%.%22%a.b%22%")), ["insert,2"]);
     await_caught_up(&west, &east).await;
     assert_eq!(checksums(&east).await, checksums(&west).await);
     assert_eq!(numbers(&east, "SELECT id FROM item WHERE note = 'a \"last\", row'").await, BTreeSet::new());

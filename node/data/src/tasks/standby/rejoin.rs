@@ -88,6 +88,15 @@ fn csv_line(first: &str, others: impl Iterator<Item = String>) -> String {
     Vec::from_iter([first.to_owned()].into_iter().chain(others)).join(",") + "\n"
 }
 
+/// Differs between any two tables, unlike the display names of `a.b` and `public."a.b"`.
+fn unique_name(table: &Table) -> String {
+    let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
+    match [&*table.schema.name, &*table.name].iter().any(|name| name.contains(['.', '"'])) {
+        true => format!("{}.{}", quoted(&table.schema.name), quoted(&table.name)),
+        false => table.display_name(),
+    }
+}
+
 /// Changed rows of one table as CSV. A deleted row has its old values, and any other its new ones.
 fn to_csv(table: &Table, rows: &[ChangedRow]) -> Result<pb::UnshippedRows, Error> {
     let (row_codec, format) = (codec(table), FormatSettings::default());
@@ -107,7 +116,7 @@ fn to_csv(table: &Table, rows: &[ChangedRow]) -> Result<pb::UnshippedRows, Error
         csv += &csv_line(change, values.iter().map(field));
     }
     let header = csv_line("quorate_change", table.columns.iter().map(|column| csv_field(&column.name)));
-    Ok(pb::UnshippedRows { table: table.display_name(), header, csv, rows: rows.len() as u64 })
+    Ok(pb::UnshippedRows { table: unique_name(table), header, csv, rows: rows.len() as u64 })
 }
 
 /// Names the tables whose definitions differ. A truncated or rewritten table is among them.
@@ -116,7 +125,7 @@ fn schema_note(before: &Catalog, after: &Catalog) -> Option<String> {
         |catalog: &Catalog, id| catalog.table_by_id(id).map(|table| Table { version: 0, ..Table::clone(table) });
     let changed =
         before.tables().chain(after.tables()).filter(|it| definition(before, it.id) != definition(after, it.id));
-    let names = Vec::from_iter(BTreeSet::from_iter(changed.map(|table| table.display_name())));
+    let names = Vec::from_iter(BTreeSet::from_iter(changed.map(|table| unique_name(table))));
     (!names.is_empty()).then(|| {
         format!(
             "These tables were created, altered, rewritten, truncated or dropped, which is undone too: {}",
