@@ -230,7 +230,8 @@ impl Session {
         let location = to.standby.map(|it| it.location).filter(|location| from.backup_locations.contains(location));
         demote(&self.grid, name, location, limit).await?;
         let reply = promote(&other, name, false, limit).await.inspect_err(|_| {
-            note("The old primary is demoted. Repeat the command, or undo it with dbPromote in its grid");
+            note("The old primary is demoted. Repeat the command, or undo it with dbPromote in its grid.");
+            note("Do not undo it while dbStatus shows the standby as promoting: that promotion will still finish.");
         })?;
         self.print(&reply, || {
             format!("Database {} is the primary at {}, and a standby here\n", reply.database, args.to.join(","))

@@ -210,7 +210,11 @@ impl Follower {
             } else if claim.base.sequence > position.name.sequence {
                 return Ok(Timeline { end: claim.base.sequence + 1, ..timeline });
             } else {
-                let why = format!("another standby was promoted at the earlier backup {}", claim.base);
+                let why = format!(
+                    "another standby was promoted at the earlier backup {}, and lacks this one's last commits \
+                     (save them with dbExport)",
+                    claim.base
+                );
                 return Err(Error::Discontinued(why));
             }
         }

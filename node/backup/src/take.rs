@@ -418,7 +418,8 @@ impl<'a> BackupWriter<'a> {
         let layout = self.source.view(&epoch).await?.layout();
         let first = Manifest {
             sequence,
-            run: self.run,
+            // It has no rows, so it must not pass for the backup that a job was asked to take.
+            run: 0,
             origin,
             epoch,
             layout,

@@ -257,9 +257,14 @@ impl StandbyTask {
         let copied = name_of(copied.ok_or_else(|| Error::Discontinued("its first copy is unknown".to_owned()))?)?;
         // The restore reads the whole chain, although the primary may begin a newer one meanwhile.
         let manifest = repository.manifest(copied).await?;
-        repository.put_follower(&self.id(), Some(Name { sequence: manifest.first_sequence(), ..copied })).await?;
-        while is_copying() {
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let (first, mut registered) = (Name { sequence: manifest.first_sequence(), ..copied }, None::<Instant>);
+        while registered.is_none() || is_copying() {
+            if registered.is_none_or(|at| at.elapsed() >= REGISTER_EVERY) {
+                repository.put_follower(&self.id(), Some(first)).await?;
+                registered = Some(Instant::now());
+            } else {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
         }
         quorate_txn::failpoint::hit("standby.copied");
         self.database.begin_following(self.standby.serial, Position::of(&manifest)).await?;

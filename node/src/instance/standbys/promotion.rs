@@ -39,9 +39,15 @@ impl StandbyTask {
             self.database.skip_sequence_values().await?;
         }
         let Promotion { lineage, position, .. } = promotion;
-        // The superseded primary needs this backup to rejoin, so retention must keep it until the entry expires.
-        let kept = is_forced.then_some(position.name);
-        drop(with_timeout(async { self.open().await?.put_follower(&self.id(), kept).await }).await);
+        let registration = async {
+            let repository = self.open().await?;
+            // The superseded primary needs this backup to rejoin, whatever roles this database has until then.
+            if is_forced {
+                repository.put_follower(&format!("{}-before-{lineage}", self.id()), Some(position.name)).await?;
+            }
+            repository.put_follower(&self.id(), None).await
+        };
+        drop(with_timeout(registration).await);
         tracing::info!(database = self.number, backup = %position.name, is_forced, "the standby is promoted");
         Ok(Change::Promoted { serial, continues: Some((lineage, millis(position.name.time_ms))) })
     }
@@ -64,6 +70,7 @@ impl StandbyTask {
 
     async fn prepare_promotion(&self, is_forced: bool) -> Result<Promotion, Error> {
         let mut position = self.position().await?;
+        self.database.check_standby(&position).await?;
         let lineage = match self.claim(&mut position, is_forced).await {
             Err(error) if self.can_ignore(&error, is_forced) && !matches!(error, Error::Discontinued(_)) => {
                 tracing::warn!(database = self.number, %error, "promoting without a record at the backup location");

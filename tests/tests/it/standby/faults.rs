@@ -22,6 +22,12 @@ pub(super) async fn ship(primary: &Grid, statement: &str) {
     await_job(primary, "it is shipped", |job| job.last_good.is_some_and(|good| good.current_ms > time)).await;
 }
 
+/// The wait for a failing location may be longer than one command may run.
+async fn promote_by_force(grid: &Grid) {
+    let promote = async || grid.admin().run(&["dbPromote", "demo", "-force", "-yes", "-wait=10"]).await.done();
+    eventually("the promotion ends", 2 * SETTLE, promote).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_missing_or_foreign_file_stops_the_standby_and_is_never_skipped() {
     let (primary, mut standby) = two_grids(one_instance(1), one_instance(1)).await;
@@ -50,6 +56,7 @@ async fn a_damaged_missing_or_foreign_file_stops_the_standby_and_is_never_skippe
     let http = format!("127.0.0.1:{}", standby.port());
     standby.configure(1, "http_listen", &http);
     standby.restart(1);
+    standby.settled().await;
     let assert_stopped = async |path: &Path, cause: &str| {
         let name = path.file_name().unwrap().to_str().unwrap();
         let is_stopped =
@@ -92,8 +99,9 @@ async fn a_forced_promotion_goes_on_without_the_location_and_is_recorded_when_th
     await_caught_up(&east, &west).await;
     let expected = checksums(&east).await;
     s3.set_behaviors(&[Behavior::Failing]);
-    let output = west.admin().run(&["dbPromote", "demo", "-force", "-yes"]).await;
-    assert!(output.code == 0 && output.err.contains("The old primary accepts writes until"), "{output:?}");
+    let output = west.admin().run(&["dbPromote", "demo", "-force", "-yes", "-wait=1"]).await;
+    assert!(output.err.contains("The old primary accepts writes until"), "{output:?}");
+    promote_by_force(&west).await;
     assert_eq!(checksums(&west).await, expected);
     west.session(1).batch("CREATE TABLE kept AS SELECT 1 AS n").await.unwrap();
     east.session(1).batch("INSERT INTO mark VALUES (-1)").await.unwrap();
@@ -127,7 +135,7 @@ async fn a_forced_promotion_does_not_wait_for_a_file_that_never_opens() {
     }
     west.restart(1);
     west.settled().await;
-    west.admin().must("dbPromote demo -force -yes -wait=45").await;
+    promote_by_force(&west).await;
     assert_eq!(checksums(&west).await, expected);
     west.session(1).batch("INSERT INTO mark DEFAULT VALUES").await.unwrap();
     west.kill(1);

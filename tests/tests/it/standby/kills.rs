@@ -26,7 +26,7 @@ async fn the_first_copy_resumes_and_retention_keeps_its_backups() {
     primary.session(1).batch("CREATE TABLE t (n int PRIMARY KEY, note text)").await.unwrap();
     primary.session(1).batch("INSERT INTO t SELECT n, md5(n::text) FROM generate_series(1, 20000) n").await.unwrap();
     primary.admin().must(&format!("dbBackup demo -to {location} -continuous -keep 1")).await;
-    let create = async || admin.run(&["dbStandby", "demo", "-from", &location]).await.done();
+    let create = async || admin.run(&["dbStandby", "demo", "-from", &location, "-wait=10"]).await.done();
     kill_at(&mut standby, &["element.while_creating", "element.after_ingest", "standby.copied"], &create).await;
 
     for n in 1..=2 {
@@ -47,7 +47,7 @@ async fn a_switchover_resumes() {
     create_standby(&east, &west, &folder.path().display().to_string()).await;
     east.session(1).batch("CREATE TABLE t AS SELECT generate_series(1, 100) AS n").await.unwrap();
     let (expected, admin, to) = (checksums(&east).await, east.admin().clone(), address(&mut west));
-    let switch = async || admin.run(&["dbSwitchover", "demo", "-to", &to]).await.done();
+    let switch = async || admin.run(&["dbSwitchover", "demo", "-to", &to, "-wait=10"]).await.done();
     kill_at(&mut east, &["standby.fenced", "standby.shipped", "standby.demoted"], &switch).await;
     east.restart(1);
     kill_at(&mut west, &["standby.claimed", "standby.promoted"], &switch).await;
@@ -76,13 +76,15 @@ async fn a_forced_promotion_resumes_and_retention_lets_the_old_primary_rejoin() 
     east.admin().must("dbBackup demo -pause").await;
     let last = east.session(1).number("SELECT max(nextval('mark_n_seq')) FROM generate_series(1, 500)").await.unwrap();
     east.kill(1);
-    let promote = async || admin.run(&["dbPromote", "demo", "-force", "-yes"]).await.done();
+    let promote = async || admin.run(&["dbPromote", "demo", "-force", "-yes", "-wait=10"]).await.done();
     kill_at(&mut west, &["standby.claimed", "standby.promoted"], &promote).await;
     west.restart(1);
     assert!(eventually("the promotion ends", SETTLE, &promote).await.contains("with the commits up to "));
     west.settled().await;
     assert_eq!(checksums(&west).await, expected);
 
+    west.admin().must("dbDemote demo").await;
+    west.admin().must("dbPromote demo").await;
     for _ in 0..2 {
         assert!(west.session(1).number("INSERT INTO mark DEFAULT VALUES RETURNING n").await.unwrap() > last);
         take_backup(&west, &format!("dbBackup demo -to {location}")).await;
