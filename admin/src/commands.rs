@@ -529,7 +529,7 @@ impl Session {
         let reply = tokio::select! {
             biased;
             reply = answer => reply?,
-            never = self.show_verify_progress(&request) => match never {},
+            never = self.show_verify_progress(&request) => never,
         };
         let result = render::verification_result(&reply);
         let printed = self.print(&reply, || {
@@ -543,7 +543,7 @@ impl Session {
     }
 
     /// Prints a line whenever the verification begins a phase, or has done another tenth of one.
-    async fn show_verify_progress(&self, request: &pb::DbVerifyRequest) -> std::convert::Infallible {
+    async fn show_verify_progress(&self, request: &pb::DbVerifyRequest) -> ! {
         tokio::time::sleep(VERIFY_NOTICE).await;
         let seconds = REPLICA_TIMEOUT.as_secs();
         note_progress(&format!(

@@ -123,7 +123,7 @@ impl AppliedState {
 }
 
 pub(crate) fn to_bytes<T: Serialize>(value: &T) -> Bytes {
-    Bytes::from(postcard::to_stdvec(value).expect("these types are always serializable"))
+    Bytes::from(postcard::to_vec(value).expect("these types are always serializable"))
 }
 
 pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) -> Result<T, io::Error> {

@@ -59,7 +59,7 @@ impl Scratch {
     /// Adds `length` bytes to the session's files and to the instance's, of whose limit it may use a `share`th.
     fn reserve(&self, length: u64, share: u64) -> Result<(), Error> {
         let add = |spilled: &AtomicU64, limit: u64| {
-            spilled.fetch_update(Relaxed, Relaxed, |old| Some(old + length).filter(|new| *new <= limit)).is_ok()
+            spilled.try_update(Relaxed, Relaxed, |old| Some(old + length).filter(|new| *new <= limit)).is_ok()
         };
         let own_limit = self.own_bound.load(Relaxed).wrapping_sub(1);
         if !add(&self.own_spilled, own_limit) {
@@ -115,7 +115,7 @@ impl MemoryLoan {
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let is_free =
-            self.scratch.shared.free_memory.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_ok();
+            self.scratch.shared.free_memory.try_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_ok();
         self.bytes += if is_free { more } else { 0 };
         is_free
     }

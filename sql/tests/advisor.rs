@@ -11,7 +11,7 @@ use quorate_sql::scratch::Scratch;
 use quorate_sql::session::{Environment, Execution, PlacementReviews, Session, Timer};
 use quorate_sql::statistics::advice::PlacementAdvice;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// All of the first 128 transactions are sampled, so that the advice does not depend on chance.
 const TRANSACTIONS: usize = 128;

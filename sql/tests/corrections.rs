@@ -441,7 +441,7 @@ fn stored_patterns_in_rust_syntax_keep_their_meaning() {
 #[test]
 fn patterns_that_count_as_unchanged_match_alike_in_both_engines() {
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     let parts: Vec<&str> =
         r"a a b ä m . - & ~ ] [ [^ [a-m] ( ) (?: (?i) (a|b) | * + ? {2} {1, } ^ $ \ \\ \. \< \w \b \n"

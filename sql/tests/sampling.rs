@@ -18,7 +18,7 @@ use quorate_sql::table_statistics::{
 use quorate_sql::types::Type;
 use quorate_sql::value::Value;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A table whose rows are computed from their positions, so that it can have any size.
@@ -133,7 +133,7 @@ fn small_tables_get_exact_statistics_however_storage_cuts_its_responses() {
     for seed in 1..40 {
         let mut rng = StdRng::seed_from_u64(seed.into());
         let (rows, values) = (rng.random_range(0..1500) >> rng.random_range(0..8), rng.random_range(1..300));
-        let value = |at| Some(noise(at, seed) % values * (noise(at, seed + 99) % 3)).filter(|_| at % 7 != 3);
+        let value = |at| (at % 7 != 3).then(|| noise(at, seed) % values * (noise(at, seed + 99) % 3));
         let row_of = |at| vec![value(at).map_or(Value::Null, int)];
         let mut table = Generated::new((seed, rows), &[Type::Int64], &serial, &row_of);
         table.truncates = Some(rng);

@@ -208,26 +208,31 @@ fn explain(error: &Error, out: &mut String) {
 }
 
 impl goldenscript::Runner for Runner {
-    fn run(&mut self, command: &goldenscript::Command) -> Result<String, Box<dyn StdError>> {
-        let name = command.prefix.clone().unwrap_or_default();
+    type Command = goldenscript::Command;
+
+    fn run(&mut self, command: &Self::Command, context: &goldenscript::Context) -> Result<String, Box<dyn StdError>> {
+        let name = context.prefix.clone().unwrap_or_default();
+        let mut parser = command.consume_args();
+        let arguments = Vec::from_iter(std::iter::from_fn(|| parser.next_pos()));
+        parser.reject_next()?;
         if command.name == "gateway" {
             self.clients.insert(name, open(self.database.another_gateway(), "ann"));
             return Ok(String::new());
         }
         if command.name == "collation" {
-            self.database.set_default_collation(&command.args[0].value);
+            self.database.set_default_collation(arguments[0]);
             return Ok(String::new());
         }
         if command.name == "icu_locale" {
-            self.database.set_icu_locale(&command.args[0].value);
+            self.database.set_icu_locale(arguments[0]);
             return Ok(String::new());
         }
         if command.name == "stemmers" {
-            self.database.set_stemmers(quorate_sql::databases::Stemmers::of(Some(command.args[0].parse()?)));
+            self.database.set_stemmers(quorate_sql::databases::Stemmers::of(Some(arguments[0].parse()?)));
             return Ok(String::new());
         }
         if command.name == "placement" {
-            self.database.set_auto_placement(command.args[0].value == "auto");
+            self.database.set_auto_placement(arguments[0] == "auto");
             return Ok(String::new());
         }
         if command.name == "secure" {
@@ -235,7 +240,7 @@ impl goldenscript::Runner for Runner {
             return Ok(String::new());
         }
         if command.name == "as" {
-            let role = &command.args[0].value;
+            let role = arguments[0];
             let mut client = open(self.database.another_gateway(), role);
             client.session.authenticated_as(self.database.roles().all[role].oid);
             let refusal = block_on(client.session.start()).err().map(|error| format!("{} {error}", error.code));
@@ -243,7 +248,7 @@ impl goldenscript::Runner for Runner {
             return Ok(refusal.unwrap_or_default());
         }
         if command.name == "lose" {
-            self.database.inject_conflicts(command.args[0].value.parse()?);
+            self.database.inject_conflicts(arguments[0].parse()?);
             return Ok(String::new());
         }
         let database = self.database.clone();
@@ -251,7 +256,7 @@ impl goldenscript::Runner for Runner {
         let mut out = String::new();
         let result = match command.name.as_str() {
             "data" => {
-                client.data = command.args.iter().map(|argument| argument.value.clone()).collect();
+                client.data = arguments.iter().map(|argument| (*argument).to_owned()).collect();
                 Ok(())
             }
             "fail" => {
@@ -280,15 +285,13 @@ impl goldenscript::Runner for Runner {
                 Ok(())
             }
             "bind" => {
-                let values: Vec<&str> = command.args[1..].iter().map(|argument| argument.value.as_str()).collect();
-                let tag = |tag: &str| command.tags.contains(tag);
-                let work = client.extended(&command.args[0].value, &values, tag("types"), !tag("nosync"), &mut out);
+                let tag = |tag: &str| context.tags.contains(tag);
+                let work = client.extended(arguments[0], &arguments[1..], tag("types"), !tag("nosync"), &mut out);
                 block_on(work)
             }
             "rebind" => {
-                let values: Vec<&str> = command.args.iter().map(|argument| argument.value.as_str()).collect();
                 let statement = client.prepared.clone().ok_or("nothing was bound before")?;
-                block_on(client.bind(&statement, &values, true, &mut out))
+                block_on(client.bind(&statement, &arguments, true, &mut out))
             }
             sql => block_on(client.simple(sql, &mut out)),
         };

@@ -75,7 +75,7 @@ class Conda:
 class Npm:
     """node_modules for the recipe's package-lock.json. Write that with `--omit-lockfile-registry-resolved`.
 
-    A program that needs a newer Node.js than Debian's names the major version, which comes from conda-forge. One whose
+    A program that needs an older Node.js than ours names the major version, which comes from conda-forge. One whose
     peer dependencies conflict passes `--legacy-peer-deps` in `flags`, and writes the lock file with it.
     """
 

@@ -16,8 +16,9 @@ const LOG_FILTER: &str = "info,openraft=off,quorate_raft=debug";
 /// When it has not been built.
 pub fn program(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("a running program has a path");
-    // target/PROFILE/deps/it-0123456789abcdef
-    let folder = own.parent().and_then(Path::parent).expect("cargo puts tests two folders deep");
+    // target/PROFILE/build/quorate-tests/0123456789abcdef/out/it-0123456789abcdef
+    let build = own.ancestors().find(|folder| folder.ends_with("build"));
+    let folder = build.and_then(Path::parent).expect("cargo puts tests below the build folder of their profile");
     let program = folder.join(name);
     assert!(
         program.exists(),
@@ -183,7 +184,7 @@ impl Instance {
     /// # Panics
     /// Unless [`Instance::tracks_syncs`].
     pub fn lose_unsynced(&self) {
-        let mut rng = rand::SeedableRng::from_os_rng();
+        let mut rng = rand::make_rng();
         self.disk().lose_unsynced(&mut rng).expect("its fsyncs were noted");
     }
 

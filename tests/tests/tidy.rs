@@ -454,6 +454,21 @@ fn server_code_reaches_sockets_and_threads_through_the_platform() {
 }
 
 #[test]
+fn results_of_sql_functions_do_not_depend_on_the_compilers_unicode_tables() {
+    let methods = ["is_alphabetic", "is_alphanumeric", "is_lowercase", "is_uppercase", "to_lowercase", "to_uppercase"];
+    let calls = Vec::from_iter(methods.iter().flat_map(|it| [".", "char::", "str::"].map(|on| format!("{on}{it}"))));
+    let folders = ["sql/types/src", "sql/functions/src"].map(|folder| root().join(folder));
+    let mut violations = Vec::new();
+    for (path, text) in rust_files() {
+        if folders.iter().any(|folder| path.starts_with(folder)) && path != folders[0].join("unicode.rs") {
+            let found = calls.iter().filter(|call| text.contains(*call));
+            violations.extend(found.map(|call| format!("{}: {call}", path.display())));
+        }
+    }
+    assert_no_violations(violations, "indexes store these results: use quorate_sql_types::unicode, or ASCII");
+}
+
+#[test]
 fn every_file_starts_with_a_module_comment() {
     let silent = rust_files()
         .into_iter()

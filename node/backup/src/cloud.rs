@@ -9,7 +9,7 @@ use std::time::Duration;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
 use object_store::azure::{AzureConfigKey as AzureKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{ObjectStore, RetryConfig};
+use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use url::Url;
 
 use crate::Error;
@@ -22,12 +22,22 @@ macro_rules! configure {
         // Few retries: the operator is shown the error, and the job retries later.
         let retry = RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
         let mut builder = $builder.with_url($url.as_str()).with_retry(retry);
-        for (name, value) in options($url)? {
+        for (name, value) in prepare_tls().into_iter().chain(options($url)?) {
             let unknown = |_| Error::Invalid(format!("{}:// locations have no option \"{name}\"", $url.scheme()));
             builder = builder.with_config(name.parse().map_err(unknown)?, value);
         }
         builder
     }};
+}
+
+/// Gives the HTTP client its cryptography, and returns the setting that it needs on this machine.
+#[expect(deprecated, reason = "the same choice as quorate_tls makes")]
+fn prepare_tls() -> Option<(String, String)> {
+    // This fails if an earlier call has installed it.
+    drop(rustls::crypto::ring::default_provider().install_default());
+    // The client refuses to start with an empty system store, even for an `http://` endpoint.
+    let has_no_certificates = rustls_native_certs::load_native_certs().certs.is_empty();
+    has_no_certificates.then(|| (ClientConfigKey::NoSystemCertificates.as_ref().to_owned(), "true".to_owned()))
 }
 
 /// The client for an `s3://` location. `environment` has the settings of the process.

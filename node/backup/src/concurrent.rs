@@ -10,8 +10,6 @@
 //!
 //! The repeated increment has a catalog chunk of its own, so nothing after it needs an object of the old chain.
 
-use std::convert::Infallible;
-
 use tokio::sync::watch;
 
 use crate::check::ChainCheck;
@@ -73,7 +71,7 @@ impl BackupWriter<'_> {
     ///
     /// # Errors
     /// The errors of the repository and the database. The next call resumes an unfinished backup.
-    pub async fn take_concurrent_fulls(mut self, fulls: &ConcurrentFulls) -> Result<Infallible, Error> {
+    pub async fn take_concurrent_fulls(mut self, fulls: &ConcurrentFulls) -> Result<!, Error> {
         self.progress_record = PENDING_FULL;
         let mut finished = self.resume_full().await?;
         loop {

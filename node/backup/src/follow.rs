@@ -96,7 +96,6 @@ impl Batch {
     }
 
     /// The records in their order, a chunk at a time. A later one replaces an earlier one with the same key.
-    #[must_use]
     pub fn records(&self) -> BoxStream<'_, Result<Vec<Record>, Error>> {
         let is_small = self.chunks.iter().map(read_bytes).sum::<u64>() <= BATCH_BYTES / READS_MAX as u64;
         let reads = futures::stream::iter(0..self.chunks.len()).map(move |index| async move {

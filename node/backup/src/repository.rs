@@ -61,7 +61,7 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error>
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("what is stored has no unserialisable parts")
+    postcard::to_vec(value).expect("what is stored has no unserialisable parts")
 }
 
 /// Retries a read. The library does not retry a listing or an error response that is cut off, and checking a chain

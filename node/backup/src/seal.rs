@@ -89,7 +89,7 @@ pub(crate) fn open(name: &str, object: &[u8], keys: &[Key]) -> Result<Vec<u8>, E
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

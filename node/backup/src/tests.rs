@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 
 use super::*;

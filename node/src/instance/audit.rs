@@ -101,13 +101,13 @@ impl AuditFile {
     /// Returns the file's new length.
     fn append(&self, lines: &str) -> io::Result<u64> {
         let mut file = File::options().create(true).read(true).append(true).open(self.0.directory.join(FILE))?;
-        let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+        let (length, mut last) = (file.metadata()?.len(), *b"\n");
         match length.checked_sub(1) {
             Some(end) => file.read_exact_at(&mut last, end)?,
             None => File::open(&self.0.directory)?.sync_all()?,
         }
         // A crash or a full disk may have left a part of a line.
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         file.write_all(lines.as_bytes())?;

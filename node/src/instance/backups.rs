@@ -7,7 +7,6 @@
 mod standbys;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -217,8 +216,8 @@ impl JobTask {
             true => Err(String::new()),
             false => tokio::select! {
                 result = self.run_with_retries() => result,
-                never = self.report_failures() => match never {},
-                never = self.watch_for_promotion() => match never {},
+                never = self.report_failures() => never,
+                never = self.watch_for_promotion() => never,
             },
         };
         let (database, location) = (&self.name, &self.job.request.location.location);
@@ -265,7 +264,7 @@ impl JobTask {
     }
 
     /// Keeps the model's record of lasting failures current, so that every instance can warn of them.
-    async fn report_failures(&self) -> Infallible {
+    async fn report_failures(&self) -> ! {
         let mut reported: Option<Instant> = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -78,7 +78,7 @@ impl<'a> LeaderLoads<'a> {
         }
         let (database, location) = (self.database.number(), self.location.clone());
         let request = Request { attempt: self.attempt, database, location, share: share.clone() };
-        let call = peers.call(instance, Class::Bulk, SERVICE, postcard::to_stdvec(&request)?.into());
+        let call = peers.call(instance, Class::Bulk, SERVICE, postcard::to_vec(&request)?.into());
         Ok(tokio::time::timeout(LOAD_TIMEOUT, call).await?.map(drop)?)
     }
 }

@@ -7,7 +7,6 @@
 mod promotion;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -148,7 +147,7 @@ impl StandbyTask {
     async fn run(self) {
         let outcome = tokio::select! {
             outcome = self.run_with_retries() => outcome,
-            never = self.record_reports() => match never {},
+            never = self.record_reports() => never,
         };
         // The task is aborted once the model has the next phase.
         loop {
@@ -181,7 +180,7 @@ impl StandbyTask {
     }
 
     /// Keeps the model's copy of the report recent, so that every instance can warn.
-    async fn record_reports(&self) -> Infallible {
+    async fn record_reports(&self) -> ! {
         let (mut recorded, mut at) = (self.standby.report.clone(), Instant::now());
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -218,7 +217,7 @@ impl StandbyTask {
     /// Returns the change that ends the phase.
     async fn attempt(&self) -> Result<Change, Error> {
         match self.standby.phase {
-            Phase::Following => match self.follow().await? {},
+            Phase::Following => self.follow().await?,
             Phase::Promoting { is_forced } => self.promote(is_forced).await,
             Phase::Resuming => self.resume().await,
             Phase::Superseded | Phase::Rejoining => self.rejoin().await,
@@ -272,7 +271,7 @@ impl StandbyTask {
         position.ok_or_else(|| Error::Database("the role of the database has just changed".to_owned()))
     }
 
-    async fn follow(&self) -> Result<Infallible, Error> {
+    async fn follow(&self) -> Result<!, Error> {
         let mut position = self.position().await?;
         // An unreachable location must not hide how far the standby is.
         let repository = async {

@@ -69,7 +69,7 @@ impl LeaderUploads<'_> {
             location: self.location.clone(),
             assignment: assignment.clone(),
         };
-        let call = peers.call(instance, Class::Bulk, SERVICE, postcard::to_stdvec(&request)?.into());
+        let call = peers.call(instance, Class::Bulk, SERVICE, postcard::to_vec(&request)?.into());
         Ok(postcard::from_bytes(&tokio::time::timeout(RESPONSE_TIMEOUT, call).await??)?)
     }
 }
@@ -130,7 +130,7 @@ async fn serve(
     if !uploaded.is_last() {
         open_repositories.lock().insert(number, (assignment.attempt().to_owned(), repository));
     }
-    Ok(postcard::to_stdvec(&uploaded)?.into())
+    Ok(postcard::to_vec(&uploaded)?.into())
 }
 
 impl Service for Receiver {

@@ -2,7 +2,6 @@
 //! hashes for comparison. A scrub does the same at a limited pace.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -152,7 +151,7 @@ impl Hashing {
     }
 
     /// Reports the progress of the slowest copy that tells it.
-    async fn report_forever(&self, report: ReportProgress<'_>) -> Infallible {
+    async fn report_forever(&self, report: ReportProgress<'_>) -> ! {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             let jobs = self.jobs.lock().clone();
@@ -183,7 +182,7 @@ pub(crate) async fn verify(
     tokio::select! {
         biased;
         hashes = join_all(database.sets.iter().map(|set| hashing.hash_set(router, model, set))) => hashes,
-        never = hashing.report_forever(report) => match never {},
+        never = hashing.report_forever(report) => never,
     }
 }
 

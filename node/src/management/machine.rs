@@ -78,7 +78,7 @@ impl State {
 }
 
 fn write(directory: &Path, stored: &StateFile) -> Result<(), StateMachineError> {
-    let bytes = postcard::to_stdvec(stored).map_err(|e| failed(directory, &e))?;
+    let bytes = postcard::to_vec(stored).map_err(|e| failed(directory, &e))?;
     replace_file(&directory.join(FILE), &bytes).map_err(|e| failed(directory, &format!("{e:#}")))
 }
 

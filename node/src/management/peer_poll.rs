@@ -122,6 +122,7 @@ impl ManagementMembership {
     }
 
     /// Sends a request to another instance. The error shows whether that instance is alive.
+    #[expect(clippy::result_large_err, reason = "a poll is rare, and its callers keep the error as its response")]
     async fn send<T: DeserializeOwned>(&self, to: InstanceNumber, request: &Request) -> Result<T, PollResponse> {
         let message = Bytes::from(serde_json::to_vec(request).expect("a question has no unserialisable parts"));
         match tokio::time::timeout(
@@ -179,7 +180,7 @@ impl ManagementMembership {
     /// Polls the instances that may have a newer model, and announces this instance's address after a move. Runs until
     /// the future is dropped.
     pub async fn watch_for_newer_model(self: Arc<Self>) {
-        for round in 0.. {
+        for round in 0..usize::MAX {
             quorate_raft::aligned_tick(POLL_INTERVAL).await;
             if let Some(here) = self.unrecorded_move() {
                 let request = Request::Moved(here.peer_address);

@@ -128,7 +128,7 @@ impl Clock {
         let next = |last: u64| Some(physical.max(Timestamp(last).next().0));
         let last = self
             .last
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, next)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, next)
             .expect("the closure always returns a value");
         Timestamp(next(last).expect("the closure always returns a value"))
     }

@@ -260,7 +260,7 @@ fn put_kind(out: &mut Vec<u8>, kind: u8, txn: TxnId) {
 
 fn put_postcard(out: &mut Vec<u8>, kind: u8, value: &impl Serialize) {
     out.push(kind);
-    codec::put_bytes(out, &postcard::to_stdvec(value).expect("it has no unserialisable parts"));
+    codec::put_bytes(out, &postcard::to_vec(value).expect("it has no unserialisable parts"));
 }
 
 fn read_postcard<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, DecodeError> {

@@ -168,7 +168,7 @@ impl Peers {
     /// Probes the peers whenever a connection stalls, a peer requests it, or a peer is still lossy. Never returns.
     pub(crate) async fn run_mtu_probes(self) {
         let mtu_probes = &self.shared.mtu_probes;
-        for round in 0_u32.. {
+        for round in (0..=u32::MAX).cycle() {
             if self.lossy().is_empty() {
                 mtu_probes.round_requested.notified().await;
             }

@@ -7,7 +7,7 @@
 #![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
 
 use quorate_sql_parse::parse;
-use quorate_sql_types::{cancel, corrections, error, format, key, keywords, row, types, value};
+use quorate_sql_types::{cancel, corrections, error, format, key, keywords, row, types, unicode, value};
 
 pub mod collation;
 

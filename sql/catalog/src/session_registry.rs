@@ -308,7 +308,7 @@ impl SessionRegistry {
 
     /// The request that announces a new catalog version to a registry.
     pub fn encode_catalog_change(version: u64) -> Bytes {
-        postcard::to_stdvec(&RegistryRequest::CatalogChanged(version)).expect("a number always serialises").into()
+        postcard::to_vec(&RegistryRequest::CatalogChanged(version)).expect("a number always serialises").into()
     }
 
     /// A version of the catalog that another gateway has committed; 0 if none is pending.
@@ -420,6 +420,6 @@ impl SessionRegistry {
                 RegistryResponse::Yes
             }
         };
-        postcard::to_stdvec(&response).ok().map(Bytes::from)
+        postcard::to_vec(&response).ok().map(Bytes::from)
     }
 }

@@ -5,7 +5,7 @@
 
 use quorate_sql_catalog::{catalog, collation, context, databases, session_registry, settings, table_statistics};
 use quorate_sql_parse::parse;
-use quorate_sql_types::{cancel, error, extended, format, keywords, row, types, value};
+use quorate_sql_types::{cancel, error, extended, format, keywords, row, types, unicode, value};
 
 pub mod functions;
 

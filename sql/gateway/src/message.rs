@@ -166,11 +166,8 @@ impl<'a> Parse<'a> {
         let mut fields = Fields::new(body);
         let (name, sql) = (fields.text()?, fields.text()?);
         let count = fields.u16()?;
-        let type_oids = fields
-            .bytes(usize::from(count) * 4)?
-            .chunks_exact(4)
-            .map(|oid| u32::from_be_bytes(oid.try_into().expect("four bytes")))
-            .collect();
+        let type_oids =
+            fields.bytes(usize::from(count) * 4)?.as_chunks().0.iter().map(|oid| u32::from_be_bytes(*oid)).collect();
         fields.end()?;
         Ok(Parse { name, sql, type_oids })
     }
@@ -209,7 +206,7 @@ impl Formats {
             1 if count == 0 => Some(Formats::Text),
             1 => Some(if binary(codes)? { Formats::Binary } else { Formats::Text }),
             given if given == count => {
-                Some(Formats::Each(codes.chunks_exact(2).map(binary).collect::<Result<_, _>>()?))
+                Some(Formats::Each(codes.as_chunks::<2>().0.iter().map(|code| binary(code)).collect::<Result<_, _>>()?))
             }
             _ => None,
         })

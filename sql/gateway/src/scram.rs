@@ -90,7 +90,7 @@ impl<'a> Exchange<'a> {
 #[cfg(test)]
 mod tests {
     use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -2,6 +2,6 @@
 
 #![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
 
-use quorate_sql_types::{error, format, keywords, types, value};
+use quorate_sql_types::{error, format, keywords, types, unicode, value};
 
 pub mod parse;

@@ -3,7 +3,7 @@
 use quorate_sql_parse::parse::cte_clauses::{Cycle, Search, SearchAndCycle};
 use quorate_sql_parse::parse::{Statement, modifying_statement, parse};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 /// Words are separated by single spaces, so that mutations can work on words.
 const ACCEPTED: &[&str] = &[

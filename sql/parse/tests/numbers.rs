@@ -2,7 +2,7 @@
 
 use quorate_sql_parse::parse::{Statement, parse};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 #[test]
 fn every_spelling_of_an_integer_parses_to_its_value() {

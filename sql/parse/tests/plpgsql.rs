@@ -3,7 +3,7 @@
 use quorate_sql_parse::parse::plpgsql::*;
 use quorate_sql_types::error::{Error, SqlState};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 /// Parses the body of `f(a integer, refcursor)`.
 fn compile(returns: &str, body: &str) -> Result<Program, Error> {

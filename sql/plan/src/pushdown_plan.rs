@@ -165,7 +165,7 @@ pub fn encode(spec: &PushdownSpec<'_>, eval_const: ConstEvaluator<'_>) -> Option
         output,
         limit: spec.limit,
     };
-    let mut bytes = postcard::to_allocvec(&wire).ok()?;
+    let mut bytes = postcard::to_vec(&wire).ok()?;
     put(&Zone::of(spec.time_zone.unwrap_or(&TimeZone::UTC)), &mut bytes).ok()?;
     let locale = LOCALES.iter().position(|locale| *locale == (spec.ctype, spec.stemmers))?;
     put(&locale, &mut bytes).ok()?;

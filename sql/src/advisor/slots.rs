@@ -100,7 +100,7 @@ pub(super) async fn propose(groups: &[Group], homes: &BTreeSet<u16>, sets: &Repl
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::catalog::SLOTS;

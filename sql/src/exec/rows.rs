@@ -16,5 +16,5 @@ pub(crate) fn memory(rows: &[Row]) -> usize {
 pub(crate) fn is_identical(a: &Value, b: &Value) -> bool {
     use Value::{Bool, Bytes, Int16, Int32, Int64, Null, Text, Uuid};
     let is_exact = matches!(a, Null | Bool(_) | Int16(_) | Int32(_) | Int64(_) | Text(_) | Bytes(_) | Uuid(_));
-    a == b && (is_exact || postcard::to_allocvec(a) == postcard::to_allocvec(b))
+    a == b && (is_exact || postcard::to_vec(a).ok() == postcard::to_vec(b).ok())
 }

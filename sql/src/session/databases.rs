@@ -312,7 +312,7 @@ impl Session {
         let new = NewDatabase { info, owner, template, isolation, has_ordered_sequences, has_auto_placement };
         let (cancel, mut deadline) = (self.cancel.clone(), self.deadline());
         let interrupt = async move {
-            let never = pin!(std::future::pending::<std::convert::Infallible>());
+            let never = pin!(std::future::pending::<!>());
             let Err(interrupt) = interruptible(&cancel, deadline.as_mut(), None, never).await;
             interrupt_error(interrupt)
         };

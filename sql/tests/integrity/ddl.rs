@@ -9,7 +9,7 @@ use futures::executor::block_on;
 use quorate_sql::catalog::{Catalog, Object};
 use quorate_sql::memory::{DdlFault, MemoryDatabase};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::faulty_storage::yield_turn;
 use super::{run, seeds, session};

@@ -5,7 +5,7 @@ use quorate_sql::session::Session;
 use quorate_sql::storage::{Database as _, Extents, Placement, Scan, TransactionOptions, current_catalog};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::rows_read::analyze;
 use super::{run, seeds, session};
@@ -179,7 +179,7 @@ async fn a_search_finds_the_same_rows_as_a_scan() {
             format!("INSERT INTO plain VALUES {}", rows.collect::<Vec<_>>().join(", ")),
             "INSERT INTO indexed SELECT * FROM plain".to_owned(),
         ];
-        for index in INDEXES.choose_multiple(rng, INDEXES.len() * 2 / 3) {
+        for index in INDEXES.sample(rng, INDEXES.len() * 2 / 3) {
             setup.insert(pick(rng, &[0, setup.len()]), format!("CREATE INDEX ON indexed USING {index}"));
         }
         setup.insert(0, format!("CREATE TABLE plain ({COLUMNS}); CREATE {kind} TABLE indexed ({COLUMNS}{end}"));

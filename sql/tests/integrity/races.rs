@@ -11,7 +11,7 @@ use futures::executor::block_on;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::faulty_storage::{Fault, FaultyDatabase, yield_turn};
 use super::{run, seeds, session};

@@ -5,7 +5,7 @@ use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{run, seeds, session};
 

@@ -7,6 +7,7 @@
 
 pub mod error;
 pub mod keywords;
+pub mod unicode;
 
 pub mod corrections;
 

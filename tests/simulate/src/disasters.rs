@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use quorate_proto::admin::{DatabaseStatus, ReplicaSet};
 use quorate_simulator::{Crash, Host, now};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;
@@ -77,7 +77,7 @@ async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut 
     if disaster == Disaster::LostMajority || sets.iter().all(|set| is_gone(set, &lost)) {
         let survivor = lost.swap_remove(rng.random_range(0..lost.len()));
         let others = Vec::from_iter(grid.members().iter().filter(|host| **host != survivor && !lost.contains(host)));
-        lost.extend(others.choose_multiple(rng, 2 - lost.len()).copied());
+        lost.extend(others.sample(rng, 2 - lost.len()).copied());
     }
     let failure = async {
         sleep(WARM_UP).await;

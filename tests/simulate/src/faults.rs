@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use clap::ValueEnum;
 use quorate_simulator::{Crash, Host, Link};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 

@@ -61,7 +61,7 @@ impl Probes {
     async fn probe(&self, host: Host) {
         let ids = Vec::from_iter((host.number() * ROWS..).take(ROWS).map(|id| id.to_string())).join(", ");
         let mut client = None;
-        for round in 0.. {
+        for round in 0..u32::MAX {
             let request = Request { began: now(), served: None, last_error: "no response".to_owned() };
             self.0.borrow_mut().entry(host).or_default().push(request);
             let statement = format!("UPDATE probes SET payload = repeat('{round:04}', 500) WHERE id IN ({ids})");

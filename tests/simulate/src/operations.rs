@@ -4,7 +4,7 @@ use anyhow::ensure;
 use clap::ValueEnum;
 use quorate_proto::admin::{DbDistributeReply, MgmtStatusReply};
 use quorate_simulator::{Exit, Host};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::grid::{DATABASE, Grid, MANAGERS, gateway, host_name};

@@ -16,7 +16,7 @@ use quorate_torture::placement::Placement;
 use quorate_torture::workload::{self, Kind};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::disasters::Disaster;
 use crate::faults::Fault;
@@ -124,7 +124,7 @@ impl Episode {
     fn random(rng: &mut StdRng) -> Episode {
         let count = pick(&[1, 1, 1, 2, 2, 3], rng);
         Episode {
-            faults: Fault::random_choices().choose_multiple(rng, count).copied().collect(),
+            faults: Fault::random_choices().sample(rng, count).copied().collect(),
             is_scattered: count > 1 && rng.random(),
             operation: rng.random_ratio(1, 3).then(|| pick(Operation::value_variants(), rng)),
             length: Duration::from_millis(pick(&[300, 1500, 3000, 6500, 6500, 12_000], rng)),
@@ -171,7 +171,7 @@ impl Plan {
             settings: LIMITS.into_iter().filter(|_| rng.random_ratio(1, 3)).map(owned).collect(),
             latency: pick(&[1..=1, 1..=3, 2..=10], rng),
             workloads: Vec::from_iter(workload::ALL.iter().filter(|kind| !kind.is_heavy))
-                .choose_multiple(rng, workloads)
+                .sample(rng, workloads)
                 .copied()
                 .collect(),
             clients: overrides.clients.map_or(3, usize::from),

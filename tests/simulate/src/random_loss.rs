@@ -15,7 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, ensure};
 use quorate_proto::admin::{DatabaseStatus, DbDistributeReply, Loss};
 use quorate_simulator::{Crash, Host};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;
@@ -46,7 +46,7 @@ impl Failure {
         }
         loop {
             let count = rng.random_range(2..grid.members().len());
-            let lost = Vec::from_iter(grid.members().choose_multiple(rng, count).copied());
+            let lost = Vec::from_iter(grid.members().sample(rng, count).copied());
             let is_lost = |name: &str| lost.iter().any(|host| host_name(*host) == name);
             let sets = || status.replica_sets.iter().map(|set| set.number);
             let lacks_majority =
@@ -110,7 +110,7 @@ async fn dry_run(grid: &Grid, command: &str) -> anyhow::Result<Loss> {
 async fn evict_working_sets(grid: &Grid, rng: &mut StdRng) -> anyhow::Result<Forecast> {
     let status = grid.operator.status().await?;
     let count = rng.random_range(1..status.replica_sets.len());
-    let sets = Vec::from_iter(status.replica_sets.choose_multiple(rng, count).map(|set| set.number));
+    let sets = Vec::from_iter(status.replica_sets.sample(rng, count).map(|set| set.number));
     let hosts = BTreeSet::from_iter(sets.iter().flat_map(|set| copies(grid, &status, *set)));
     let hosts: String = hosts.into_iter().map(|host| format!(" -evict {}", host_name(host))).collect();
     let only: String = sets.iter().map(|set| format!(" -only {set}")).collect();

@@ -12,7 +12,7 @@ use quorate_torture::history::{Clock, RunMetadata};
 use quorate_torture::verdict::Verdict;
 use quorate_torture::workload::{RunContext, history_file};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::disk::{Crash, Disk};
 use crate::network::Link;

@@ -11,7 +11,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::ops::RangeInclusive;
 use std::task::Waker;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 /// The most bytes that are sent and not yet read.

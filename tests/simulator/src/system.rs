@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_platform::simulation::{Pending, SimulatedListener, SimulatedSocket, Simulator};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::sleep;
 
 use crate::host::Host;

@@ -49,7 +49,7 @@ pub(super) fn command(program: &[&str]) -> Command {
         Some("py") => Command::new(installed().join("python/bin/python")),
         Some("js") => {
             let mut node = Command::new("node");
-            node.env("NODE_PATH", format!("{}:/usr/share/nodejs", installed().join("node/node_modules").display()));
+            node.env("NODE_PATH", installed().join("node/node_modules"));
             node
         }
         _ => {

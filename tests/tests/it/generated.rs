@@ -12,7 +12,7 @@ use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::Session;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// CI runs the seeds below the first number, and `make test-long` those from there to the second.
 const STATEMENTS: u64 = 15_000;

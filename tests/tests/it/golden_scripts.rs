@@ -147,16 +147,19 @@ struct Runner {
 }
 
 impl goldenscript::Runner for Runner {
-    fn run(&mut self, command: &goldenscript::Command) -> Result<String> {
+    type Command = goldenscript::Command;
+
+    fn run(&mut self, command: &Self::Command, context: &goldenscript::Context) -> Result<String> {
         self.has_ended |= MEMORY_ONLY.contains(&&*command.name);
         if self.has_ended || command.name == "lose" {
             return Ok(SKIPPED.to_owned());
         }
-        if command.name == "gateway" || !self.clients.contains_key(&command.prefix) {
-            self.clients.insert(command.prefix.clone(), Client::connect(self.port)?);
+        if command.name == "gateway" || !self.clients.contains_key(&context.prefix) {
+            self.clients.insert(context.prefix.clone(), Client::connect(self.port)?);
         }
-        let client = self.clients.get_mut(&command.prefix).unwrap();
-        let arguments: Vec<String> = command.args.iter().map(|argument| argument.value.clone()).collect();
+        let client = self.clients.get_mut(&context.prefix).unwrap();
+        let mut parser = command.consume_args();
+        let arguments = Vec::from_iter(std::iter::from_fn(|| parser.next_pos().map(str::to_owned)));
         match (&*command.name, client.status) {
             ("gateway" | "sync", _) => {}
             ("data", _) => client.copy_data = arguments,
@@ -168,7 +171,7 @@ impl goldenscript::Runner for Runner {
                 frontend::close(b'S', "script", &mut client.output)?;
                 frontend::parse("script", &arguments[0], [], &mut client.output)?;
                 let out = client.execute(&arguments[1..])?;
-                return Ok(if command.tags.is_empty() { out } else { SKIPPED.to_owned() });
+                return Ok(if context.tags.is_empty() { out } else { SKIPPED.to_owned() });
             }
             ("rebind", _) => return client.execute(&arguments),
             (sql, _) => {

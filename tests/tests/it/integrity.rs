@@ -10,7 +10,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::{Failure, Session};
 use quorate_tests::wait::eventually;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 
 use super::probes::get;

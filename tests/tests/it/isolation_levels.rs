@@ -10,7 +10,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::{Failure, Session};
 use quorate_tests::wait::eventually;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 const ROWS: i64 = 20;
 

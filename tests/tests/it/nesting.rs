@@ -7,7 +7,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::{Failure, Session};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const EXPRESSIONS: &str = include_str!("nesting/expressions.txt");
 const CONTEXTS: &str = include_str!("nesting/contexts.txt");

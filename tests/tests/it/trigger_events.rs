@@ -11,7 +11,7 @@ use quorate_tests::postgres::Postgres;
 use quorate_tests::sql::Session;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// The argument of `note` says which transition tables its trigger has.
 const LOG: &str = "CREATE TABLE log (event text);

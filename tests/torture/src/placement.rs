@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::client::{Failure, Protocol};
 use crate::grid::DATABASE;
@@ -44,7 +44,7 @@ impl Placement {
             return;
         }
         let mut rng = StdRng::seed_from_u64(context.seed);
-        for gateway in 0.. {
+        for gateway in 0..usize::MAX {
             tokio::time::sleep(PAUSE).await;
             let Ok(mut client) = context.connect(gateway, Protocol::Simple, false, &mut rng).await else { continue };
             let clause = CLAUSES[rng.random_range(0..CLAUSES.len())];

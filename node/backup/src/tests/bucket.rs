@@ -105,7 +105,13 @@ impl ObjectStore for Bucket {
             tokio::time::sleep(time).await;
             result.bytes().await
         });
-        Ok(GetResult { payload: GetResultPayload::Stream(body.boxed()), meta, range, attributes })
+        Ok(GetResult {
+            payload: GetResultPayload::Stream(body.boxed()),
+            meta,
+            range,
+            attributes,
+            extensions: Default::default(),
+        })
     }
 
     fn delete_stream(&self, keys: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

@@ -75,7 +75,7 @@ impl Replicas for Instances<'_> {
         let view = self.view(&assignment.epoch).await.ok()?;
         let uploaded = assignment.execute(&self.repositories[instance as usize], &*view).await.ok()?;
         self.chunks.lock()[instance as usize] += uploaded.chunks.len();
-        Some(uploaded).filter(|_| self.unresponsive != Some(instance))
+        (self.unresponsive != Some(instance)).then_some(uploaded)
     }
 }
 

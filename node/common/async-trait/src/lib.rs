@@ -135,10 +135,11 @@ impl VisitMut for Borrows {
     }
 
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
-            self.name(lifetime);
+        match &mut receiver.kind {
+            syn::ReceiverKind::Reference(_, lifetime, _) => self.name(lifetime),
+            syn::ReceiverKind::Typed(_, ty) => self.visit_type_mut(ty),
+            _ => {}
         }
-        self.visit_type_mut(&mut receiver.ty);
     }
 
     fn visit_type_reference_mut(&mut self, reference: &mut syn::TypeReference) {
@@ -148,5 +149,5 @@ impl VisitMut for Borrows {
     // The lifetimes in `Fn(&T)` and `fn(&T)` belong to those functions.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
 
-    fn visit_type_bare_fn_mut(&mut self, _: &mut syn::TypeBareFn) {}
+    fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
 }

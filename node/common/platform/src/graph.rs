@@ -47,7 +47,7 @@ pub fn find_cycle<N: Copy + Ord, I: IntoIterator<Item = N>>(
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

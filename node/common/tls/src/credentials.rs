@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use quorate_platform::Socket;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{Resumption, WantsClientCert};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier as _;
@@ -26,7 +25,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::files::{self, AUTHORITIES, CERTIFICATE, KEY};
 use crate::subject::end_point;
-use crate::verifiers::{ClientVerifier, ServerVerifier};
+use crate::verifiers::{ClientVerifier, ServerVerifier, crypto_provider};
 use crate::{Error, Kind, Stream, Subject, validity};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,7 +87,7 @@ impl Files {
     }
 
     fn server(&self, roots: &Arc<RootCertStore>, protocols: &[Protocol]) -> Result<TlsAcceptor, rustls::Error> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::new(ClientVerifier::new(roots.clone())?))
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
@@ -100,7 +99,7 @@ impl Files {
 
     /// Requests no client certificate, because a browser would prompt its user for one.
     fn server_without_client_auth(&self) -> Result<TlsAcceptor, rustls::Error> {
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
@@ -116,7 +115,7 @@ fn instance_client_builder(
     roots: Arc<RootCertStore>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let builder =
-        ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions()?;
+        ClientConfig::builder_with_provider(Arc::new(crypto_provider())).with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier::Instances(roots))))
 }
 

@@ -5,14 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_platform::Socket;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::verifiers::ServerVerifier;
+use crate::verifiers::{ServerVerifier, crypto_provider};
 use crate::{Protocol, Stream, files, subject, validity};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -77,7 +76,7 @@ impl SslMode {
             let roots = files::certificates(path).and_then(|all| files::roots(path, all));
             roots.map(Arc::new).map_err(|error| error.to_string())
         };
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let taking = |servers| builder.clone().dangerous().with_custom_certificate_verifier(Arc::new(servers));
         let builder = match (mode, authorities) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -16,8 +16,14 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use crate::{Kind, Subject};
 
+/// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but AWS-LC would be a second library to build")]
+pub(crate) fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    crypto_provider().signature_verification_algorithms
 }
 
 /// A time at which an instance's certificate and its whole chain were valid. `None` for other kinds of certificate.
@@ -102,7 +108,7 @@ pub(crate) struct ClientVerifier {
 
 impl ClientVerifier {
     pub(crate) fn new(roots: Arc<RootCertStore>) -> Result<ClientVerifier, Error> {
-        let webpki = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider())).build();
+        let webpki = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(crypto_provider())).build();
         Ok(ClientVerifier { webpki: webpki.map_err(|error| Error::General(error.to_string()))? })
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct OptimisticPolicy {
 impl OptimisticPolicy {
     /// Called once by each statement that could skip its lock.
     pub(crate) fn allows(&self) -> bool {
-        self.must_lock.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |must_lock| must_lock.checked_sub(1)).is_err()
+        self.must_lock.try_update(Ordering::Relaxed, Ordering::Relaxed, |must_lock| must_lock.checked_sub(1)).is_err()
     }
 
     pub(crate) fn note_conflict(&self) {

@@ -361,7 +361,7 @@ impl TableLocks {
     pub(super) async fn handle_request(&self, request: &[u8]) -> Option<Bytes> {
         let response = match postcard::from_bytes(request).ok()? {
             Request::DdlLock { owner, state, awaited } => {
-                postcard::to_stdvec(&self.place_and_poll(owner, state, &awaited).await)
+                postcard::to_vec(&self.place_and_poll(owner, state, &awaited).await)
             }
             Request::Release { owner } => {
                 self.release(owner);
@@ -370,11 +370,7 @@ impl TableLocks {
             Request::Report { with_usages } => {
                 let state = self.state.lock();
                 let usages = if with_usages { state.usages.clone() } else { HashMap::new() };
-                postcard::to_stdvec(&LockTableState {
-                    usages,
-                    owners: state.owners.clone(),
-                    waits: state.waits.clone(),
-                })
+                postcard::to_vec(&LockTableState { usages, owners: state.owners.clone(), waits: state.waits.clone() })
             }
         };
         response.ok().map(Bytes::from)

@@ -16,6 +16,7 @@ use bytes::{Buf, BufMut, Bytes};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 use quorate_async_trait::async_trait;
 use quorate_management::model::id_of;
 use quorate_management::planning::desired_state::DatabaseDirectory;
@@ -459,21 +460,23 @@ impl SetRouter for Router {
     }
 }
 
+type DecodeError = DeserializerError<UnexpectedEnd, !>;
+
 /// Database and set, then the request and, if there is one, the sender's vote in postcard.
 fn encode(database: u32, set: SetId, request: &Request) -> Bytes {
     let mut head = Vec::with_capacity(256);
     head.put_u32(database);
     head.put_u32(set);
     let bytes = match &request.sender_vote {
-        Some(sender_vote) => postcard::to_extend(&(request, sender_vote), head),
-        None => postcard::to_extend(request, head),
+        Some(sender_vote) => postcard::serialize_with_flavor(&(request, sender_vote), head),
+        None => postcard::serialize_with_flavor(request, head),
     };
     bytes.expect("a request has no unserialisable parts").into()
 }
 
 /// An oversized response is replaced by an error response. Rejecting the message would claim that nothing was executed.
-fn encode_response(mut response: Response) -> postcard::Result<Bytes> {
-    let mut bytes = postcard::to_stdvec(&response)?;
+fn encode_response(mut response: Response) -> Result<Bytes, SerializerError<!, !>> {
+    let mut bytes = postcard::to_vec(&response)?;
     for examined in examined_rows(&mut response) {
         bytes.put_u32(*examined);
     }
@@ -482,10 +485,10 @@ fn encode_response(mut response: Response) -> postcard::Result<Bytes> {
     }
     let text = format!("a response of {} MiB exceeds the limit of {} MiB", bytes.len() >> 20, MESSAGE_BYTES_MAX >> 20);
     let result = Err(Failure::Refused(Refusal::Limit(text)));
-    postcard::to_stdvec(&Response { result, ..response }).map(Bytes::from)
+    postcard::to_vec(&Response { result, ..response }).map(Bytes::from)
 }
 
-fn decode_response(bytes: &[u8]) -> postcard::Result<Response> {
+fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
     let (mut response, mut rest) = postcard::take_from_bytes(bytes)?;
     for examined in examined_rows(&mut response) {
         *examined = rest.try_get_u32().unwrap_or(0);
@@ -651,7 +654,7 @@ mod tests {
             let result = Ok(Reply::Read { snapshot: Timestamp::ZERO, index: 1, results });
             Response { clock: Timestamp::ZERO, term: Some(1), result }
         };
-        let (new, old) = (encode_response(response(700)).unwrap(), postcard::to_stdvec(&response(700)).unwrap());
+        let (new, old) = (encode_response(response(700)).unwrap(), postcard::to_vec(&response(700)).unwrap());
         assert_eq!(decode_response(&new), Ok(response(700)));
         assert_eq!(postcard::from_bytes(&new), Ok(response(0)));
         assert_eq!(decode_response(&old), Ok(response(0)));

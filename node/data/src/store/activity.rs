@@ -52,7 +52,7 @@ impl Activity {
 
     /// Whether there was a recent request. Each call uses up one tick.
     pub(crate) fn consume_tick(&self) -> bool {
-        self.ticks_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok()
+        self.ticks_left.try_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Completes when there is a recent request.

@@ -136,7 +136,7 @@ impl Source for BackupSource<'_> {
 type Cursor = Vec<(SetId, Bytes)>;
 
 fn encode_cursor(cursor: &Cursor) -> Vec<u8> {
-    postcard::to_stdvec(cursor).expect("numbers and bytes can be serialised")
+    postcard::to_vec(cursor).expect("numbers and bytes can be serialised")
 }
 
 /// If another version wrote the cursor, the backup restarts.

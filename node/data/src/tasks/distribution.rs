@@ -182,7 +182,7 @@ impl Schema for Database {
     }
 
     async fn request_step(&self, instance: u32, step: &MoveStep) -> Option<StepResult> {
-        let request = postcard::to_allocvec(step).ok()?;
+        let request = postcard::to_vec(step).ok()?;
         postcard::from_bytes(&self.inner.request_bulk_step(instance, MOVE_TAG, &request).await?).ok()
     }
 }
@@ -192,7 +192,7 @@ impl Database {
     pub(super) async fn serve_move_step(&self, request: &[u8]) -> Option<Bytes> {
         let step = postcard::from_bytes(request).ok()?;
         let result = Mover::serve(&self.inner.coordinator, self, step).await.ok()??;
-        postcard::to_allocvec(&result).ok().map(Bytes::from)
+        postcard::to_vec(&result).ok().map(Bytes::from)
     }
 
     /// See [`Mover::run_to_goal`]. The error is for operators.

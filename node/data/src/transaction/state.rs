@@ -167,10 +167,6 @@ impl StatementScope {
     }
 
     pub(super) fn only_set(&self) -> Option<SetId> {
-        if let Sets::One(set) = self.sets {
-            Some(set).filter(|_| self.has_own_snapshot && self.is_complete)
-        } else {
-            None
-        }
+        if let Sets::One(set) = self.sets { (self.has_own_snapshot && self.is_complete).then_some(set) } else { None }
     }
 }

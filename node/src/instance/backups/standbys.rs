@@ -1,7 +1,6 @@
 //! What a continuous backup does for the standbys that follow it: it ships the last commits of a demoted primary,
 //! notices a promotion, and keeps up with a redistribution.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,9 +95,9 @@ impl JobTask {
     }
 
     /// Checks for a promotion, also while the job is paused or failing. The job reports the errors of the location.
-    pub(super) async fn watch_for_promotion(&self) -> Infallible {
+    pub(super) async fn watch_for_promotion(&self) -> ! {
         if !self.job.is_continuous() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         let mut repository = None;
         loop {

@@ -135,7 +135,7 @@ impl Map {
     pub fn encode(&self) -> Bytes {
         let flags = (u8::from(self.is_read_only) * READ_ONLY) | (u8::from(self.is_copied) * COPIED);
         let header = if flags == 0 { vec![FORMAT_VERSION] } else { vec![FORMAT_WITH_FLAGS, flags] };
-        postcard::to_extend(self, header).expect("a map has no unserialisable parts").into()
+        postcard::serialize_with_flavor(self, header).expect("a map has no unserialisable parts").into()
     }
 
     /// Decodes the value of the map's catalog row.

@@ -75,7 +75,7 @@ impl ReplicaSet {
             leader.locks.export(|txn| !may_end(txn) && !leader.lost_locks.contains(&txn))
         };
         (!locks.is_empty())
-            .then(|| postcard::to_stdvec(&LockExport { term, last_timestamp: last, locks }).ok())?
+            .then(|| postcard::to_vec(&LockExport { term, last_timestamp: last, locks }).ok())?
             .map(Bytes::from)
     }
 

@@ -57,7 +57,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use goldenscript::{Command, Runner};
+use goldenscript::{Command, Context, Runner};
 use quorate_levels::NEWEST_LEVEL;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -180,8 +180,8 @@ impl Script {
     fn transaction(&mut self, name: &str, command: &Command) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         if command.name == "wait" {
-            let ms: u64 = args.lookup_parse("ms")?.unwrap_or(60_000);
-            args.reject_rest()?;
+            let ms: u64 = args.take_key("ms").map(str::parse).transpose()?.unwrap_or(60_000);
+            args.reject_next()?;
             return match self.sessions.remove(name) {
                 Some(Session { gateway, state: SessionState::Step(running) }) => {
                     self.await_response(name, gateway, running, ms)
@@ -205,9 +205,9 @@ impl Script {
             return Ok(String::new());
         }
         if command.name == "begin" {
-            let gateway: usize = args.lookup_parse("gateway")?.unwrap_or(1);
-            let mode = args.next_pos().map(|arg| arg.value.as_str());
-            args.reject_rest()?;
+            let gateway: usize = args.take_key("gateway").map(str::parse).transpose()?.unwrap_or(1);
+            let mode = args.next_pos();
+            args.reject_next()?;
             let options = Options {
                 shared_locks: mode == Some("locks"),
                 detects_deadlocks: matches!(mode, Some("queues" | "weak")),
@@ -263,11 +263,11 @@ impl Script {
 
     fn grid_command(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
-        let mut next = || args.next_pos().map(|arg| arg.value.clone()).ok_or("an argument is missing");
+        let mut next = || args.next_pos().map(str::to_owned).ok_or("an argument is missing");
         match command.name.as_str() {
             "ahead" => {
                 let set = parse_set(&next()?)? as usize - 1;
-                let only: Option<usize> = args.lookup_parse("seat")?;
+                let only: Option<usize> = args.take_key("seat").map(str::parse).transpose()?;
                 let disks = self.disks[set].iter().enumerate();
                 let chosen = disks.filter(|(replica, _)| only.is_none_or(|only| only == *replica));
                 chosen.for_each(|(_, disk)| disk.clock.set_offset(100_000));
@@ -288,14 +288,15 @@ impl Script {
             }
             "leader" => {
                 let set = Arc::clone(self.set(&next()?)?);
-                let to = args.lookup_parse("to")?.ok_or("to= is missing")?;
-                let keep = args.lookup_parse("keep")?.unwrap_or(usize::MAX);
+                let to = args.take_key("to").map(str::parse).transpose()?.ok_or("to= is missing")?;
+                let keep = args.take_key("keep").map(str::parse).transpose()?.unwrap_or(usize::MAX);
                 let _guard = self.runtime.enter();
                 set.change_leader(to, keep);
             }
             "transfer" => {
                 let set = Arc::clone(self.set(&next()?)?);
-                let (from, to) = (set.leader(), args.lookup_parse("to")?.ok_or("to= is missing")?);
+                let (from, to) =
+                    (set.leader(), args.take_key("to").map(str::parse).transpose()?.ok_or("to= is missing")?);
                 if let Some(export) = self.runtime.block_on(set.element(from).export_locks()) {
                     set.element(to).receive_locks(&export);
                 }
@@ -332,17 +333,17 @@ impl Script {
             }
             "flush" => {
                 let set = Arc::clone(self.set(&next()?)?);
-                set.flush(args.lookup_parse("seat")?.ok_or("seat= is missing")?);
+                set.flush(args.take_key("seat").map(str::parse).transpose()?.ok_or("seat= is missing")?);
             }
             "restart" => {
                 let set = Arc::clone(self.set(&next()?)?);
-                let replica: usize = args.lookup_parse("seat")?.ok_or("seat= is missing")?;
+                let replica: usize = args.take_key("seat").map(str::parse).transpose()?.ok_or("seat= is missing")?;
                 let _guard = self.runtime.enter();
                 let disk = &self.disks[set.set as usize - 1][replica];
                 disk.start(&set, replica, &self.network, &self.options);
             }
             "pass" => {
-                let ms = args.lookup_parse("ms")?.ok_or("ms= is missing")?;
+                let ms = args.take_key("ms").map(str::parse).transpose()?.ok_or("ms= is missing")?;
                 self.advance_time(ms);
             }
             "ask" => {
@@ -419,9 +420,11 @@ impl Script {
 }
 
 impl Runner for Script {
-    fn run(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
-        match &command.prefix {
-            Some(name) => self.transaction(&name.clone(), command),
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn Error>> {
+        match &context.prefix {
+            Some(name) => self.transaction(name, command),
             None => self.grid_command(command),
         }
     }

@@ -1,6 +1,7 @@
 //! The steps of a transaction in a script, and how their results are printed.
 
 use std::error::Error;
+use std::iter::from_fn;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,8 +61,9 @@ pub(super) enum Step {
 
 impl Step {
     pub(super) fn parse(command: &Command) -> Result<Step, Box<dyn Error>> {
-        let words: Vec<String> = command.args.iter().filter(|a| a.key.is_none()).map(|a| a.value.clone()).collect();
-        let pairs = || command.args.iter().filter_map(|a| Some((a.key.clone()?, Some(a.value.clone())))).collect();
+        let mut args = command.consume_args();
+        let words = Vec::from_iter(from_fn(|| args.next_pos().map(str::to_owned)));
+        let pairs = from_fn(|| args.next_key()).map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
         Ok(match command.name.as_str() {
             "get" => Step::Get(words),
             "lock" => Step::Lock(words),
@@ -80,16 +82,16 @@ impl Step {
             "scan" => Step::Scan {
                 set: parse_set(words.first().ok_or("which set?")?)?,
                 reverse: words.contains(&"reverse".to_owned()),
-                rows: command.consume_args().lookup_parse("rows")?.unwrap_or(100),
+                rows: command.consume_args().take_key("rows").map(str::parse).transpose()?.unwrap_or(100),
             },
             "ranges" => Step::Ranges {
                 reverse: words.contains(&"reverse".to_owned()),
                 ranges: words.into_iter().filter(|word| word != "reverse").collect(),
-                rows: command.consume_args().lookup_parse("rows")?.unwrap_or(100),
+                rows: command.consume_args().take_key("rows").map(str::parse).transpose()?.unwrap_or(100),
             },
             "counters" => Step::Counters,
-            "put" => Step::Put { writes: pairs(), insert: false },
-            "insert" => Step::Put { writes: pairs(), insert: true },
+            "put" => Step::Put { writes: pairs.collect(), insert: false },
+            "insert" => Step::Put { writes: pairs.collect(), insert: true },
             "delete" => Step::Put { writes: words.into_iter().map(|key| (key, None)).collect(), insert: false },
             "savepoint" => Step::Savepoint(words.first().ok_or("which number?")?.parse()?),
             "release" => Step::Release(words.first().ok_or("which number?")?.parse()?),

@@ -211,7 +211,7 @@ impl Batch {
         let key = prefixed(PREFIX_BACKLOG, &record::txn_key(txn));
         match entry {
             Some(backlog_entry) => {
-                self.put(Family::Meta, key, postcard::to_stdvec(backlog_entry).expect("it has no unserialisable parts"))
+                self.put(Family::Meta, key, postcard::to_vec(backlog_entry).expect("it has no unserialisable parts"))
             }
             None => self.delete(Family::Meta, key),
         }

@@ -81,7 +81,7 @@ impl ReplicatedState {
     pub(crate) fn add_load_to_journal(&mut self, batch: &mut Batch, ranges: &[Range<Bytes>], head: VersionHead) {
         let Some(journal) = self.journal.as_mut().filter(|journal| head.commit > journal.since) else { return };
         let entry = [&entry_prefix(head.commit)[..], &LOAD_KEY_PREFIX, &record::txn_key(head.txn)].concat();
-        let value = postcard::to_stdvec(ranges).expect("it has no unserialisable parts");
+        let value = postcard::to_vec(ranges).expect("it has no unserialisable parts");
         journal.bytes += (entry.len() + value.len()) as u64;
         batch.put(Family::Meta, entry, value);
     }

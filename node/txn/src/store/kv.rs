@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 
 use super::StoreError;
 use super::thresholds::DurableThresholds;
@@ -303,7 +303,7 @@ impl MemoryDisk {
 /// An in-memory replacement for RocksDB.
 pub(crate) struct MemoryKv {
     disk: MemoryDisk,
-    current: RwLock<Families>,
+    current: RecursiveRwLock<Families>,
     thresholds: Arc<DurableThresholds>,
 }
 
@@ -314,7 +314,7 @@ impl MemoryKv {
         for family in Family::ALL {
             families.entry(family).or_default();
         }
-        MemoryKv { disk: disk.clone(), current: RwLock::new(families), thresholds: thresholds.clone() }
+        MemoryKv { disk: disk.clone(), current: RecursiveRwLock::new(families), thresholds: thresholds.clone() }
     }
 
     /// The first entry after `last`, in the direction of the range.
@@ -342,7 +342,7 @@ impl MemoryKv {
 impl Kv for MemoryKv {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
         // The callback may read another family.
-        let families = self.current.read_recursive();
+        let families = self.current.read();
         let value = families.get(&family).expect("all families are there from the start").get(key);
         if let Some(value) = value {
             found(value);
@@ -376,7 +376,7 @@ impl Kv for MemoryKv {
 
     fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError> {
         let entries = Vec::from_iter(rows.map(|(key, value)| (key, [head, value].concat())));
-        Ok(postcard::to_stdvec(&entries).expect("it has no unserialisable parts").into())
+        Ok(postcard::to_vec(&entries).expect("it has no unserialisable parts").into())
     }
 
     fn ingest(&self, file: &Bytes) -> Result<(), StoreError> {

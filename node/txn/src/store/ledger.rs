@@ -158,7 +158,7 @@ fn epoch_key(at: Timestamp) -> Vec<u8> {
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("it has no unserialisable parts")
+    postcard::to_vec(value).expect("it has no unserialisable parts")
 }
 
 impl Store {

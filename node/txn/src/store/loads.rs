@@ -100,7 +100,7 @@ impl Loads {
         let has_too_many = load.ranges.len() > RANGES_MAX;
         merge_ranges(&mut load.ranges, |a, b| has_too_many && table_prefix(a) == table_prefix(b));
         load.files += 1;
-        let value = postcard::to_stdvec(load).expect("it has no unserialisable parts");
+        let value = postcard::to_vec(load).expect("it has no unserialisable parts");
         batch.put(Family::Meta, meta_key(PREFIX_OPEN_LOAD, txn), value);
     }
 

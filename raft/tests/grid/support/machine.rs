@@ -83,8 +83,10 @@ impl RecordingMachine {
 
 fn read(directory: &Path) -> io::Result<State> {
     let commands: Vec<u64> = std::fs::read(directory.join("commands"))?
-        .chunks_exact(8)
-        .map(|c| u64::from_be_bytes(c.try_into().expect("a chunk has 8 bytes")))
+        .as_chunks()
+        .0
+        .iter()
+        .map(|bytes| u64::from_be_bytes(*bytes))
         .collect();
     let known = commands.iter().copied().collect();
     let raft = Some(std::fs::read(directory.join("raft"))?.into());

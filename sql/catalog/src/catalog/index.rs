@@ -460,7 +460,7 @@ mod tests {
     use std::cmp::Ordering;
 
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::value::Numeric;

@@ -21,7 +21,7 @@ pub const CLASS: u32 = 2613;
 
 /// The owner and the privileges of a large object, as a stored value.
 pub fn encode_acl(acl: &Acl) -> Value {
-    Value::Bytes(postcard::to_stdvec(&(acl, acl.extension())).expect("names and numbers always serialize").into())
+    Value::Bytes(postcard::to_vec(&(acl, acl.extension())).expect("names and numbers always serialize").into())
 }
 
 /// The reverse of [`encode_acl`]. Errors: XX001.

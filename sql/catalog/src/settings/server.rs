@@ -4,12 +4,10 @@
 //! storage, it is 0, `off` or empty. Settings that would change results if they were ignored are not listed.
 
 use super::definitions::{ACCEPTED, Kind, SettingDefinition, setting};
+use crate::unicode;
 use crate::value::TIME_ZONE_VERSION;
 
 const NOT_APPLICABLE: &str = "Read-only, and has no counterpart in Quorate.";
-
-/// The version of Unicode that case mappings and character classes follow. A test compares the compiler's with it.
-const UNICODE_VERSION: &str = "17.0";
 
 const fn absent(name: &'static str, value: &'static str) -> SettingDefinition {
     setting(name, value, Kind::ReadOnly, NOT_APPLICABLE)
@@ -34,7 +32,7 @@ pub(super) static SERVER: &[SettingDefinition] = &[
         Kind::ReadOnly,
         "The release of the IANA time zone database.",
     ),
-    setting("quorate.unicode_version", UNICODE_VERSION, Kind::ReadOnly, "The version of Unicode's character tables."),
+    setting("quorate.unicode_version", unicode::VERSION, Kind::ReadOnly, "The version of Unicode's character tables."),
     setting("ssl", "off", Kind::ReadOnly, "Whether this instance offers TLS to clients."),
     setting("timezone_abbreviations", "Default", Kind::ReadOnly, "The set of time zone abbreviations."),
     setting("track_activities", "on", Kind::ReadOnly, "Sessions always report their statements."),
@@ -293,16 +291,3 @@ pub(super) static SERVER: &[SettingDefinition] = &[
     ignored("hnsw.iterative_scan", "off", Kind::Text),
     ignored("ivfflat.probes", "1", Kind::Text),
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Index entries and `citext` keys contain results of the standard library's tables. If this fails with a new
-    /// compiler, keep the old results behind a `Correction` before accepting the new version.
-    #[test]
-    fn the_compiler_has_the_stated_unicode_tables() {
-        let (major, minor, _) = char::UNICODE_VERSION;
-        assert_eq!(format!("{major}.{minor}"), UNICODE_VERSION);
-    }
-}

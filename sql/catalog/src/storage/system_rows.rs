@@ -116,7 +116,7 @@ impl SystemRow {
 }
 
 pub fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_stdvec(value).expect("numbers and bytes always serialise").into()
+    postcard::to_vec(value).expect("numbers and bytes always serialise").into()
 }
 
 pub fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {

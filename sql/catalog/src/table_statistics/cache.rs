@@ -179,7 +179,7 @@ impl StatisticsCache {
                 for purpose in [Purpose::Planning, Purpose::Display, Purpose::BulkWrite] {
                     if std::mem::take(entry.requested[purpose as usize].get_mut()) {
                         requests.push((*storage_id, purpose));
-                        entry.used_at = Some(now).filter(|_| purpose == Purpose::Planning).or(entry.used_at);
+                        entry.used_at = (purpose == Purpose::Planning).then_some(now).or(entry.used_at);
                     }
                 }
             }

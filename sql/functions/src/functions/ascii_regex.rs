@@ -3,7 +3,6 @@
 //! The `regex` crate's own ASCII mode matches bytes, so `.` and `[^a]` would split characters. Instead, each class
 //! and word boundary is replaced by its ASCII form, and case folding is spelled out.
 
-use std::convert::Infallible;
 use std::ops::Range;
 
 use regex_syntax::ast::{self, AssertionKind, Ast, ClassAsciiKind, ClassPerlKind, ClassSetItem, Flag, Span};
@@ -64,14 +63,14 @@ impl Rewriter<'_> {
 
 impl ast::Visitor for Rewriter<'_> {
     type Output = String;
-    type Err = Infallible;
+    type Err = !;
 
-    fn finish(mut self) -> Result<String, Infallible> {
+    fn finish(mut self) -> Result<String, !> {
         self.insert(self.pattern.len(), "");
         Ok(self.out)
     }
 
-    fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), !> {
         let range = bytes(node.span());
         match node {
             Ast::Flags(set) => self.take_flags(&set.flags),
@@ -94,7 +93,7 @@ impl ast::Visitor for Rewriter<'_> {
         Ok(())
     }
 
-    fn visit_post(&mut self, node: &Ast) -> Result<(), Infallible> {
+    fn visit_post(&mut self, node: &Ast) -> Result<(), !> {
         match node {
             Ast::Group(_) => self.insensitive = self.outer.pop().unwrap_or(self.insensitive),
             Ast::ClassBracketed(class) => self.insert(class.span.end.offset, ")"),
@@ -103,7 +102,7 @@ impl ast::Visitor for Rewriter<'_> {
         Ok(())
     }
 
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), !> {
         let range = bytes(item.span());
         match item {
             ClassSetItem::Perl(class) => self.replace(range, &ascii_class(class)),
@@ -122,7 +121,7 @@ impl ast::Visitor for Rewriter<'_> {
 #[cfg(test)]
 mod tests {
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use regex::RegexBuilder;
 
     use super::*;

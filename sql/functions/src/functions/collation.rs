@@ -12,6 +12,7 @@ use crate::databases::Ctype;
 use crate::error::Error;
 use crate::extended::citext::{Citext, lower_of};
 use crate::types::{Category, Type};
+use crate::unicode;
 use crate::value::{Value, mismatch};
 
 /// The name of [`collation_key`].
@@ -103,15 +104,15 @@ pub fn collated_case_mapping(name: &str) -> Option<FunctionSig> {
         "upper" => Body::Code(|_, arguments| {
             let (original, is_turkic) = (text(&arguments[0])?, has_dotless_i(text(&arguments[1])?));
             Ok(Value::text(if is_turkic {
-                original.replace('i', "İ").to_uppercase()
+                unicode::uppercase_text(&original.replace('i', "İ"))
             } else {
-                original.to_uppercase()
+                unicode::uppercase_text(original)
             }))
         }),
         "lower" => Body::Code(|_, arguments| {
             let (original, is_turkic) = (text(&arguments[0])?, has_dotless_i(text(&arguments[1])?));
             let dotted = is_turkic.then(|| original.replace('I', "ı").replace('İ', "i"));
-            Ok(Value::text(dotted.as_deref().unwrap_or(original).to_lowercase()))
+            Ok(Value::text(unicode::lowercase_text(dotted.as_deref().unwrap_or(original))))
         }),
         "casefold" => Body::Code(|_, arguments| {
             let (original, is_turkic) = (text(&arguments[0])?, has_dotless_i(text(&arguments[1])?));
@@ -142,8 +143,8 @@ fn fold_case(original: &str) -> String {
         match letter {
             'ı' => folded.push(letter),
             // Cherokee folds to upper case.
-            '\u{13A0}'..='\u{13FD}' | '\u{AB70}'..='\u{ABBF}' => folded.extend(letter.to_uppercase()),
-            _ => folded.extend(letter.to_lowercase().flat_map(char::to_uppercase).flat_map(char::to_lowercase)),
+            '\u{13A0}'..='\u{13FD}' | '\u{AB70}'..='\u{ABBF}' => folded.extend(unicode::uppercase(letter)),
+            _ => folded.extend(unicode::lowercase(letter).flat_map(unicode::uppercase).flat_map(unicode::lowercase)),
         }
     }
     folded
@@ -152,7 +153,7 @@ fn fold_case(original: &str) -> String {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 
@@ -166,7 +167,7 @@ mod tests {
         let kinds: [Kind; 3] = [
             (Value::Text, str::to_owned),
             (Value::Char, |text| text.trim_end_matches(' ').to_owned()),
-            (|text| Value::of(Citext(text)), str::to_lowercase),
+            (|text| Value::of(Citext(text)), unicode::lowercase_text),
         ];
         for (make, compared) in kinds {
             for _ in 0..2000 {

@@ -162,7 +162,7 @@ impl<'a> Writer<'a> {
                     let message = format!("\"{}\" is not a number", self.number);
                     return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
                 }
-                Part::Ordinal { upper_case: true } => self.out.push_str(&ordinal(&self.number).to_uppercase()),
+                Part::Ordinal { upper_case: true } => self.out.push_str(&ordinal(&self.number).to_ascii_uppercase()),
                 Part::Ordinal { upper_case: false } => self.out.push_str(ordinal(&self.number)),
                 Part::Literal(text) => self.out.push_str(text),
             }
@@ -307,7 +307,7 @@ fn roman(number: i64, upper_case: bool) -> String {
         }
         _ => out = "#".repeat(15),
     }
-    if upper_case { out } else { out.to_lowercase() }
+    if upper_case { out } else { out.to_ascii_lowercase() }
 }
 
 /// `to_number(text, pattern)`: the digits, sign and point found in the text, at the scale of the pattern.

@@ -51,7 +51,7 @@ pub(super) fn has(
 /// As [`has`], for an object that can have the `valid` privileges. The flag of `holds` means WITH GRANT OPTION.
 fn has_among(valid: Privileges, list: &Value, holds: impl Fn(Privileges, bool) -> bool) -> Result<Option<bool>, Error> {
     let mut has_any = false;
-    for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_uppercase()) {
+    for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_ascii_uppercase()) {
         let to_grant = word.strip_suffix(" WITH GRANT OPTION");
         let privilege = Privileges::named(to_grant.unwrap_or(&word)).filter(|named| valid.has_any(*named));
         let unknown =
@@ -168,7 +168,7 @@ pub(super) fn on_database(context: Context<'_>, a: &[Value]) -> Result<Value, Er
 /// `pg_has_role([user,] role, 'MEMBER' | 'USAGE')`
 pub(super) fn of_role(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     check_for_role(context, a, |rights, _, [role, list]| {
-        let (role, list) = (name_of_role(rights, role), list.as_str().unwrap_or_default().to_uppercase());
+        let (role, list) = (name_of_role(rights, role), list.as_str().unwrap_or_default().to_ascii_uppercase());
         let above = rights.roles.memberships_of(&rights.user, false);
         let holds = |word: &str| match word.trim() {
             "MEMBER" => above.contains(role),

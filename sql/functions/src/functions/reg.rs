@@ -18,6 +18,7 @@ use crate::parse::ddl::{RoutineKind, TextSearchKind};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::types::{Extended, Type};
+use crate::unicode;
 use crate::value::{Value, mismatch};
 
 type Context<'a> = &'a dyn EvalContext;
@@ -253,7 +254,7 @@ pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<
 fn unquoted(name: &str) -> String {
     match name.strip_prefix('"').and_then(|name| name.strip_suffix('"')) {
         Some(quoted) => quoted.replace("\"\"", "\""),
-        None => name.to_lowercase(),
+        None => unicode::lowercase_text(name),
     }
 }
 

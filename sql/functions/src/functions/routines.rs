@@ -218,7 +218,7 @@ fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     };
     Ok(format!(
         "CREATE OR REPLACE {} {}({})\n{} LANGUAGE {}\n{}{body}\n",
-        routine.kind.word().to_uppercase(),
+        routine.kind.word().to_ascii_uppercase(),
         qualified_name(&routine.schema.name, &routine.name),
         parameter_list(context, routine, false, true)?,
         result_text(context, routine)?.map(|result| format!(" RETURNS {result}\n")).unwrap_or_default(),

@@ -13,6 +13,7 @@ use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
 pub(super) use crate::extended::citext::lower_of;
 use crate::format::to_text;
+use crate::unicode::{is_alphanumeric, uppercase};
 use crate::value::{Array, Value, mismatch, row_memory};
 
 type Result<T> = std::result::Result<T, Error>;
@@ -102,7 +103,7 @@ pub(super) fn bit_length(context: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// The upper case of a character as one character, as PostgreSQL has it: `ß` stays as it is.
 pub(super) fn upper_of(c: char) -> char {
-    let mut upper = c.to_uppercase();
+    let mut upper = uppercase(c);
     let single = upper.next().filter(|_| upper.next().is_none());
     // Greek vowels with an iota subscript map to capitals with an iota adscript, a few code points later.
     let behind = match c {
@@ -155,7 +156,7 @@ pub(super) fn initial_capitals(ctype: Ctype, text: &str) -> String {
         } else {
             out.push(upper_of(c))
         }
-        inside = c.is_alphanumeric();
+        inside = is_alphanumeric(c);
     }
     out
 }

@@ -49,8 +49,8 @@ impl Case {
     /// `name` is capitalized or in upper case.
     fn apply(self, name: &str) -> String {
         match self {
-            Case::Upper => name.to_uppercase(),
-            Case::Lower => name.to_lowercase(),
+            Case::Upper => name.to_ascii_uppercase(),
+            Case::Lower => name.to_ascii_lowercase(),
             Case::Capitalized => name.to_owned(),
         }
     }
@@ -146,7 +146,7 @@ fn keyword(text: &str) -> Option<(&'static str, Case)> {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::context::testing::test_context;

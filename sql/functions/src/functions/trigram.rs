@@ -250,7 +250,7 @@ fn set_limit(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Er
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt as _, SeedableRng};
 
     use super::*;
 

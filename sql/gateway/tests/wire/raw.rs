@@ -485,7 +485,7 @@ async fn notices_and_changed_settings_come_with_the_answer() {
 #[tokio::test]
 async fn random_messages_leave_no_session_behind() {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt as _, SeedableRng};
     let server = Server::start().await;
     for seed in 0..150 {
         let mut random = StdRng::seed_from_u64(seed);

@@ -124,7 +124,8 @@ impl Reader<'_> {
             AlterOperation::ValidateConstraint(self.identifier()?)
         } else if self.words(&["ALTER", "CONSTRAINT"]) {
             let (name, first, start) = (self.identifier()?, self.enforcement(), self.parser.index());
-            let timing = Some(self.timing()?).filter(|_| self.parser.index() > start);
+            let timing = self.timing()?;
+            let timing = (self.parser.index() > start).then_some(timing);
             AlterOperation::AlterConstraint { name, timing, is_enforced: first.or_else(|| self.enforcement()) }
         } else if self.word("ALTER") {
             self.word("COLUMN");

@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn options_are_read_in_any_order_and_spelling() {
         use rand::seq::SliceRandom as _;
-        use rand::{Rng as _, SeedableRng as _};
+        use rand::{RngExt as _, SeedableRng as _};
 
         let mut options = [
             ("OWNER", "\"Ann\""),

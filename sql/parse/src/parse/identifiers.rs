@@ -2,9 +2,12 @@
 
 use sqlparser::ast;
 
+use crate::unicode;
+
 /// An identifier as the catalog spells it: lower case unless quoted, truncated to 63 bytes.
 pub fn fold(ident: &ast::Ident) -> String {
-    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
+    let mut name =
+        if ident.quote_style.is_some() { ident.value.clone() } else { unicode::lowercase_text(&ident.value) };
     if name.len() > MAX_NAME_BYTES {
         let mut end = MAX_NAME_BYTES;
         while !name.is_char_boundary(end) {

@@ -96,7 +96,7 @@ pub fn without_database<'n>(written: &'n str, database: &str) -> Result<&'n str,
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::parse::{Statement, parse_in};

@@ -452,7 +452,7 @@ pub fn relations(stored: &str) -> Vec<(String, String)> {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

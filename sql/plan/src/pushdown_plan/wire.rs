@@ -12,29 +12,7 @@ pub(super) fn malformed<E>(_: E) -> Error {
 
 /// Appends something to bytes.
 pub(super) fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Error> {
-    postcard::serialize_with_flavor(value, Append(out)).map_err(malformed)
-}
-
-struct Append<'a>(&'a mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Append<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
+    postcard::to_extend(value, out).map_err(malformed)
 }
 
 /// Bytes, which are written as what they are and not one by one.
@@ -81,7 +59,7 @@ pub fn encode_error(error: &Error) -> Vec<u8> {
     let rest = [detail, hint, context, schema, table, column, data_type, constraint].map(Clone::clone);
     let wire = WireError { code: code.as_str().to_owned(), message: message.clone(), position: *position, rest };
     // A value that cannot be encoded is decoded as corrupt data at the other end, which is an error too.
-    postcard::to_allocvec(&wire).unwrap_or_default()
+    postcard::to_vec(&wire).unwrap_or_default()
 }
 
 /// The error that [`encode_error`] was given; XX000 for other bytes.

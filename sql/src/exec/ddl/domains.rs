@@ -94,7 +94,8 @@ impl Editor<'_> {
             }
             DomainChange::NotNull(not_null) => domain.columns[0].not_null = *not_null,
             DomainChange::AddCheck(check) => {
-                validated = Some(self.add_domain_check(&mut domain, check).await?).filter(|_| check.valid);
+                let added = self.add_domain_check(&mut domain, check).await?;
+                validated = check.valid.then_some(added);
             }
             DomainChange::DropCheck { name, if_exists } => {
                 let Some(position) = self.if_exists(*if_exists, find_check(&domain, name))? else { return Ok(()) };

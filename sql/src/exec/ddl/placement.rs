@@ -57,7 +57,8 @@ impl Editor<'_> {
 
     pub(super) fn explicit_home(&self, table: &Table, slot: u32) -> Result<Option<u16>, Error> {
         self.require_level(Feature::HomePlacement.level(), "DISTRIBUTE BY HOME")?;
-        Ok(Some(home_slot(slot)?).filter(|_| !table.is_temporary()))
+        let slot = home_slot(slot)?;
+        Ok((!table.is_temporary()).then_some(slot))
     }
 
     /// Sets a distribution that a user has chosen. The table is pinned, so the placement advisor does not move it.

@@ -108,7 +108,8 @@ async fn apply(
             let key = (action != RowAction::Insert && table.has_storage()).then(|| key_of(&row)).transpose()?;
             let joined = row.split_off(2 * width + 1);
             row.truncate(2 * width);
-            let new = Some(row.split_off(width)).filter(|_| action != RowAction::Delete);
+            let new = row.split_off(width);
+            let new = (action != RowAction::Delete).then_some(new);
             let old = match key {
                 Some(key) => Some(changes.found(&plan.access, key, row)?),
                 None if action == RowAction::Insert => None,

@@ -44,7 +44,7 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 fn put_serialized(value: &impl serde::Serialize, out: &mut Vec<u8>) -> Result<(), Error> {
-    *out = postcard::to_extend(value, std::mem::take(out)).map_err(damaged)?;
+    *out = postcard::serialize_with_flavor(value, std::mem::take(out)).map_err(damaged)?;
     Ok(())
 }
 

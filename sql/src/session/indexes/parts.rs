@@ -78,7 +78,7 @@ impl Positions {
     }
 
     pub(super) fn encode(&self) -> Option<Bytes> {
-        postcard::to_extend(self, MARKER.to_vec()).ok().map(Bytes::from)
+        postcard::serialize_with_flavor(self, MARKER.to_vec()).ok().map(Bytes::from)
     }
 
     pub(super) fn incomplete(&self) -> Vec<usize> {
@@ -116,7 +116,7 @@ impl Driver<'_> {
         };
         match select(pin!(work), pin!(passes.keep_alive(context.database.gateways(), timer))).await {
             Either::Left((end, _)) => end,
-            Either::Right((never, _)) => match never {},
+            Either::Right((never, _)) => never,
         }
     }
 

@@ -1,7 +1,6 @@
 //! The messages with which a session has other gateways work on a divided index build or verification. They exist from
 //! feature level 5 on.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -67,7 +66,7 @@ pub(super) enum Response {
 
 impl Request {
     pub(super) async fn send(self, gateways: &dyn Gateways, gateway: u32) -> Option<Response> {
-        postcard::from_bytes(&gateways.request_index_step(gateway, &postcard::to_allocvec(&self).ok()?).await?).ok()
+        postcard::from_bytes(&gateways.request_index_step(gateway, &postcard::to_vec(&self).ok()?).await?).ok()
     }
 }
 
@@ -116,7 +115,7 @@ impl LivePasses {
     }
 
     /// Keeps the passes alive while they get no other request, as when the session waits for a row lock.
-    pub(super) async fn keep_alive(&self, gateways: &dyn Gateways, timer: &dyn Timer) -> Infallible {
+    pub(super) async fn keep_alive(&self, gateways: &dyn Gateways, timer: &dyn Timer) -> ! {
         loop {
             timer.sleep(KEEP_ALIVE_INTERVAL).await;
             let mut requests = Vec::new();

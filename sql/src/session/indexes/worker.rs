@@ -59,7 +59,7 @@ impl IndexWorker {
                 }
             };
             let response = response.unwrap_or_else(|error| Response::Failed(encode_error(&error)));
-            postcard::to_allocvec(&response).ok().map(Bytes::from)
+            postcard::to_vec(&response).ok().map(Bytes::from)
         })
     }
 

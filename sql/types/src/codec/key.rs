@@ -420,9 +420,9 @@ fn decode_numeric(input: &mut &[u8]) -> Result<Numeric, Error> {
             &mut long[..]
         }
     };
-    for (two, pair) in digits.chunks_exact_mut(2).zip(pairs) {
+    for (two, pair) in digits.as_chunks_mut().0.iter_mut().zip(pairs) {
         let pair @ ..=99 = (pair ^ flip) - 1 else { return Err(corrupt()) };
-        two.copy_from_slice(&[b'0' + pair / 10, b'0' + pair % 10]);
+        *two = [b'0' + pair / 10, b'0' + pair % 10];
     }
     let count = digits.len() - usize::from(digits.last() == Some(&b'0'));
     let scale = u16::try_from((count as i64 - i64::from(exponent)).max(0)).map_err(|_| corrupt())?;

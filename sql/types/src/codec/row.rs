@@ -381,7 +381,7 @@ fn write_varying(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Erro
         (Type::Extended(..) | Type::User(_), Value::Datum(_)) => (codec(ty)?.store)(value, out)?,
         // No table has such a column. In intermediate results, the fields may differ from row to row.
         (Type::Record(_), Value::Record(_)) => {
-            *out = postcard::to_extend(value, std::mem::take(out)).map_err(|_| corrupt())?;
+            *out = postcard::serialize_with_flavor(value, std::mem::take(out)).map_err(|_| corrupt())?;
         }
         (Type::Array(_), Value::Array(_)) => {
             let mut buffer = bytes::BytesMut::new();

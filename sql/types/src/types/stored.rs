@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn released_types_keep_their_bytes() {
-        let bytes = |ty: Type| postcard::to_allocvec(&ty).unwrap();
+        let bytes = |ty: Type| postcard::to_vec(&ty).unwrap();
         assert_eq!(bytes(Type::Numeric(Some((38, -3)))), [6, 1, 38, 253]);
         assert_eq!(bytes(Type::INTERVAL), [15]);
         assert_eq!(bytes(Type::Text.array()), [25, 9]);
@@ -145,7 +145,7 @@ mod tests {
             Type::record(vec![Field::new("a", Type::JSONB)]),
         ];
         for ty in Type::built_in().chain(modified) {
-            assert_eq!(postcard::from_bytes::<Type>(&postcard::to_allocvec(&ty).unwrap()).unwrap(), ty);
+            assert_eq!(postcard::from_bytes::<Type>(&postcard::to_vec(&ty).unwrap()).unwrap(), ty);
         }
     }
 }

@@ -125,7 +125,7 @@ impl TimeZone {
             TimeZone::Named(zone) => zone.abbreviation_at(utc).unwrap_or_else(|| signed_hours(zone.offset_at(utc))),
             TimeZone::Fixed { name, .. } => match name.strip_prefix('<').and_then(|rest| rest.split_once('>')) {
                 Some((quoted, _)) => quoted.to_owned(),
-                None => name.trim_end_matches(|c: char| !c.is_alphabetic()).to_owned(),
+                None => name.trim_end_matches(|c: char| !c.is_ascii_alphabetic()).to_owned(),
             },
             TimeZone::MoscowStandard(_) => self.name().to_owned(),
         }

@@ -4,7 +4,7 @@ use quorate_sql_types::types::Type;
 use quorate_sql_types::value::{Array, Dimension, SliceBounds, Value};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use crate::{check_encodings, parse};
 

@@ -1,7 +1,7 @@
 //! citext.
 
 use quorate_sql_types::types::Extended;
-use rand::Rng;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom;
 
 use crate::{check_encodings, parse};

@@ -3,7 +3,7 @@
 use quorate_sql_types::extended::hstore::Hstore;
 use quorate_sql_types::types::Extended;
 use quorate_sql_types::value::Value;
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -7,7 +7,7 @@ use quorate_sql_types::format::{FormatSettings, decode_text};
 use quorate_sql_types::key;
 use quorate_sql_types::row::RowCodec;
 use quorate_sql_types::types::{Extended, Type};
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

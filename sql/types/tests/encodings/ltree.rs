@@ -4,7 +4,7 @@ use quorate_sql_types::format::{FormatSettings, decode_text};
 use quorate_sql_types::types::Extended;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use crate::{check_encodings, parse, show};
 

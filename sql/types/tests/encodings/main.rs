@@ -24,7 +24,7 @@ use quorate_sql_types::row::RowCodec;
 use quorate_sql_types::types::Type;
 use quorate_sql_types::value::Value;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 const CASES: usize = 300;
 
@@ -50,7 +50,7 @@ fn check_encodings(ty: &Type, mut generate: impl FnMut(&mut StdRng) -> Value) {
         encode_binary(value, ty, &mut binary).unwrap();
         check("binary", decode_binary(&binary, ty).unwrap());
         check("row", codec.decode_column(&codec.encode(std::slice::from_ref(value)).unwrap(), 0).unwrap());
-        check("message", postcard::from_bytes(&postcard::to_allocvec(value).unwrap()).unwrap());
+        check("message", postcard::from_bytes(&postcard::to_vec(value).unwrap()).unwrap());
         let key = key::encode_key(1, [value]).unwrap();
         let decoded = key::decode_key(&key, std::slice::from_ref(ty)).unwrap().remove(0);
         assert_eq!((&decoded, hasher.hash_one(&decoded)), (value, hasher.hash_one(value)), "key of {text}");

@@ -7,7 +7,7 @@ use quorate_sql_types::extended::range::{Bound, Range};
 use quorate_sql_types::types::{Extended, Type, UserKind, UserType};
 use quorate_sql_types::value::Value;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::{CASES, check_encodings, parse, show};
 

@@ -10,7 +10,7 @@ use quorate_sql_types::row::write_value;
 use quorate_sql_types::types::Type;
 use quorate_sql_types::value::{Numeric, Value};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::check_encodings;
 
@@ -236,7 +236,7 @@ fn numbers_of_earlier_levels_keep_their_bytes() {
         let (value, mut key, mut row) = (Value::Numeric(n(text)), Vec::new(), Vec::new());
         key::encode_value(&value, &mut key).unwrap();
         write_value(&Type::Numeric(None), &value, &mut row).unwrap();
-        let message = postcard::to_allocvec(&value).unwrap();
+        let message = postcard::to_vec(&value).unwrap();
         (value.feature_level(), [key, row, message].map(hex::encode))
     };
     assert_eq!(encoded("12.50"), (1, ["010480020d3300", "02e204", "07c41302"].map(String::from)));

@@ -6,7 +6,7 @@ use quorate_sql_types::error::SqlState;
 use quorate_sql_types::format::{Charset, decode_binary};
 use quorate_sql_types::types::{Extended, Field, Type, UserKind, UserType};
 use quorate_sql_types::value::Value;
-use rand::Rng;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom;
 
 use crate::{check_encodings, parse};

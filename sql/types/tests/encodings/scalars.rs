@@ -4,7 +4,7 @@ use quorate_sql_types::extended::network::{Family, Inet, MacAddress};
 use quorate_sql_types::extended::timetz::TimeTz;
 use quorate_sql_types::types::Extended;
 use quorate_sql_types::value::{USECS_PER_DAY, Value};
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -1,6 +1,6 @@
 //! Single rows that are read, written, and compared-and-set, each in one statement: every one has to be linearizable.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! List-append during schema changes: columns and indexes are added and dropped, and types change. The lists must be
 //! unaffected, and a new column must have its default in every row.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 

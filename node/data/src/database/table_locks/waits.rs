@@ -36,7 +36,7 @@ const LATE: Duration = Duration::from_millis(150);
 const LAG_MAX: Duration = Duration::from_secs(1);
 
 fn encode(request: &Request) -> Bytes {
-    postcard::to_extend(request, vec![TABLE_LOCKS_TAG]).expect("numbers always serialize").into()
+    postcard::serialize_with_flavor(request, vec![TABLE_LOCKS_TAG]).expect("numbers always serialize").into()
 }
 
 fn gateway_of(txn: Txn) -> u32 {

@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, join_all};
 use quorate_raft::{InstanceId, abort_on_panic};
 use quorate_txn::protocol::{Operation, Request, Response, SenderVote, SetId};
 
-use super::{Receiver, Router, SERVE_PANICKED, SERVICE, decode_response, serve};
+use super::{DecodeError, Receiver, Router, SERVE_PANICKED, SERVICE, decode_response, serve};
 use crate::store::element::Element;
 
 /// Takes the place of the set in a message's header. No set has this id.
@@ -68,7 +68,7 @@ async fn serve_all(requests: Vec<(Option<Arc<Element>>, Request)>) -> Result<Byt
         let response = async move { serve(element?, request).await.ok() };
         responses.push(async move { if runs_inline { response.await } else { tokio::spawn(response).await.ok()? } });
     }
-    postcard::to_stdvec(&join_all(responses).await).map(Bytes::from).map_err(|error| error.to_string())
+    postcard::to_vec(&join_all(responses).await).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 fn encode(database: u32, requests: &[(SetId, Request)]) -> Bytes {
@@ -76,15 +76,15 @@ fn encode(database: u32, requests: &[(SetId, Request)]) -> Bytes {
     head.put_u32(database);
     head.put_u32(BATCH);
     let items: Vec<_> = requests.iter().map(|(set, request)| (set, request, request.sender_vote)).collect();
-    postcard::to_extend(&items, head).expect("a request has no unserialisable parts").into()
+    postcard::serialize_with_flavor(&items, head).expect("a request has no unserialisable parts").into()
 }
 
-fn decode(message: &[u8]) -> postcard::Result<impl Iterator<Item = (SetId, Request)> + use<>> {
+fn decode(message: &[u8]) -> Result<impl Iterator<Item = (SetId, Request)> + use<>, DecodeError> {
     let items: Vec<Item> = postcard::from_bytes(message)?;
     Ok(items.into_iter().map(|(set, request, sender_vote)| (set, Request { sender_vote, ..request })))
 }
 
-fn decode_responses(bytes: &[u8]) -> postcard::Result<Vec<Option<Response>>> {
+fn decode_responses(bytes: &[u8]) -> Result<Vec<Option<Response>>, DecodeError> {
     let responses: Vec<Option<&[u8]>> = postcard::from_bytes(bytes)?;
     responses.into_iter().map(|response| response.map(decode_response).transpose()).collect()
 }
@@ -116,6 +116,6 @@ mod tests {
         let response = |index| Response { clock: Timestamp::ZERO, term: Some(1), result: Ok(Reply::Valid { index }) };
         let responses = [Some(response(1)), None, Some(response(3))];
         let encoded = responses.clone().map(|response| response.map(|it| encode_response(it).unwrap()));
-        assert_eq!(decode_responses(&postcard::to_stdvec(&encoded[..]).unwrap()).unwrap(), responses);
+        assert_eq!(decode_responses(&postcard::to_vec(&encoded[..]).unwrap()).unwrap(), responses);
     }
 }

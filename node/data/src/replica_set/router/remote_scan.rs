@@ -70,7 +70,7 @@ impl Router {
         request: RemotePageRequest,
     ) -> Option<RemotePage> {
         let request: WireRequest = (self.database, set, request.at, request.index, request.read);
-        let message = postcard::to_stdvec(&request).ok()?;
+        let message = postcard::to_vec(&request).ok()?;
         let response = self.peers.call(to, Class::Bulk, SERVICE, message.into()).await.ok()?;
         let (output, resume, examined, work): WireResponse = postcard::from_bytes(&response)
             .inspect_err(|error| tracing::error!(instance = to, set, %error, "unexpected response from an instance"))
@@ -104,7 +104,7 @@ async fn serve(elements: Weak<Elements>, message: Bytes, received: Instant) -> R
     let element = elements.upgrade().and_then(|elements| elements.serving(database, set));
     let element = element.ok_or_else(|| format!("replica set {set} of database {database} is not loaded here"))?;
     let response = read_page(&*element, RemotePageRequest { at, index, read }).await?;
-    postcard::to_stdvec(&response).map(Bytes::from).map_err(|error| error.to_string())
+    postcard::to_vec(&response).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Refuses a page that has an error or needs the leader. The sender then reads it as usual.

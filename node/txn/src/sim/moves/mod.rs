@@ -160,7 +160,7 @@ impl Schema for Manager {
     }
 
     async fn request_step(&self, _: u32, step: &MoveStep) -> Option<StepResult> {
-        let step = postcard::from_bytes(&postcard::to_allocvec(step).unwrap()).unwrap();
+        let step = postcard::from_bytes(&postcard::to_vec(step).unwrap()).unwrap();
         let result = Mover::serve(&self.0.world.coordinator_of(0), self, step).await.ok()??;
         // Every third response is lost.
         (self.0.steps_served.fetch_add(1, Ordering::Relaxed) % 3 != 1).then_some(result)

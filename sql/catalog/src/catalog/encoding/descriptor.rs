@@ -210,7 +210,7 @@ fn damaged(cause: &str) -> Error {
 }
 
 fn pack(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, Vec::new()).expect("enums and types always serialize")
+    postcard::serialize_with_flavor(value, Vec::new()).expect("enums and types always serialize")
 }
 
 fn unpack<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, Error> {

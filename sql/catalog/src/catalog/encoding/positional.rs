@@ -54,12 +54,16 @@ impl TableSemantics {
 }
 
 pub(super) fn write(form: u8, value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, vec![form]).expect("a description always serialises")
+    postcard::serialize_with_flavor(value, vec![form]).expect("a description always serialises")
 }
 
 /// The privileges on a relation follow all else, if it has any.
 fn with_acl(row: Vec<u8>, acl: &Acl) -> Vec<u8> {
-    if acl.is_empty() { row } else { postcard::to_extend(acl, row).expect("a description always serialises") }
+    if acl.is_empty() {
+        row
+    } else {
+        postcard::serialize_with_flavor(acl, row).expect("a description always serialises")
+    }
 }
 
 fn take_acl(mut rest: &[u8]) -> Result<Acl, Error> {
@@ -93,7 +97,7 @@ pub(super) fn encode_table(table: &Table) -> Vec<u8> {
         &(table, &table.indexes, &table.checks, &table.foreign_keys, &table.references, &table.shadow_table, generated),
     );
     if let Some(semantics) = semantics {
-        row = postcard::to_extend(&semantics, row).expect("a description always serialises");
+        row = postcard::serialize_with_flavor(&semantics, row).expect("a description always serialises");
     }
     with_acl(row, &table.acl)
 }

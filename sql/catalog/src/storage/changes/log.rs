@@ -37,7 +37,7 @@ impl ChangeLog {
 
     /// Adds an entry without writing chunks. Errors: 54000.
     pub fn push(&mut self, entry: &Entry) -> Result<(), Error> {
-        let body = postcard::to_stdvec(entry).map_err(|error| Error::internal(error.to_string()))?;
+        let body = postcard::to_vec(entry).map_err(|error| Error::internal(error.to_string()))?;
         let too_long = |_| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "a change is too large for replication");
         self.tail.put_u32_le(body.len().try_into().map_err(too_long)?);
         self.tail.put_slice(&body);
@@ -140,7 +140,7 @@ pub fn history_rows(old: &Catalog, new: &Catalog, version: u64) -> Vec<(Bytes, B
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::super::Record;
     use super::*;

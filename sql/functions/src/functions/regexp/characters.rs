@@ -8,6 +8,7 @@ use crate::cancel::check_interrupt;
 use crate::databases::Ctype;
 use crate::error::Error;
 use crate::functions::strings::{lower_of, upper_of};
+use crate::unicode;
 
 /// No later character has a case.
 const LAST_CASED: u32 = 0x1_e9ff;
@@ -19,7 +20,7 @@ fn is_decimal(c: char) -> bool {
             Ok(HirKind::Class(hir::Class::Unicode(class))) => class.ranges().to_vec(),
             _ => unreachable!("regex-syntax is built with the Perl classes"),
         });
-    c.is_numeric() && DIGITS.iter().any(|range| (range.start()..=range.end()).contains(&c))
+    unicode::is_numeric(c) && DIGITS.iter().any(|range| (range.start()..=range.end()).contains(&c))
 }
 
 /// A named class, such as `[:alpha:]`.
@@ -68,16 +69,16 @@ impl Class {
             Class::Cntrl => c.is_control(),
             _ if ctype == Ctype::Ascii && !c.is_ascii() => false,
             Class::Alnum => c.is_ascii_digit() || is(Class::Alpha),
-            Class::Alpha => c.is_alphabetic() || (!c.is_ascii() && is_decimal(c)),
+            Class::Alpha => unicode::is_alphabetic(c) || (!c.is_ascii() && is_decimal(c)),
             Class::Ascii => c.is_ascii(),
             Class::Blank => matches!(c, ' ' | '\t'),
             Class::Digit => c.is_ascii_digit(),
             Class::Graph => is(Class::Print) && !is(Class::Space),
-            Class::Lower => c.is_lowercase() || upper_of(c) != c,
+            Class::Lower => unicode::is_lowercase(c) || upper_of(c) != c,
             Class::Print => !c.is_control() && !matches!(c, '\u{2028}' | '\u{2029}'),
             Class::Punct => is(Class::Graph) && !is(Class::Alnum),
             Class::Space => c.is_whitespace() && !matches!(c, '\u{85}' | '\u{a0}' | '\u{2007}' | '\u{202f}'),
-            Class::Upper => c.is_uppercase() || lower_of(c) != c,
+            Class::Upper => unicode::is_uppercase(c) || lower_of(c) != c,
             Class::Word => c == '_' || is(Class::Alnum),
             Class::Xdigit => c.is_ascii_hexdigit(),
         }

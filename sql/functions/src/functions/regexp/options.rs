@@ -2,6 +2,7 @@
 
 use super::syntax::invalid;
 use crate::error::{Error, SqlState};
+use crate::unicode;
 
 /// The grammar of a pattern.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -51,7 +52,7 @@ impl Options {
             (options.flavor, rest) = (Flavor::Advanced, advanced);
         }
         if options.flavor == Flavor::Advanced
-            && let Some(embedded) = rest.strip_prefix("(?").filter(|after| after.starts_with(char::is_alphabetic))
+            && let Some(embedded) = rest.strip_prefix("(?").filter(|after| after.starts_with(unicode::is_alphabetic))
         {
             let bad = || invalid("invalid embedded option");
             let (letters, body) = embedded.split_once(')').ok_or_else(bad)?;

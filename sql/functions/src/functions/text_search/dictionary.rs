@@ -126,7 +126,7 @@ impl Dictionary {
                     accepts = decode_text(value, &Type::Bool, &FormatSettings::default())?.is_true()?
                 }
                 (Snowball, "language") => {
-                    let found = LANGUAGES.get(&value.to_lowercase()[..]).and_then(|language| language.algorithm);
+                    let found = LANGUAGES.get(&value.to_ascii_lowercase()[..]).and_then(|language| language.algorithm);
                     let message = || format!("no Snowball stemmer available for language \"{value}\"");
                     algorithm = Some(found.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, message()))?);
                 }

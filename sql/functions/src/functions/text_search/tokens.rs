@@ -386,7 +386,7 @@ impl<'a> Iterator for Tokens<'a> {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt as _, SeedableRng};
 
     use super::*;
 

@@ -56,7 +56,7 @@ pub(super) fn jaccard(a: &[u8], b: &[u8]) -> f64 {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

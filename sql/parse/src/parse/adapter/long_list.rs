@@ -167,7 +167,7 @@ fn advance(start: Location, text: &str) -> Location {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use sqlparser::ast::{SelectItem, SetExpr, Spanned as _};
 
     use super::*;

@@ -97,7 +97,7 @@ fn has_json_prefix(name: &str) -> bool {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use crate::parse::{parse_expression, stored};
 

@@ -33,14 +33,14 @@ pub trait Walk {
 struct Walker<'a>(&'a mut dyn FnMut(WalkEvent<'_>));
 
 impl Walker<'_> {
-    fn report(&mut self, visited: WalkEvent<'_>) -> ControlFlow<std::convert::Infallible> {
+    fn report(&mut self, visited: WalkEvent<'_>) -> ControlFlow<!> {
         (self.0)(visited);
         ControlFlow::Continue(())
     }
 }
 
 impl ast::Visitor for Walker<'_> {
-    type Break = std::convert::Infallible;
+    type Break = !;
 
     fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Self::Break> {
         self.report(WalkEvent::Query(query))
@@ -93,14 +93,14 @@ pub enum RewriteEvent<'a> {
 struct Rewriter<'a>(&'a mut dyn FnMut(RewriteEvent<'_>));
 
 impl Rewriter<'_> {
-    fn report(&mut self, node: RewriteEvent<'_>) -> ControlFlow<std::convert::Infallible> {
+    fn report(&mut self, node: RewriteEvent<'_>) -> ControlFlow<!> {
         (self.0)(node);
         ControlFlow::Continue(())
     }
 }
 
 impl ast::VisitorMut for Rewriter<'_> {
-    type Break = std::convert::Infallible;
+    type Break = !;
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
         self.report(RewriteEvent::BeforeOperands(expr))

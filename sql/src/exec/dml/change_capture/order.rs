@@ -121,7 +121,7 @@ mod tests {
 
     use rand::rngs::StdRng;
     use rand::seq::SliceRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

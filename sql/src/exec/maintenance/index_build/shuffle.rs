@@ -55,7 +55,7 @@ impl Shuffle {
     pub(super) fn push(&mut self, Record { placement, key, value, .. }: &Record) -> Result<(), Error> {
         let Placement::Slot(slot) = *placement else { return Err(Error::internal("an index entry has no slot")) };
         let (count, encoded) = &mut self.batches[self.set_of_slot[usize::from(slot)]];
-        *encoded = postcard::to_extend(&(slot, key, value), std::mem::take(encoded))
+        *encoded = postcard::serialize_with_flavor(&(slot, key, value), std::mem::take(encoded))
             .map_err(|_| Error::internal("cannot encode an index entry"))?;
         *count += 1;
         Ok(())
@@ -77,7 +77,7 @@ impl Shuffle {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt as _, SeedableRng};
 
     use super::*;
 

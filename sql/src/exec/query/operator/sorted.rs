@@ -128,7 +128,8 @@ impl LimitWithTies {
         let skip =
             row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", frame)?.unwrap_or(0);
         let hint = remaining.map(|remaining| remaining.saturating_add(skip).saturating_add(1));
-        let input = Some(SelectStream::start(&plan.input, frame, hint)?).filter(|_| remaining != Some(0));
+        let input = SelectStream::start(&plan.input, frame, hint)?;
+        let input = (remaining != Some(0)).then_some(input);
         Ok(LimitWithTies { input, skip, remaining: remaining.unwrap_or(u64::MAX), last: None })
     }
 

@@ -12,6 +12,7 @@ use super::{Codec, Codecs, Encoding};
 use crate::error::Error;
 use crate::format::{FormatSettings, utf8};
 use crate::types::{Extended, Type};
+use crate::unicode;
 use crate::value::Datum;
 
 pub(super) const CODECS: Codecs = &[(&[Extended::Citext], Codec::of::<Citext>())];
@@ -19,7 +20,7 @@ pub(super) const CODECS: Codecs = &[(&[Extended::Citext], Codec::of::<Citext>())
 /// The lower case of a character as one character, as PostgreSQL has it: `Σ` is `σ` also at the end of a word.
 pub fn lower_of(c: char) -> char {
     // Only `İ` has a lower case of several characters, and the first of them is `i`.
-    c.to_lowercase().next().unwrap_or(c)
+    if c.is_ascii() { c.to_ascii_lowercase() } else { unicode::lowercase(c).next().unwrap_or(c) }
 }
 
 /// A value of type `citext`, as it was written.

@@ -17,6 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::format::input::invalid;
 use crate::format::{FormatSettings, utf8};
 use crate::types::{Extended, Type};
+use crate::unicode;
 use crate::value::Datum;
 
 pub(super) const CODECS: Codecs = &[
@@ -61,7 +62,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn label(&mut self) -> Result<&'a str, Error> {
-        match self.take_while(|it| it.is_alphanumeric() || matches!(it, '_' | '-')) {
+        match self.take_while(|it| unicode::is_alphanumeric(it) || matches!(it, '_' | '-')) {
             "" => Err(self.error()),
             long if long.chars().count() > MAX_LABEL_CHARACTERS => {
                 Err(Error::new(SqlState::NAME_TOO_LONG, "label string is too long")

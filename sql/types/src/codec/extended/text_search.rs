@@ -19,6 +19,7 @@ use super::{Codec, Codecs};
 use crate::error::{Error, SqlState};
 use crate::format::utf8;
 use crate::types::Extended;
+use crate::unicode;
 
 pub(super) const CODECS: Codecs = &[
     (&[Extended::TsVector], Codec::of::<TsVector>()),
@@ -47,8 +48,8 @@ pub fn is_space(c: char) -> bool {
 /// Whether a character is a letter. As in the C library, the digits of other scripts count as letters.
 pub fn is_letter(c: char) -> bool {
     // The blocks of decimal digits, without fractions, superscripts and circled numbers.
-    let is_digit = || matches!(c, '\u{660}'..='\u{1c59}' | '\u{ff10}'..='\u{ff19}') && c.is_numeric();
-    c.is_alphabetic() || is_digit()
+    let is_digit = || matches!(c, '\u{660}'..='\u{1c59}' | '\u{ff10}'..='\u{ff19}') && unicode::is_numeric(c);
+    unicode::is_alphabetic(c) || is_digit()
 }
 
 /// Reads the fields of a binary value.

@@ -27,7 +27,8 @@ pub enum Form {
     Fragment,
 }
 
-fn is_name(name: &[u8]) -> bool {
+fn is_name(name: &str) -> bool {
+    let name = name.as_bytes();
     let may_begin = |byte: &u8| byte.is_ascii_alphabetic() || !byte.is_ascii() || b"_:".contains(byte);
     name.first().is_some_and(may_begin)
         && name.iter().all(|it| may_begin(it) || it.is_ascii_digit() || b"-.".contains(it))
@@ -38,12 +39,12 @@ fn is_character(character: char) -> bool {
 }
 
 /// Whether the text between `&` and `;` is valid. A document type may define any name.
-fn is_reference(name: &[u8], has_document_type: bool) -> bool {
+fn is_reference(name: &str, has_document_type: bool) -> bool {
     let character = |digits: &[u8], radix| {
         let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
         char::from_u32(u32::from_str_radix(digits, radix).ok()?)
     };
-    match name {
+    match name.as_bytes() {
         b"lt" | b"gt" | b"amp" | b"apos" | b"quot" => true,
         [b'#', b'x', digits @ ..] => character(digits, 16).is_some_and(is_character),
         [b'#', digits @ ..] => character(digits, 10).is_some_and(is_character),
@@ -52,9 +53,9 @@ fn is_reference(name: &[u8], has_document_type: bool) -> bool {
 }
 
 /// The reader accepts an attribute directly after the closing quote of another.
-fn are_attributes_separated(tag: &[u8]) -> bool {
+fn are_attributes_separated(tag: &str) -> bool {
     let mut quote = None;
-    tag.windows(2).all(|pair| match (quote, pair[0]) {
+    tag.as_bytes().windows(2).all(|pair| match (quote, pair[0]) {
         (Some(open), byte) if open == byte => {
             quote = None;
             pair[1].is_ascii_whitespace()
@@ -72,11 +73,9 @@ fn is_tag(tag: &BytesStart<'_>, has_document_type: bool) -> bool {
     let mut names = Vec::new();
     for attribute in tag.attributes().with_checks(false) {
         let Ok(attribute) = attribute else { return false };
-        let mut references = attribute.value.split(|byte| *byte == b'&').skip(1);
-        let is_valid = |rest: &[u8]| {
-            rest.iter().position(|byte| *byte == b';').is_some_and(|end| is_reference(&rest[..end], has_document_type))
-        };
-        if !is_name(attribute.key.0) || attribute.value.contains(&b'<') || !references.all(is_valid) {
+        let mut references = attribute.value.split('&').skip(1);
+        let is_valid = |rest: &str| rest.split_once(';').is_some_and(|(name, _)| is_reference(name, has_document_type));
+        if !is_name(attribute.key.0) || attribute.value.contains('<') || !references.all(is_valid) {
             return false;
         }
         names.push(attribute.key.0);
@@ -109,8 +108,8 @@ pub fn form_of(text: &str) -> Result<Form, Error> {
             }
             Event::End(_) => depth.checked_sub(1).map(|outer| depth = outer).is_some(),
             Event::Text(text) => {
-                has_outer_text |= is_outside && !text.iter().all(u8::is_ascii_whitespace);
-                !text.windows(3).any(|part| part == b"]]>")
+                has_outer_text |= is_outside && !text.trim_ascii().is_empty();
+                !text.contains("]]>")
             }
             Event::CData(_) | Event::GeneralRef(_) => {
                 has_outer_text |= is_outside;
@@ -118,12 +117,12 @@ pub fn form_of(text: &str) -> Result<Form, Error> {
             }
             Event::Decl(declaration) => {
                 let is_standalone_valid =
-                    declaration.standalone().is_none_or(|it| it.is_ok_and(|it| matches!(&*it, b"yes" | b"no")));
+                    declaration.standalone().is_none_or(|it| it.is_ok_and(|it| matches!(&*it, "yes" | "no")));
                 start == 0 && declaration.version().is_ok() && is_standalone_valid
             }
             Event::DocType(_) => !std::mem::replace(&mut has_document_type, true) && roots == 0 && !has_outer_text,
             Event::PI(instruction) => {
-                is_name(instruction.target()) && !instruction.target().eq_ignore_ascii_case(b"xml")
+                is_name(instruction.target()) && !instruction.target().eq_ignore_ascii_case("xml")
             }
             Event::Comment(_) => true,
             Event::Eof if !is_outside => return Err(invalid("An element is not closed.".to_owned())),
@@ -155,9 +154,12 @@ impl Xml {
     fn declaration(&self) -> Option<(String, Option<String>, &str)> {
         let mut reader = Reader::from_str(self.0.starts_with("<?xml").then_some(&self.0)?);
         let Ok(Event::Decl(declaration)) = reader.read_event() else { return None };
-        let text = |bytes: std::borrow::Cow<'_, [u8]>| String::from_utf8_lossy(&bytes).into_owned();
         let rest = self.0.get(usize::try_from(reader.buffer_position()).ok()?..)?;
-        Some((text(declaration.version().ok()?), declaration.standalone().and_then(Result::ok).map(text), rest))
+        Some((
+            declaration.version().ok()?.into(),
+            declaration.standalone().and_then(Result::ok).map(String::from),
+            rest,
+        ))
     }
 
     /// The text without an XML declaration.

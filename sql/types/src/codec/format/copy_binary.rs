@@ -177,7 +177,7 @@ fn invalid_header(cause: &str) -> Error {
 mod tests {
     use bytes::BufMut as _;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, SqlState};
 use crate::types::Type;
+use crate::unicode;
 
 /// PostgreSQL's largest precision and scale of `numeric`. They are valid in a name, which keeps no modifier.
 const NUMERIC_MODIFIER_MAX: i64 = 1000;
@@ -60,9 +61,11 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
                 }
             }
             tokens.push(Token::Quoted(word));
-        } else if first.is_alphanumeric() || first == '_' {
+        } else if unicode::is_alphanumeric(first) || first == '_' {
             word.push(first);
-            word.extend(std::iter::from_fn(|| characters.next_if(|c| c.is_alphanumeric() || matches!(c, '_' | '$'))));
+            word.extend(std::iter::from_fn(|| {
+                characters.next_if(|c| unicode::is_alphanumeric(*c) || matches!(c, '_' | '$'))
+            }));
             tokens.push(match first.is_ascii_digit() {
                 true => Token::Number(word.parse().ok()?),
                 false => Token::Word(word.to_ascii_lowercase()),
@@ -232,7 +235,7 @@ fn check_numeric_modifiers(modifiers: &[i64]) -> Result<(), Error> {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Round trips of random descriptors, and their behaviour on unknown fields and damage.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::catalog::testing::table;

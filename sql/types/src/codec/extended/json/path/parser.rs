@@ -5,6 +5,7 @@ use super::{Arithmetic, Comparison, Expr, LAST_LEVEL, MAX_HEIGHT, Method, Preced
 use crate::cancel::check_interrupt;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Builder, Node};
+use crate::unicode;
 
 /// The canonical text needs at most two levels of recursion for each level of the tree.
 const MAX_RECURSION: usize = 2 * MAX_HEIGHT + 2;
@@ -81,7 +82,7 @@ impl<'a> Parser<'a> {
     fn is(&self, wanted: &str) -> bool {
         match &self.token {
             Token::Symbol(symbol) => *symbol == wanted,
-            Token::Word(word) => word.starts_with(char::is_alphabetic) && word.eq_ignore_ascii_case(wanted),
+            Token::Word(word) => word.starts_with(unicode::is_alphabetic) && word.eq_ignore_ascii_case(wanted),
             _ => false,
         }
     }
@@ -329,7 +330,7 @@ impl<'a> Parser<'a> {
                 Step::Decimal(self.integer()?, if self.accept(",")? { Some(self.integer()?) } else { None })
             }
             Some(method) => Step::Method(method),
-            None if ["date", "time", "time_tz", "timestamp", "timestamp_tz"].contains(&&*name.to_lowercase()) => {
+            None if ["date", "time", "time_tz", "timestamp", "timestamp_tz"].contains(&&*name.to_ascii_lowercase()) => {
                 let hint = "Extract the string, and cast it to a date or time type.";
                 return Err(Error::unsupported(format_args!("the jsonpath method .{name}()"), hint));
             }
