@@ -27,6 +27,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
+    quorate_budget::return_memory_promptly();
     let arguments = Arguments::parse();
     let log = match Log::start(std::io::stderr()) {
         Ok(log) => log,

@@ -69,7 +69,8 @@ pub(crate) fn s3(environment: AmazonS3Builder, url: &Url) -> Result<Store, Error
 
 /// The client for a `gs://` location.
 pub(crate) fn google(environment: GoogleCloudStorageBuilder, url: &Url) -> Result<Store, Error> {
-    let builder = configure!(environment, url);
+    // Bulk deletes need the JSON API, and an endpoint may serve only the XML one.
+    let builder = configure!(environment.with_disable_bulk_delete(true), url);
     if let Some(endpoint) = builder.get_config_value(&object_store::gcp::GoogleConfigKey::BaseUrl) {
         check_endpoint("GOOGLE_BASE_URL", &endpoint)?;
     }

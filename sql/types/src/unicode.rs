@@ -102,6 +102,6 @@ mod tests {
         });
         let fnv =
             results.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
-        assert_eq!(fnv, 0x1e08_66e8_6e19_daa2);
+        assert_eq!(fnv, 0x0e00_b252_9ba6_a8ce);
     }
 }

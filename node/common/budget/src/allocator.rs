@@ -110,6 +110,15 @@ pub(crate) fn has_grown() -> bool {
 /// is slow in the C library's allocator.
 pub struct CountingAllocator;
 
+/// Makes mimalloc return freed memory after a second, also in pieces smaller than a huge page. To be called before the
+/// process starts threads.
+pub fn return_memory_promptly() {
+    for option in [libmimalloc_sys::mi_option_allow_thp, libmimalloc_sys::mi_option_arena_purge_mult] {
+        // SAFETY: these options may change at any time, and no other thread reads them yet.
+        unsafe { libmimalloc_sys::mi_option_set(option, 1) };
+    }
+}
+
 /// mimalloc keeps freed memory for a second. In that time, a growing value can leave behind gigabytes of blocks that
 /// are too small to reuse.
 fn note_freed(size: usize) {
