@@ -28,7 +28,7 @@ async fn passwords_follow_an_encrypted_backup_in_both_directions() {
     let ((east, mut west), folder) = (two_grids(options.clone(), options).await, tempfile::tempdir().unwrap());
     let key = folder.path().join("key");
     std::fs::write(&key, "0123456789abcdef".repeat(4)).unwrap();
-    let location = format!("{} -keyFile {}", folder.path().join("backups").display(), key.display());
+    let location = format!("{} -keyFile {}", folder.path().display(), key.display());
     east.secure().await;
     east.session(1).batch("CREATE ROLE clerk LOGIN PASSWORD 'first-secret'").await.unwrap();
     east.admin().must(&format!("dbBackup demo -to {location} -continuous")).await;

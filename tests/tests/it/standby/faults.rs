@@ -104,14 +104,14 @@ async fn a_forced_promotion_goes_on_without_the_location_and_is_recorded_when_th
     promote_by_force(&west).await;
     assert_eq!(checksums(&west).await, expected);
     west.session(1).batch("CREATE TABLE kept AS SELECT 1 AS n").await.unwrap();
-    east.session(1).batch("INSERT INTO mark VALUES (-1)").await.unwrap();
+    east.session(1).batch("INSERT INTO mark VALUES (77)").await.unwrap();
 
     s3.set_behaviors(&[Behavior::Good]);
     await_superseded(&east).await;
     let saved = east.folder().join("saved");
     east.admin().must(&format!("dbStandby demo -rejoin {}", saved.display())).await;
     let export = fs::read_to_string(files(&saved).first().unwrap().join("mark.csv")).unwrap();
-    assert_eq!(export, "quorate_change,n\ninsert,-1\n");
+    assert_eq!(export, "quorate_change,n\ninsert,77\n");
     await_caught_up(&west, &east).await;
     assert_eq!(checksums(&east).await, checksums(&west).await);
     tokio::join!(east.finish(), west.finish());

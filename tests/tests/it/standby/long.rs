@@ -83,8 +83,8 @@ async fn the_console_and_the_alerts_report_lag_damage_and_a_superseded_primary()
     let ((mut east, mut west), folder) =
         (two_grids(one_instance(1), one_instance(1)).await, tempfile::tempdir().unwrap());
     let (location, address) = (folder.path().display().to_string(), format!("127.0.0.1:{}", east.port()));
-    let targets = [crate::probes::listen(&mut east).await, crate::probes::listen(&mut west).await].concat();
     create_standby(&east, &west, &location).await;
+    let targets = [crate::probes::listen(&mut east).await, crate::probes::listen(&mut west).await].concat();
     let (_prometheus, mut browser) = (start_prometheus(east.folder(), &address, &targets), Browser::open(&targets[1]));
     let await_alert = async |name: &str, is_firing: bool| {
         eventually(name, 2 * SETTLE, async || {
