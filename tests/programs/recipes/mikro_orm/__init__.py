@@ -3,7 +3,7 @@
 from programs.installers import Npm
 from programs.recipe import Context, Recipe
 
-RECIPE = Recipe(Npm(node=22))
+RECIPE = Recipe(Npm())
 
 
 @RECIPE.check("migrate")

@@ -5,7 +5,7 @@ from harness.ports import HOST
 from programs.installers import Npm
 from programs.recipe import Context, Recipe, expect_equal
 
-RECIPE = Recipe(Npm(node=22))
+RECIPE = Recipe(Npm())
 
 
 def expect_answer(context: Context, query: str, data: object) -> None:

@@ -4,7 +4,7 @@ from harness.http import request
 from programs.installers import Npm
 from programs.recipe import Context, Recipe, expect_equal
 
-RECIPE = Recipe(Npm(node=22))
+RECIPE = Recipe(Npm())
 
 
 def api(context: Context, method: str, path: str, body: object = None) -> object:
