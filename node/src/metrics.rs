@@ -48,6 +48,9 @@ metrics! {
         STORE_OVERHEAD: gauge quorate_store_overhead_bytes()
             "Estimate of the memory that the stores of the instance's elements take even while idle, in bytes. The \
              block cache shrinks by this amount, but at most by half.";
+        RESIDENT_ROWS: gauge quorate_resident_rows_bytes()
+            "Memory of the often read rows and index entries that are served without RocksDB, in bytes. The block \
+             cache shrinks by this amount, which is at most three eighths of it.";
         RESIDENT_MEMORY: gauge process_resident_memory_bytes()
             "Resident memory of the process, in bytes.";
         CPU: counter process_cpu_seconds_total()

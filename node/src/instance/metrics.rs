@@ -338,6 +338,7 @@ impl Monitor {
     fn write_elements(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         text.gauge(metrics::STORE_OVERHEAD, Some(running.elements.store_overhead_bytes()));
+        text.gauge(metrics::RESIDENT_ROWS, Some(running.elements.resident_bytes()));
         let quiescent = running.raft.groups().iter().filter(|group| group.is_quiescent()).count();
         text.gauge(metrics::QUIESCENT_ELEMENTS, Some(quiescent));
         let Some(desired_state) = running.management.desired_state() else { return };

@@ -91,6 +91,7 @@ mod rebuilds;
 mod recovery;
 mod released;
 mod replication;
+mod resident_rows;
 mod routines;
 mod row_versions;
 mod rows_read;

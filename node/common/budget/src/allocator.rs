@@ -95,9 +95,15 @@ impl ThreadCounters {
     }
 }
 
-/// The bytes that the process holds, excluding allocations by libraries in other languages.
+/// The bytes that the process holds, excluding allocations by libraries in other languages, and [`exempt`] ones.
 pub fn in_use() -> usize {
     usize::try_from(IN_USE.load(Ordering::Relaxed)).unwrap_or(0)
+}
+
+/// Stops counting allocated bytes, or with a negative number counts them again. For a cache whose memory comes out of
+/// that of an uncounted one, and so must not reduce what sessions may hold.
+pub fn exempt(bytes: isize) {
+    IN_USE.fetch_sub(bytes, Ordering::Relaxed);
 }
 
 /// Whether this thread has allocated memory since the last call.

@@ -22,7 +22,7 @@ mod thread_cache;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub use account::{Account, Charge, RetainedMemory, Usage, uncharged};
-pub use allocator::{CountingAllocator, in_use, return_memory_promptly};
+pub use allocator::{CountingAllocator, exempt, in_use, return_memory_promptly};
 pub use cpu_share::{CpuShare, CpuShares, Turns};
 pub use offload::{offload_if_long, run_blocking};
 pub use quota::Quota;

@@ -155,6 +155,11 @@ impl Elements {
         self.context.memory.overhead_bytes()
     }
 
+    /// See [`quorate_txn::store::StoreMemory::resident_bytes`].
+    pub fn resident_bytes(&self) -> usize {
+        self.context.memory.resident_bytes()
+    }
+
     /// A counter that rises whenever a status changes.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()

@@ -169,7 +169,7 @@ impl Store {
                 Ok(ControlFlow::Break(()))
             },
         )?;
-        batch.map_or(Ok(()), |batch| self.kv.write(batch))
+        batch.map_or(Ok(()), |batch| self.kv.write(&batch))
     }
 
     /// Adds the keys in a load's range that have changed since the window's first epoch. Ends the window once

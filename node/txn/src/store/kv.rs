@@ -5,7 +5,7 @@
 //! flush.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -149,6 +149,9 @@ impl<'a> KeyRange<'a> {
 /// The callback of a scan, with each entry's key and value.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
+/// The callback of [`Kv::scan_rows_briefly`].
+pub(crate) type BriefVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
 /// The callback of [`Kv::get_many`].
 pub(crate) type FoundCallback<'a> = &'a mut dyn FnMut(usize, &[u8]);
 
@@ -206,20 +209,26 @@ pub(crate) trait Kv: Send + Sync {
     /// rows.
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
 
+    /// Like [`Kv::scan`] in [`Family::Rows`], for optional work. It may give up at a long run of tombstones or at an
+    /// error, and then returns `false`.
+    fn scan_rows_briefly(&self, range: KeyRange<'_>, visit: BriefVisitor<'_>) -> bool {
+        self.scan(Family::Rows, range, &mut |key, value| Ok(visit(key, value))).is_ok()
+    }
+
     /// A cursor for many short scans.
     fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {
         Box::new(SeparateScans(self, family))
     }
 
     /// Writes a batch. It is visible at once and durable after a flush.
-    fn write(&self, batch: Batch) -> Result<(), StoreError>;
+    fn write(&self, batch: &Batch) -> Result<(), StoreError>;
 
     /// Builds a file for [`Kv::ingest`] from at least one row. Each value gets `head` before it.
     fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError>;
 
-    /// Adds a file's entries to [`Family::Rows`]. They are visible and durable at once. If their range has unflushed
-    /// changes, the store is flushed first.
-    fn ingest(&self, file: &Bytes) -> Result<(), StoreError>;
+    /// Adds a file's entries, which lie within `keys`, to [`Family::Rows`]. They are visible and durable at once. If
+    /// their range has unflushed changes, the store is flushed first.
+    fn ingest(&self, keys: Range<&[u8]>, file: &Bytes) -> Result<(), StoreError>;
 
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), StoreError>;
@@ -361,7 +370,7 @@ impl Kv for MemoryKv {
         Ok(())
     }
 
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+    fn write(&self, batch: &Batch) -> Result<(), StoreError> {
         let mut families = self.current.write();
         for (change, family, key, rest) in batch.changes() {
             let entries = families.entry(family).or_default();
@@ -379,7 +388,7 @@ impl Kv for MemoryKv {
         Ok(postcard::to_vec(&entries).expect("it has no unserialisable parts").into())
     }
 
-    fn ingest(&self, file: &Bytes) -> Result<(), StoreError> {
+    fn ingest(&self, _keys: Range<&[u8]>, file: &Bytes) -> Result<(), StoreError> {
         let entries: Vec<(Bytes, Bytes)> = postcard::from_bytes(file).expect("`build_file` has encoded it");
         let range = entries[0].0.clone()..=entries[entries.len() - 1].0.clone();
         let in_range = |families: &Families| {

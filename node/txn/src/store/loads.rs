@@ -184,7 +184,7 @@ impl Store {
         {
             self.flush(replicated)?;
         }
-        self.kv.ingest(&file.bytes)
+        self.kv.ingest(&file.first..&next_key(&file.last), &file.bytes)
     }
 
     /// [`Store::write`] for a batch that opens, commits or aborts loads. `committed` has the ranges of their keys.
@@ -195,7 +195,7 @@ impl Store {
         committed: &[Range<Bytes>],
     ) -> Result<(), StoreError> {
         self.write_through_caches(batch, committed, |batch| {
-            self.kv.write(batch).map(|()| self.resolving.set_open_loads(open))
+            self.kv.write(&batch).map(|()| self.resolving.set_open_loads(open))
         })
     }
 

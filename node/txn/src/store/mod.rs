@@ -7,6 +7,7 @@
 //! [`record`] describes the on-disk format, [`versions`] how rows are read, and [`thresholds`] what compaction drops.
 //! [`ledger`] tracks epochs, [`backlog`] committed writes that are not installed yet, [`gaps`] the ranges that scans
 //! may skip, [`journal`] the keys that have changed since an epoch, and [`loads`] the rows that arrive as files.
+//! [`resident`] keeps hot rows in memory.
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
@@ -22,10 +23,10 @@ mod pace;
 mod page;
 pub(crate) mod predicates;
 pub(crate) mod record;
+mod resident;
 mod resolving;
 pub(crate) mod rocks;
 pub(crate) mod staged;
-mod system_rows;
 pub(crate) mod thresholds;
 pub(crate) mod versions;
 
@@ -51,10 +52,10 @@ use loads::{Loads, PREFIX_ABORTED_LOAD, PREFIX_COMMITTED_LOAD, PREFIX_OPEN_LOAD}
 use outcome_filter::OutcomeFilter;
 pub use pace::Pace;
 use record::{OutcomeKind, PrepareRecord, StagedRecord};
+use resident::ResidentPool;
 use resolving::ResolvingKv;
 use rocks::RocksKv;
 pub use rocks::{StoreMemory, limit_compactions, verify_files};
-use system_rows::SystemRowCache;
 use thresholds::{DurableThresholds, Thresholds};
 
 /// First bytes of the value of `format` in `meta`.
@@ -166,7 +167,6 @@ pub(crate) struct Store {
     resolving: Arc<ResolvingKv>,
     path: PathBuf,
     durable_thresholds: Arc<DurableThresholds>,
-    system_rows: SystemRowCache,
     outcome_filter: OutcomeFilter,
     gaps: Gaps,
     backlog: SharedBacklog,
@@ -185,27 +185,30 @@ impl Store {
         let durable = Arc::new(DurableThresholds::default());
         let (kv, path): (Arc<dyn Kv>, PathBuf) = match location {
             StoreLocation::Directory { path, memory, create } => {
-                let init: Option<InitStore<'_>> = if *create { Some(&|kv| kv.write(initial_batch())) } else { None };
+                let init: Option<InitStore<'_>> = if *create { Some(&|kv| kv.write(&initial_batch())) } else { None };
                 (Arc::new(RocksKv::open(path, memory, &durable, init)?), path.clone())
             }
             StoreLocation::Memory(disk) => {
                 let is_new = disk.is_empty();
                 let kv = MemoryKv::open(disk, &durable);
                 if is_new {
-                    kv.write(initial_batch())?;
+                    kv.write(&initial_batch())?;
                     kv.flush()?;
                 }
                 (Arc::new(kv), PathBuf::from("(memory)"))
             }
         };
-        let (system_rows, outcome_filter, gaps, backlog, windows) = Default::default();
-        let resolving = Arc::new(ResolvingKv::new(kv, path.clone()));
+        let (outcome_filter, gaps, backlog, windows) = Default::default();
+        let pool = match location {
+            StoreLocation::Directory { memory, .. } => memory.resident_pool().clone(),
+            StoreLocation::Memory(_) => Arc::new(ResidentPool::tiny()),
+        };
+        let resolving = Arc::new(ResolvingKv::new(kv, &pool, path.clone()));
         let store = Store {
             kv: resolving.clone(),
             resolving,
             path,
             durable_thresholds: durable,
-            system_rows,
             outcome_filter,
             gaps,
             backlog,
@@ -338,7 +341,7 @@ impl Store {
     }
 
     pub(crate) fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.write_through_caches(batch, &[], |batch| self.kv.write(batch))
+        self.write_through_caches(batch, &[], |batch| self.kv.write(&batch))
     }
 
     fn write_through_caches(
@@ -348,7 +351,7 @@ impl Store {
         write: impl FnOnce(Batch) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.outcome_filter.record(&batch);
-        self.system_rows.wrap_write(batch, |batch| self.gaps.wrap_write(batch, committed_loads, write))
+        self.gaps.wrap_write(batch, committed_loads, write)
     }
 
     /// Passes the newest version of a row to `found`, and returns whether there is one.
@@ -359,7 +362,7 @@ impl Store {
             found(&version);
             return Ok(true);
         }
-        self.system_rows.get(&*self.kv, key, found)
+        self.kv.get(Family::Rows, key, found)
     }
 
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {

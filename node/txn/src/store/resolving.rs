@@ -6,9 +6,11 @@
 //!
 //! A load's timestamps are written before it leaves the open loads, so a reader that checks the staged writes first and
 //! the rows second misses nothing.
+//!
+//! The versions come from the [resident rows](super::resident) where possible, which keep them unresolved.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -18,10 +20,12 @@ use parking_lot::{Mutex, RwLock};
 
 use super::StoreError;
 use super::kv::{
-    Batch, Completion, Cursor, EntryVisitor, Family, FileRows, FoundCallback, KeyRange, Kv, ReclaimRequest, Visitor,
+    Batch, Completion, Cursor, EntryVisitor, Family, FileRows, FoundCallback, KeyRange, Kv, ReclaimRequest,
+    SeparateScans, Visitor,
 };
 use super::loads::{OpenLoads, committed_key};
 use super::record::{self, VersionHead};
+use super::resident::{ResidentPool, ResidentRows};
 use crate::protocol::TxnId;
 
 /// Beyond this many loads, the cache of their timestamps is cleared.
@@ -29,6 +33,7 @@ const CACHED_LOADS_MAX: usize = 16 << 10;
 
 pub(super) struct ResolvingKv {
     kv: Arc<dyn Kv>,
+    resident: ResidentRows,
     path: PathBuf,
     has_open_loads: AtomicBool,
     open_loads: RwLock<Arc<OpenLoads>>,
@@ -71,12 +76,12 @@ impl Resolver {
 }
 
 impl ResolvingKv {
-    pub(super) fn new(kv: Arc<dyn Kv>, path: PathBuf) -> Self {
+    pub(super) fn new(kv: Arc<dyn Kv>, pool: &Arc<ResidentPool>, path: PathBuf) -> Self {
         let (has_open_loads, open_loads, committed) = Default::default();
-        ResolvingKv { kv, path, has_open_loads, open_loads, committed }
+        ResolvingKv { kv, resident: ResidentRows::new(pool), path, has_open_loads, open_loads, committed }
     }
 
-    /// The store with its indirect versions as they are.
+    /// The store with its indirect versions as they are. Only for reads, since it bypasses the resident rows.
     pub(super) fn unresolved(&self) -> &dyn Kv {
         &*self.kv
     }
@@ -115,22 +120,33 @@ impl ResolvingKv {
         Ok(head)
     }
 
-    /// Calls `scan` with a visitor that resolves each version for `visit`.
+    /// Scans `rows`, with `stored` for the part that is not resident.
     fn scan_resolved(
         &self,
+        stored: &mut dyn Cursor,
+        range: KeyRange<'_>,
         visit: Visitor<'_>,
-        scan: impl FnOnce(Visitor<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let mut resolver = Resolver::default();
-        scan(&mut |key, stored| visit(key, resolver.resolve(stored, |txn| self.head_of(txn))?))
+        let mut visit = |key: &[u8], version: &[u8]| visit(key, resolver.resolve(version, |txn| self.head_of(txn))?);
+        self.resident.scan(&*self.kv, stored, range, &mut visit)
     }
 }
 
-struct ResolvingCursor<'a>(&'a ResolvingKv, Box<dyn Cursor + 'a>);
+/// A cursor over the stored rows that is opened by its first scan, since resident rows often make it unnecessary.
+struct LazyCursor<'a>(&'a dyn Kv, Option<Box<dyn Cursor + 'a>>);
+
+impl Cursor for LazyCursor<'_> {
+    fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
+        self.1.get_or_insert_with(|| self.0.cursor(Family::Rows)).scan(range, visit)
+    }
+}
+
+struct ResolvingCursor<'a>(&'a ResolvingKv, LazyCursor<'a>);
 
 impl Cursor for ResolvingCursor<'_> {
     fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
-        self.0.scan_resolved(visit, |visit| self.1.scan(range, visit))
+        self.0.scan_resolved(&mut self.1, range, visit)
     }
 }
 
@@ -140,7 +156,7 @@ impl Kv for ResolvingKv {
             return self.kv.get(family, key, found);
         }
         let mut result = Ok(());
-        let exists = self.kv.get(family, key, &mut |stored| {
+        let exists = self.resident.get(&*self.kv, key, &mut |stored| {
             result = Resolver::default().resolve(stored, |txn| self.head_of(txn)).map(&mut *found);
         })?;
         result.map(|()| exists)
@@ -151,27 +167,27 @@ impl Kv for ResolvingKv {
             return self.kv.get_many(family, keys, found);
         }
         let (mut resolver, mut result) = (Resolver::default(), Ok(()));
-        self.kv.get_many(
-            family,
-            keys,
-            &mut |index, stored| match resolver.resolve(stored, |txn| self.head_of(txn)) {
-                Ok(version) => found(index, version),
-                Err(error) => result = Err(error),
-            },
-        )?;
+        self.resident.get_many(&*self.kv, keys, &mut |index, stored| match resolver
+            .resolve(stored, |txn| self.head_of(txn))
+        {
+            Ok(version) => found(index, version),
+            Err(error) => result = Err(error),
+        })?;
         result
     }
 
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
         match family {
-            Family::Rows => self.scan_resolved(visit, |visit| self.kv.scan(family, range, visit)),
+            Family::Rows => self.scan_resolved(&mut SeparateScans(&*self.kv, family), range, visit),
             _ => self.kv.scan(family, range, visit),
         }
     }
 
     fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {
-        let cursor = self.kv.cursor(family);
-        if family == Family::Rows { Box::new(ResolvingCursor(self, cursor)) } else { cursor }
+        match family {
+            Family::Rows => Box::new(ResolvingCursor(self, LazyCursor(&*self.kv, None))),
+            _ => self.kv.cursor(family),
+        }
     }
 
     /// The rows of a load that commits during the visit may appear, with their later timestamps.
@@ -194,16 +210,16 @@ impl Kv for ResolvingKv {
         kv.visit_snapshot(family, Box::new(visit_resolved), Box::new(done));
     }
 
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.kv.write(batch)
+    fn write(&self, batch: &Batch) -> Result<(), StoreError> {
+        self.resident.write(&*self.kv, batch)
     }
 
     fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError> {
         self.kv.build_file(head, rows)
     }
 
-    fn ingest(&self, file: &Bytes) -> Result<(), StoreError> {
-        self.kv.ingest(file)
+    fn ingest(&self, keys: Range<&[u8]>, file: &Bytes) -> Result<(), StoreError> {
+        self.resident.wrap_ingest(keys.clone(), || self.kv.ingest(keys, file))
     }
 
     fn flush(&self) -> Result<(), StoreError> {

@@ -17,6 +17,7 @@ mod verify;
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Weak, mpsc};
@@ -39,8 +40,8 @@ use self::sweep::Sweep;
 pub use self::verify::verify_files;
 use super::StoreError;
 use super::kv::{
-    Batch, Change, Completion, Cursor, EntryVisitor, Family, FileRows, FoundCallback, InitStore, KeyRange, Kv,
-    ReclaimRequest, Visitor,
+    Batch, BriefVisitor, Change, Completion, Cursor, EntryVisitor, Family, FileRows, FoundCallback, InitStore,
+    KeyRange, Kv, ReclaimRequest, Visitor,
 };
 use super::thresholds::DurableThresholds;
 
@@ -338,11 +339,15 @@ impl Kv for RocksKv {
         self.scan_range(family, range, true, visit)
     }
 
+    fn scan_rows_briefly(&self, range: KeyRange<'_>, visit: BriefVisitor<'_>) -> bool {
+        self.scan_until_tombstones(range, visit)
+    }
+
     fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {
         Box::new(RocksCursor::new(self, family))
     }
 
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+    fn write(&self, batch: &Batch) -> Result<(), StoreError> {
         let changes = batch.changes();
         self.bytes_since_flush.fetch_add(batch.size(), Ordering::Relaxed);
         let mut out = WriteBatch::with_capacity_bytes(batch.size() + 16 * changes.len() + 16);
@@ -356,14 +361,14 @@ impl Kv for RocksKv {
                 Change::DeleteRange => out.delete_range_cf(family, key, rest),
             }
         }
-        self.row_cache.wrap_write(&batch, || self.db.write_opt(out, &self.write_options).map_err(|e| self.damaged(&e)))
+        self.row_cache.wrap_write(batch, || self.db.write_opt(out, &self.write_options).map_err(|e| self.damaged(&e)))
     }
 
     fn build_file(&self, head: &[u8], rows: FileRows<'_, '_>) -> Result<Bytes, StoreError> {
         self.build_sorted_file(head, rows)
     }
 
-    fn ingest(&self, file: &Bytes) -> Result<(), StoreError> {
+    fn ingest(&self, _keys: Range<&[u8]>, file: &Bytes) -> Result<(), StoreError> {
         self.ingest_sorted_file(file)
     }
 

@@ -134,8 +134,9 @@ impl Store {
 
     pub(super) fn installed_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
         let mut visible = None;
-        self.system_rows
-            .get(&*self.kv, key, &mut |version| visible = Some(visibility(at, version).map(|visible| visible.row())))?;
+        self.kv.get(Family::Rows, key, &mut |version| {
+            visible = Some(visibility(at, version).map(|visible| visible.row()))
+        })?;
         match visible {
             None => Ok(RowAt::Absent),
             Some(visible) => match visible.ok_or_else(|| self.malformed(Family::Rows))? {
@@ -282,7 +283,7 @@ impl Store {
         }
         // If the newest version is in the backlog, the previous one is still in `rows`.
         let mut found = false;
-        self.system_rows.get(&*self.kv, key, &mut |version| {
+        self.kv.get(Family::Rows, key, &mut |version| {
             found = VersionHead::decode(version).is_some_and(|head| is_later_deletion(&head));
         })?;
         let start = record::history_key(key, Timestamp(u64::MAX));

@@ -30,7 +30,7 @@ impl Table {
         let version = VersionHead::single(self.ago(0), TxnId(1), deleted).encode((!deleted).then_some(b"row"));
         let mut batch = Batch::default();
         rows.for_each(|row| batch.put(Family::Rows, row.to_be_bytes(), &version));
-        self.gaps.wrap_write(batch, &[], |batch| self.kv.write(batch)).unwrap();
+        self.gaps.wrap_write(batch, &[], |batch| self.kv.write(&batch)).unwrap();
     }
 
     /// Returns the first `limit` keys that are not deleted as of `at`, and the number of entries visited.
@@ -135,7 +135,7 @@ fn row_written_during_gap_verification_is_found() {
     batch.put(Family::Rows, 7usize.to_be_bytes(), VersionHead::single(table.ago(0), TxnId(2), false).encode(Some(b"")));
     table.gaps.wrap_write(batch, &[], |batch| {
         assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0.len(), 0);
-        table.kv.write(batch).unwrap();
+        table.kv.write(&batch).unwrap();
     });
     assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0, [7usize.to_be_bytes()]);
 

@@ -123,7 +123,7 @@ mod tests {
             let mut batch = Batch::default();
             key_run(900).for_each(|key| batch.put(Family::Staged, key, key));
             key_run(600).for_each(|key| batch.delete(Family::Staged, key));
-            kv.write(batch).unwrap();
+            kv.write(&batch).unwrap();
             if round % 10 == 9 {
                 kv.flush().unwrap();
             }

@@ -85,7 +85,7 @@ mod tests {
 
     fn ingest(kv: &RocksKv, key: &[u8], value: &[u8]) {
         let file = kv.build_file(&record::indirect_head(TxnId(1)), &mut [(key, value)].into_iter()).unwrap();
-        kv.ingest(&file).unwrap();
+        kv.ingest(key..&crate::protocol::next_key(key), &file).unwrap();
     }
 
     fn value(kv: &RocksKv, key: &[u8]) -> Option<Vec<u8>> {
@@ -112,7 +112,7 @@ mod tests {
         let (kv, mut batch) = (open(&path), Batch::default());
         batch.delete(Family::Rows, b"k");
         batch.put(Family::Meta, b"position", b"1");
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         ingest(&kv, b"k", b"loaded");
         kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
         fs::create_dir(&copy).unwrap();

@@ -7,9 +7,13 @@ use rocksdb::Cache;
 use super::overhead::Overhead;
 use super::row_cache::RowCache;
 use crate::store::Pace;
+use crate::store::resident::ResidentPool;
 
 /// The row cache takes additional memory: the size of the block cache divided by this.
 const ROW_CACHE_SHARE: usize = 4;
+
+/// Resident rows may take this many eighths of the block cache.
+const RESIDENT_EIGHTHS: usize = 3;
 
 /// The smallest and the default target size of a compaction's output files.
 const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
@@ -21,6 +25,7 @@ pub struct StoreMemory {
     pub(super) cache_bytes: usize,
     pub(super) overhead: Arc<Overhead>,
     pub(super) rows: Arc<RowCache>,
+    resident: Arc<ResidentPool>,
     pub(super) write_buffer_bytes: usize,
     pub(super) open_files: i32,
     pub(super) file_bytes: u64,
@@ -41,8 +46,11 @@ impl StoreMemory {
         // In this cache, a hit takes no lock and reorders no list. The argument 0 makes the cache estimate the size of
         // entries itself.
         let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
+        let overhead = Arc::new(Overhead::new(cache.clone(), cache_bytes));
+        let (limit, charged) = (cache_bytes / 8 * RESIDENT_EIGHTHS, overhead.clone());
         StoreMemory {
-            overhead: Arc::new(Overhead::new(cache.clone(), cache_bytes)),
+            overhead,
+            resident: Arc::new(ResidentPool::new(limit, move |bytes| charged.set_resident_bytes(bytes))),
             cache,
             cache_bytes,
             rows: Arc::new(RowCache::new(cache_bytes / ROW_CACHE_SHARE)),
@@ -68,6 +76,15 @@ impl StoreMemory {
     /// memory.
     pub fn overhead_bytes(&self) -> usize {
         self.overhead.bytes()
+    }
+
+    /// The memory of the rows that are resident. The block cache shrinks by this much too.
+    pub fn resident_bytes(&self) -> usize {
+        self.resident.bytes()
+    }
+
+    pub(in crate::store) fn resident_pool(&self) -> &Arc<ResidentPool> {
+        &self.resident
     }
 
     /// Sets how many files each store keeps open. The default is 256.

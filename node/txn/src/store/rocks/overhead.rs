@@ -1,10 +1,10 @@
-//! Accounts for the memory that an open store takes even while it is idle.
+//! Shrinks the block cache by the memory of open stores and of resident rows.
 //!
-//! Quorate's counting allocator does not see RocksDB's allocations. So each store is charged a fixed amount, and the
-//! block cache shrinks by that much. The charge never causes work to be refused, and the cache keeps at least half of
-//! its size.
+//! Quorate's counting allocator does not see RocksDB's allocations. So each store is charged a fixed amount, which it
+//! takes even while it is idle. The charge never causes work to be refused, and takes at most half of the cache.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use rocksdb::Cache;
@@ -15,10 +15,16 @@ const STORE_BYTES: usize = 1536 << 10;
 
 /// The stores that share one block cache.
 pub(super) struct Overhead {
-    /// The cache, and the number of open stores.
-    state: Mutex<(Cache, usize)>,
-    /// The size of the cache without any store.
+    charges: Mutex<Charges>,
+    /// The size of the cache without any charge, and its current size.
     cache_bytes: usize,
+    cache_capacity: AtomicUsize,
+}
+
+struct Charges {
+    cache: Cache,
+    stores: usize,
+    resident_bytes: usize,
 }
 
 /// The charge for one store, until it is dropped.
@@ -26,11 +32,16 @@ pub(super) struct Reservation(Arc<Overhead>);
 
 impl Overhead {
     pub(super) fn new(cache: Cache, cache_bytes: usize) -> Overhead {
-        Overhead { state: Mutex::new((cache, 0)), cache_bytes }
+        let charges = Mutex::new(Charges { cache, stores: 0, resident_bytes: 0 });
+        Overhead { charges, cache_bytes, cache_capacity: cache_bytes.into() }
     }
 
     pub(super) fn stores(&self) -> usize {
-        self.state.lock().1
+        self.charges.lock().stores
+    }
+
+    pub(super) fn cache_capacity(&self) -> usize {
+        self.cache_capacity.load(Ordering::Relaxed)
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -42,10 +53,24 @@ impl Overhead {
         Reservation(self.clone())
     }
 
+    pub(super) fn set_resident_bytes(&self, bytes: usize) {
+        self.change(|charges| {
+            let before = std::mem::replace(&mut charges.resident_bytes, bytes);
+            quorate_budget::exempt(bytes.wrapping_sub(before).cast_signed());
+        });
+    }
+
     fn add_stores(&self, count: isize) {
-        let (cache, stores) = &mut *self.state.lock();
-        *stores = stores.saturating_add_signed(count);
-        cache.set_capacity(self.cache_bytes - (*stores * STORE_BYTES).min(self.cache_bytes / 2));
+        self.change(|charges| charges.stores = charges.stores.saturating_add_signed(count));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Charges)) {
+        let mut charges = self.charges.lock();
+        change(&mut charges);
+        let charged = (charges.stores * STORE_BYTES).min(self.cache_bytes / 2) + charges.resident_bytes;
+        let capacity = self.cache_bytes.saturating_sub(charged);
+        charges.cache.set_capacity(capacity);
+        self.cache_capacity.store(capacity, Ordering::Relaxed);
     }
 }
 

@@ -100,11 +100,11 @@ mod tests {
                 batch.put(family, [&[table][..], &noise].concat(), noise);
             }
         }
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.compact().unwrap();
         let mut batch = Batch::default();
         batch.delete_range(family, [2], [3]);
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.flush().unwrap();
         let bytes = || kv.files(family).unwrap().iter().map(|file| file.bytes).sum::<u64>();
         let (before, dead) = (bytes(), Some((&[2][..], &[3][..])));

@@ -3,11 +3,11 @@
 //! A long scan of rows stops filling the block cache once the cache is full. Otherwise, scanning a table larger than
 //! the cache would evict each of the table's blocks before it is read again, and the blocks of other sessions too.
 
-use rocksdb::ReadOptions;
+use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::RocksKv;
 use crate::store::StoreError;
-use crate::store::kv::{Family, KeyRange, Visitor};
+use crate::store::kv::{BriefVisitor, Family, KeyRange, Visitor};
 use crate::store::page::resume_after;
 
 /// Every scan caches the blocks of this many entries, even if the cache is full. A table that is scanned often
@@ -16,6 +16,8 @@ const CACHED_ENTRIES: usize = 1024;
 /// The cache counts as full from this percentage on.
 const FULL_PERCENT: usize = 90;
 const READ_AHEAD_BYTES: usize = 128 << 10;
+/// The most tombstones and overwritten entries that one step of a brief scan skips.
+const BRIEF_SKIPS_MAX: u64 = 256;
 
 impl RocksKv {
     pub(super) fn scan_range(
@@ -26,23 +28,11 @@ impl RocksKv {
         visit: Visitor<'_>,
     ) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
-        options.set_total_order_seek(range.start.is_none());
-        if let Some(start) = range.start {
-            options.set_iterate_lower_bound(start);
-        }
-        if let Some(end) = range.end {
-            options.set_iterate_upper_bound(end);
-        }
         if !fills_cache {
             options.fill_cache(false);
             options.set_readahead_size(READ_AHEAD_BYTES);
         }
-        let mut iterator = self.iterator(family, options);
-        match (range.reverse, range.start) {
-            (false, Some(start)) => iterator.seek(start),
-            (false, None) => iterator.seek_to_first(),
-            (true, _) => iterator.seek_to_last(),
-        }
+        let mut iterator = self.seek_range(family, range, options);
         let mut entries = 0;
         while let Some((key, value)) = iterator.item() {
             if visit(key, value)?.is_break() {
@@ -70,8 +60,44 @@ impl RocksKv {
         iterator.status().map_err(|error| self.damaged(&error))
     }
 
+    /// See [`crate::store::kv::Kv::scan_rows_briefly`].
+    pub(super) fn scan_until_tombstones(&self, range: KeyRange<'_>, visit: BriefVisitor<'_>) -> bool {
+        let mut options = ReadOptions::default();
+        options.set_max_skippable_internal_keys(BRIEF_SKIPS_MAX);
+        let mut iterator = self.seek_range(Family::Rows, range, options);
+        while let Some((key, value)) = iterator.item() {
+            if visit(key, value).is_break() {
+                return true;
+            }
+            if range.reverse {
+                iterator.prev();
+            } else {
+                iterator.next();
+            }
+        }
+        iterator.status().is_ok()
+    }
+
+    /// An iterator that is bounded by the range, and stands on its first entry.
+    fn seek_range(&self, family: Family, range: KeyRange<'_>, mut options: ReadOptions) -> DBRawIterator<'_> {
+        options.set_total_order_seek(range.start.is_none());
+        if let Some(start) = range.start {
+            options.set_iterate_lower_bound(start);
+        }
+        if let Some(end) = range.end {
+            options.set_iterate_upper_bound(end);
+        }
+        let mut iterator = self.iterator(family, options);
+        match (range.reverse, range.start) {
+            (false, Some(start)) => iterator.seek(start),
+            (false, None) => iterator.seek_to_first(),
+            (true, _) => iterator.seek_to_last(),
+        }
+        iterator
+    }
+
     fn is_cache_full(&self) -> bool {
-        self.memory.cache.get_usage() >= self.memory.cache_bytes / 100 * FULL_PERCENT
+        self.memory.cache.get_usage() >= self.memory.overhead.cache_capacity() / 100 * FULL_PERCENT
     }
 }
 
@@ -87,11 +113,11 @@ mod tests {
     #[test]
     fn a_scan_beyond_a_full_cache_visits_every_key_once() {
         let folder = tempfile::tempdir().unwrap();
-        let memory = StoreMemory { cache_bytes: 0, ..StoreMemory::default() };
+        let memory = StoreMemory::new(99, StoreMemory::WRITE_BUFFER_BYTES);
         let kv = RocksKv::open(&folder.path().join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
         let mut batch = Batch::default();
         (0..3 * CACHED_ENTRIES).map(usize::to_be_bytes).for_each(|key| batch.put(Family::Rows, key, key));
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         assert!(kv.is_cache_full());
         for count in [CACHED_ENTRIES - 1, CACHED_ENTRIES, CACHED_ENTRIES + 1, 2 * CACHED_ENTRIES + 1] {
             let (start, end, mut keys) = (5_usize.to_be_bytes(), (5 + count).to_be_bytes(), Vec::new());

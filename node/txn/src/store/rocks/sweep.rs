@@ -276,7 +276,7 @@ mod tests {
             for row in 0..40 {
                 let mut batch = Batch::default();
                 batch.put(family, record::history_key(&key(row), Timestamp(1)), [0xff; 100]);
-                kv.write(batch).unwrap();
+                kv.write(&batch).unwrap();
                 kv.flush().unwrap();
                 sweep(&kv);
             }
@@ -292,7 +292,7 @@ mod tests {
             for file in files {
                 let rows = Vec::from_iter((file * 1000..(file + 1) * 1000).map(|it| (key(it), version(1, Some(it)))));
                 let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
-                kv.ingest(&kv.build_file(&[], &mut rows).unwrap()).unwrap();
+                kv.ingest(&[]..&[0xff], &kv.build_file(&[], &mut rows).unwrap()).unwrap();
             }
             sweep(&kv);
             kv.files(Family::Rows).unwrap().len()
@@ -315,7 +315,7 @@ mod tests {
             let noise = Vec::from_iter((0..1000).flat_map(|part| version(1, Some(row * 1000 + part))));
             batch.put(Family::Rows, key(row * 1000), noise);
         }
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.compact().unwrap();
         while !kv.sweep(&|_| panic!("a compaction is asked for")).unwrap() {}
         assert_eq!(kv.dead_bytes(), 0);
@@ -328,7 +328,7 @@ mod tests {
         let kv = open(folder.path());
         let mut batch = Batch::default();
         (0..ROWS).for_each(|row| batch.put(Family::Rows, key(row), version(1, Some(row))));
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.compact().unwrap();
         let bytes = || kv.bytes_on_disk(Family::Rows) + kv.bytes_on_disk(Family::History);
         let (full, mut batch) = (bytes(), Batch::default());
@@ -337,7 +337,7 @@ mod tests {
             let older = |out: &mut Vec<u8>| record::put_history_value(out, Timestamp(5), &version(1, Some(row)));
             batch.put_with(Family::History, |out| record::put_history_key(out, &key(row), Timestamp(1)), older);
         }
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.flush().unwrap();
 
         let names = || Vec::from_iter(kv.db.live_files().unwrap().into_iter().map(|file| file.name));

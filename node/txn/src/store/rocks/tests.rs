@@ -20,7 +20,7 @@ fn store_with_many_files(folder: &Path, family: Family) -> RocksKv {
     for key in 0..FLUSHES {
         let mut batch = Batch::default();
         batch.put(family, vec![key], vec![key]);
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.flush().unwrap();
     }
     kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
@@ -67,7 +67,7 @@ fn older_versions_of_a_row_are_found_in_order_in_write_buffers_and_files() {
         for row in rows.clone() {
             (round..versions(row)).step_by(3).for_each(|at| batch.put(Family::History, key(row, at), []));
         }
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
     }
     for row in rows.step_by(97) {
         let (start, mut found) = (key(row, versions(row) - 1), Vec::new());
@@ -95,7 +95,7 @@ fn get_many_agrees_with_get() {
         let mut batch = Batch::default();
         random_keys(3000).iter().for_each(|key| batch.put(Family::Staged, key, key));
         random_keys(3000).iter().for_each(|key| batch.delete(Family::Staged, key));
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         let mut keys = random_keys(400);
         if round % 20 == 0 {
             kv.flush().unwrap();
@@ -115,13 +115,13 @@ fn a_store_gets_the_memory_for_its_filters_only_when_it_is_busy() {
     let buffer_after = |bytes: usize| {
         let mut batch = Batch::default();
         batch.put(Family::Rows, [1], vec![0; bytes]);
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         assert_eq!(kv.is_flush_due(), bytes > SMALL_FILTER_BYTES);
         kv.flush().unwrap();
         // RocksDB updates the reported size of the write buffer only with a write.
         let mut batch = Batch::default();
         batch.put(Family::Rows, [1], [1]);
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         let property = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
         kv.db.property_int_value_cf(kv.family(Family::Rows), property).unwrap().unwrap()
     };
@@ -135,7 +135,7 @@ fn idle_store_has_small_write_buffers_and_shrinks_the_block_cache() {
     let open = |name| RocksKv::open(&folder.path().join(name), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
     let (kv, mut batch) = (open("first"), Batch::default());
     Family::ALL.into_iter().for_each(|family| batch.put(family, [1; 20], [1]));
-    kv.write(batch).unwrap();
+    kv.write(&batch).unwrap();
     let of_family = |family, name| kv.db.property_int_value_cf(kv.family(family), name).unwrap().unwrap();
     let buffers = Family::ALL.map(|family| of_family(family, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE));
     assert!(buffers.iter().sum::<u64>() < 300 << 10, "{buffers:?}");
@@ -159,7 +159,7 @@ fn the_cache_keeps_no_block_of_a_deleted_file() {
     let cached = [(); 5].map(|()| {
         let mut batch = Batch::default();
         keys().for_each(|key| batch.put(Family::Staged, key, [7; 500]));
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         kv.flush().unwrap();
         kv.compact().unwrap();
         kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
@@ -177,7 +177,7 @@ fn a_large_store_shrinks_with_zstandard_only_from_its_feature_level_on() {
         let digits = xxhash_rust::xxh3::xxh3_128(&row.to_be_bytes()).to_string();
         batch.put(Family::Rows, row.to_be_bytes(), digits);
     }
-    kv.write(batch).unwrap();
+    kv.write(&batch).unwrap();
     let level = Feature::ZstandardStores.level();
     let [_, before, after] = [level - 1, level - 1, level].map(|level| {
         kv.thresholds.set(Thresholds { level, ..Thresholds::default() });

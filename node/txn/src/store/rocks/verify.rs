@@ -73,7 +73,7 @@ mod tests {
         for family in Family::ALL {
             (0..3000).for_each(|n| batch.put(family, key(n), key(!n)));
         }
-        kv.write(batch).unwrap();
+        kv.write(&batch).unwrap();
         // RocksDB reads less of a file that it opens below level 0.
         kv.db.compact_range_cf(kv.family(Family::Meta), None::<&[u8]>, None::<&[u8]>);
         kv.checkpoint(&copy).unwrap();
