@@ -8,6 +8,7 @@
 
 mod epoch_rollback;
 mod ingest;
+mod replaced;
 mod staged;
 
 use std::collections;
@@ -134,6 +135,7 @@ pub(crate) struct Applier<'a> {
     effects: Vec<Effect>,
     /// A reusable buffer for the version that a write replaces.
     old_version: Vec<u8>,
+    checks_replaced: bool,
 }
 
 /// Called after each batch is written, with the new state and the batch's effects.
@@ -154,6 +156,7 @@ impl<'a> Applier<'a> {
             changed_loads: None,
             effects: Vec::new(),
             old_version: Vec::new(),
+            checks_replaced: false,
         }
     }
 
@@ -235,7 +238,7 @@ impl<'a> Applier<'a> {
             );
         }
         let applied = match command {
-            Command::Commit { txn, writes } => self.commit(txn, at, writes)?,
+            Command::Commit { txn, writes, replaced } => self.commit(txn, at, writes, replaced)?,
             Command::Prepare { txn, record } => self.prepare(txn, record, publish)?,
             Command::Stage { txn, batch, writes } => self.stage(txn, batch, writes)?,
             Command::Ingest { txn, batch: Some(batch), file } => self.stage_file(txn, batch, &file, publish)?,
@@ -299,11 +302,21 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn commit(&mut self, txn: TxnId, at: Timestamp, writes: Vec<LoggedWrite>) -> Result<ApplyResult, FatalError> {
+    fn commit(
+        &mut self,
+        txn: TxnId,
+        at: Timestamp,
+        writes: Vec<LoggedWrite>,
+        replaced: Option<Bytes>,
+    ) -> Result<ApplyResult, FatalError> {
         if let Some(recorded) = self.recorded_result(txn)? {
             return Ok(recorded);
         }
-        let keys = self.install_all(writes, VersionHead::single(at, txn, false))?;
+        let head = VersionHead::single(at, txn, false);
+        let keys = match replaced {
+            Some(replaced) => self.install_over(writes, replaced, head)?,
+            None => self.install_all(writes, head)?,
+        };
         let outcome = Outcome::Committed(at);
         self.record_outcome(txn, (outcome, OutcomeKind::Local), at, keys, None);
         Ok(ApplyResult::Ended(outcome))

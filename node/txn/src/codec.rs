@@ -115,6 +115,13 @@ impl Reader {
         (0..count).map(|_| item(self)).collect()
     }
 
+    /// Appends the next `length` bytes to `out`.
+    pub(crate) fn append_to(&mut self, out: &mut Vec<u8>, length: usize) -> Result<(), DecodeError> {
+        out.extend_from_slice(self.rest.get(..length).ok_or(DecodeError)?);
+        self.rest.advance(length);
+        Ok(())
+    }
+
     fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.rest.len() {
             return Err(DecodeError);

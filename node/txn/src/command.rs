@@ -31,6 +31,8 @@ pub(crate) enum Command {
     Commit {
         txn: TxnId,
         writes: Vec<LoggedWrite>,
+        /// The [versions that the writes replace](crate::store::replaced), from feature level 5 on.
+        replaced: Option<Bytes>,
     },
     /// This set's validated part of a transaction. The record has the command's timestamp.
     Prepare {
@@ -119,9 +121,10 @@ impl LoggedCommand {
         codec::put_varint(&mut out, self.term);
         codec::put_timestamp(&mut out, self.at);
         match &self.command {
-            Command::Commit { txn, writes } => {
-                put_kind(&mut out, 1, *txn);
+            Command::Commit { txn, writes, replaced } => {
+                put_kind(&mut out, if replaced.is_some() { 41 } else { 1 }, *txn);
                 record::put_writes(&mut out, writes);
+                replaced.iter().for_each(|replaced| codec::put_bytes(&mut out, replaced));
             }
             Command::Prepare { txn, record } => {
                 put_kind(&mut out, 2, *txn);
@@ -196,7 +199,11 @@ impl LoggedCommand {
         let kind = reader.byte()?;
         let txn = |reader: &mut Reader| reader.u64().map(TxnId);
         let command = match kind {
-            1 => Command::Commit { txn: txn(&mut reader)?, writes: record::read_writes(&mut reader)? },
+            1 | 41 => Command::Commit {
+                txn: txn(&mut reader)?,
+                writes: record::read_writes(&mut reader)?,
+                replaced: (kind == 41).then(|| reader.bytes()).transpose()?,
+            },
             2 => Command::Prepare { txn: txn(&mut reader)?, record: PrepareRecord::decode_from(&mut reader)? },
             3 => Command::Stage {
                 txn: txn(&mut reader)?,
@@ -250,7 +257,7 @@ impl LoggedCommand {
 pub fn may_skip_fsync(command: &Bytes) -> bool {
     let mut reader = Reader::new(command.clone());
     let head = reader.byte().and_then(|_| reader.varint()).and_then(|_| reader.timestamp());
-    matches!(head.and_then(|_| reader.byte()), Ok(1..=5 | 40))
+    matches!(head.and_then(|_| reader.byte()), Ok(1..=5 | 40 | 41))
 }
 
 fn put_kind(out: &mut Vec<u8>, kind: u8, txn: TxnId) {
@@ -342,7 +349,8 @@ mod tests {
         for command in [
             Command::Ingest { txn: TxnId(1), batch: Some(0), file: file.clone() },
             Command::Ingest { txn: TxnId(1), batch: None, file },
-            Command::Commit { txn: TxnId(1), writes: vec![write.clone()] },
+            Command::Commit { txn: TxnId(1), writes: vec![write.clone()], replaced: None },
+            Command::Commit { txn: TxnId(1), writes: vec![write.clone()], replaced: Some(Bytes::from_static(&[1])) },
             Command::Prepare { txn: TxnId(1), record },
             Command::Stage { txn: TxnId(1), batch: 7, writes: vec![write] },
             Command::Resolve { txn: TxnId(1), outcome: Outcome::Committed(Timestamp(3)) },

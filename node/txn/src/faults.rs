@@ -85,6 +85,9 @@ pub struct InjectedFaults {
     pub ingest_over_versions: bool,
     /// Leave a key in its transaction's load when the transaction stages it again (rule 34).
     pub keep_replaced_load_entries: bool,
+    /// Log the versions that a commit replaces although they have changed since they were read (rule 35, replaced
+    /// versions).
+    pub log_outdated_versions: bool,
 }
 
 impl InjectedFaults {

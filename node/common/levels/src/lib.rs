@@ -211,4 +211,8 @@ features! {
     /// Standby databases, and continuous backups whose chain of increments is never interrupted. Older binaries can
     /// decode neither the commands nor the flags of the distribution map.
     Standbys = 5,
+    /// A commit carries the versions that it replaces. Older binaries cannot decode that command.
+    ReplacedVersions = 5,
+    /// An insert's lock request also checks its foreign keys. Older binaries do not know that request.
+    ChecksWithInserts = 5,
 }

@@ -94,6 +94,7 @@ impl ReplicaSet {
                 reads: &reads,
                 writes: &[],
                 purpose: ValidationPurpose::Committing,
+                replaced: None,
             };
             let propose = |state: &mut State| {
                 self.propose_unused(state, (request, file.as_ref()), &validation, staged_changes, &mut key_states)
@@ -196,7 +197,7 @@ impl ReplicaSet {
             let intent_keys: Vec<Bytes> = unused(writes, keys).map(|write| write.key.clone()).collect();
             leader.in_flight_intents.add(*txn, at, intent_keys, validation.reads);
             let logged = |write: &Write| LoggedWrite { key: write.key.clone(), value: write.value.clone() };
-            Command::Commit { txn: *txn, writes: unused(writes, keys).map(logged).collect() }
+            Command::Commit { txn: *txn, writes: unused(writes, keys).map(logged).collect(), replaced: None }
         };
         leader.last_used = self.now();
         leader.backfills.add(*txn, at);

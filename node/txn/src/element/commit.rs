@@ -152,6 +152,7 @@ impl ReplicaSet {
             reads: &reads,
             writes: &writes,
             purpose: ValidationPurpose::Committing,
+            replaced: None,
         };
         // Wait before reading the recorded result, because the transaction may be aborted meanwhile.
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
@@ -166,6 +167,8 @@ impl ReplicaSet {
         {
             leader.validating_staged.insert(txn);
         }
+        let replaced = if prepare.is_none() { self.read_replaced_versions(&writes)? } else { None };
+        let validation = ValidationRequest { replaced: replaced.as_ref(), ..validation };
         let propose = |state: &mut State| {
             if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));
@@ -177,6 +180,7 @@ impl ReplicaSet {
             self.check_staged(state, txn, staged)?;
             let lower_bound = if reads.is_empty() { Timestamp::ZERO } else { snapshot };
             let log = self.log()?;
+            let replaced = replaced.as_ref().and_then(|read| self.versions_to_log(state, read, &writes));
             let leader = leader(state);
             self.check_required_locks(leader, txn, &locks)?;
             leader.last_used = self.now();
@@ -186,7 +190,7 @@ impl ReplicaSet {
             let keys: Vec<Bytes> = writes.iter().map(|write| Bytes::copy_from_slice(&write.key)).collect();
             let reads = if prepare.is_some() && self.options.faults.skip_read_locks { &[] } else { &reads[..] };
             let command = match &prepare {
-                None => Command::Commit { txn, writes: logged },
+                None => Command::Commit { txn, writes: logged, replaced },
                 Some(PrepareParams { staged, participants }) => {
                     let record = PrepareRecord {
                         at,

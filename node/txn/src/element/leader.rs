@@ -85,6 +85,8 @@ pub(crate) struct Leader {
     pub(crate) watermarks_logged_at: Duration,
     /// The timestamp of the last proposal to install a chunk of the backlog.
     pub(crate) install_proposal: Timestamp,
+    /// The timestamp of the last proposal to discard rows.
+    pub(crate) discard_proposal: Timestamp,
     pub(crate) install_pacing: InstallPacing,
     pub(crate) backfills: Backfills,
     pub(crate) level_proposed_at: Option<Duration>,
@@ -192,6 +194,7 @@ impl Leader {
             oldest_in_flight: None,
             watermarks_logged_at: now,
             install_proposal: Timestamp::ZERO,
+            discard_proposal: Timestamp::ZERO,
             install_pacing: InstallPacing::default(),
             backfills: Backfills::default(),
             level_proposed_at: None,
@@ -254,6 +257,9 @@ impl Leader {
             "a command is proposed under the mutex under which its timestamp was assigned"
         );
         self.in_flight.insert(at, intent_owner);
+        if matches!(command, Command::Discard { .. }) {
+            self.discard_proposal = at;
+        }
         log.propose(LoggedCommand { term: self.term, at, command }.encode())
     }
 

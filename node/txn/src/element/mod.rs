@@ -35,6 +35,7 @@ mod predicate_read;
 mod read;
 mod read_index;
 mod recent_commits;
+mod replaced;
 mod row_hash;
 mod set_loss;
 mod stage;
@@ -124,7 +125,7 @@ pub struct Options {
     /// Limits the hashing for scrubs.
     pub scrub_pace: Pace,
     /// For simulations: every [`ReplicaSet::tick`] checks the in-memory state, and panics if an invariant is broken.
-    /// Ignored while a rule is disabled on purpose.
+    /// Apply also checks the logged versions that a commit replaces. Ignored while a rule is disabled on purpose.
     pub checks_invariants: bool,
     #[doc(hidden)]
     pub faults: InjectedFaults,
@@ -291,7 +292,9 @@ impl ReplicaSet {
     pub fn apply(&self, entries: &[AppliedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, FatalError> {
         let mut replicated = self.replicated.lock();
         let now = self.now();
-        let applier = Applier::new(&self.store, &mut replicated, &self.options.faults);
+        let Options { faults, checks_invariants, .. } = &self.options;
+        let applier =
+            Applier::new(&self.store, &mut replicated, faults).checking_replaced(*checks_invariants && !faults.any());
         let mut batch_began = now;
         let mut publish = |replicated: &ReplicatedState, effects: Vec<Effect>| {
             for effect in &effects {

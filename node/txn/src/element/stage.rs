@@ -75,6 +75,7 @@ impl ReplicaSet {
             reads: &[],
             writes: &writes,
             purpose: ValidationPurpose::Staging,
+            replaced: None,
         };
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
         let propose = |state: &mut State, file: Option<&BuiltFile>| {

@@ -13,6 +13,7 @@ use super::ReplicaSet;
 use super::intents::{IntentTable, KeyIntent};
 use super::read::{KeyConflict, check_timestamp, leader};
 use super::read_index::QuorumCheck;
+use super::replaced::ReadVersions;
 use super::state::{State, Wait, WaitResult};
 use crate::clock::Timestamp;
 use crate::protocol::{FILE_WRITES_MAX, Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
@@ -36,6 +37,8 @@ pub(super) struct ValidationRequest<'a> {
     pub(super) writes: &'a [Write],
     /// Decides which conflicts count.
     pub(super) purpose: ValidationPurpose,
+    /// The newest versions of `writes`, if the caller has read them.
+    pub(super) replaced: Option<&'a ReadVersions>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +130,12 @@ impl ReplicaSet {
                 }
             }
         }
-        prefetched.duplicate = self.first_duplicate(validation.writes, &staged).map_err(failed)?;
+        prefetched.duplicate = match validation.replaced {
+            Some(read) if read.as_of == prefetched.max_timestamp && !has_staged => {
+                read.versions.first_duplicate.map(|index| validation.writes[index].key.clone())
+            }
+            _ => self.first_duplicate(validation.writes, &staged).map_err(failed)?,
+        };
         Ok(prefetched)
     }
 
@@ -246,8 +254,14 @@ impl ReplicaSet {
             // guarantee that the spans stay unchanged up to that timestamp.
             self.safe_snapshot_for_spans(Some(advance_to), txn.map(|_| spans)).await?;
         }
-        let validation =
-            ValidationRequest { txn, snapshot, reads: spans, writes: &[], purpose: ValidationPurpose::Reading };
+        let validation = ValidationRequest {
+            txn,
+            snapshot,
+            reads: spans,
+            writes: &[],
+            purpose: ValidationPurpose::Reading,
+            replaced: None,
+        };
         self.wait_for_early_releases(&validation).await?;
         let promise = |state: &mut State| {
             if let Some(advance_to) = advance_to {

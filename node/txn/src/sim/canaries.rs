@@ -201,6 +201,7 @@ fn canaries() -> Vec<Canary> {
             &[Mutexes, Deposed, Slow],
             element(|f| f.ignore_lost_locks = true),
         ),
+        canary("35: a logged version is the newest", 1, &[Slow, Locks], element(|f| f.log_outdated_versions = true)),
         canary("13: deadlocks are found", 378, &[IsolationLevels], coordinator(|f| f.ignore_deadlocks = true)),
         canary("reads are validated", 5, &[], element(|f| f.skip_read_validation = true)),
         canary("reads are locked while prepared", 1, &[Slow], element(|f| f.skip_read_locks = true)),

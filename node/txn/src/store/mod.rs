@@ -7,7 +7,7 @@
 //! [`record`] describes the on-disk format, [`versions`] how rows are read, and [`thresholds`] what compaction drops.
 //! [`ledger`] tracks epochs, [`backlog`] committed writes that are not installed yet, [`gaps`] the ranges that scans
 //! may skip, [`journal`] the keys that have changed since an epoch, and [`loads`] the rows that arrive as files.
-//! [`resident`] keeps hot rows in memory.
+//! [`resident`] keeps hot rows in memory, and [`replaced`] encodes the versions that a commit overwrites.
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
@@ -23,6 +23,7 @@ mod pace;
 mod page;
 pub(crate) mod predicates;
 pub(crate) mod record;
+pub(crate) mod replaced;
 mod resident;
 mod resolving;
 pub(crate) mod rocks;

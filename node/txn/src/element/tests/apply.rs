@@ -35,9 +35,16 @@ fn history() -> Vec<AppliedEntry> {
     last_record.writes.push(write("a", None));
     let commands = vec![
         vec![
-            logged(10, Command::Commit { txn: id(1), writes: vec![write("a", Some("1")), write("b", Some("1"))] }),
-            logged(11, Command::Commit { txn: id(2), writes: vec![write("a", Some("2"))] }),
-            logged(12, Command::Commit { txn: id(2), writes: vec![write("a", Some("again"))] }),
+            logged(
+                10,
+                Command::Commit {
+                    txn: id(1),
+                    writes: vec![write("a", Some("1")), write("b", Some("1"))],
+                    replaced: None,
+                },
+            ),
+            logged(11, Command::Commit { txn: id(2), writes: vec![write("a", Some("2"))], replaced: None }),
+            logged(12, Command::Commit { txn: id(2), writes: vec![write("a", Some("again"))], replaced: None }),
         ],
         vec![logged(20, Command::Prepare { txn: id(3), record: record(20, "c", "3", 0) }), logged(21, large(0))],
         vec![
@@ -58,9 +65,9 @@ fn history() -> Vec<AppliedEntry> {
         vec![
             logged(150, large(1)),
             logged(160, Command::Prepare { txn: id(50), record: last_record }),
-            logged(161, Command::Commit { txn: id(6), writes: vec![write("b", None)] }),
+            logged(161, Command::Commit { txn: id(6), writes: vec![write("b", None)], replaced: None }),
             logged(170, Command::Resolve { txn: id(50), outcome: committed(165) }),
-            logged(180, Command::Commit { txn: id(7), writes: vec![write("s8", Some("after"))] }),
+            logged(180, Command::Commit { txn: id(7), writes: vec![write("s8", Some("after"))], replaced: None }),
         ],
         vec![logged(200, Command::Checkpoint { nonce: 7 })],
     ];
@@ -199,8 +206,8 @@ fn covering_index_includes_a_partly_applied_entry() {
 fn non_increasing_timestamps_and_damaged_commands_are_fatal() {
     let element = open(1, &MemoryDisk::new(), &time(), &options());
     let commands = vec![
-        logged(10, Command::Commit { txn: id(1), writes: vec![write("a", Some("1"))] }),
-        logged(10, Command::Commit { txn: id(2), writes: vec![write("a", Some("2"))] }),
+        logged(10, Command::Commit { txn: id(1), writes: vec![write("a", Some("1"))], replaced: None }),
+        logged(10, Command::Commit { txn: id(2), writes: vec![write("a", Some("2"))], replaced: None }),
     ];
     let error = element.apply(&[AppliedEntry { index: 1, term: 1, commands }], Bytes::new()).unwrap_err();
     assert!(error.to_string().contains("log entry 1"), "{error}");
@@ -218,7 +225,7 @@ fn a_stamped_row_may_arrive_by_a_move_before_its_transaction_is_resolved() {
     let record = PrepareRecord { writes: writes(&provisional), ..record(20, "", "", 0) };
     let commands = vec![
         logged(20, Command::Prepare { txn: id(1), record }),
-        logged(30, Command::Commit { txn: id(2), writes: writes(&key) }),
+        logged(30, Command::Commit { txn: id(2), writes: writes(&key), replaced: None }),
         logged(40, Command::Resolve { txn: id(1), outcome: Outcome::Committed(Timestamp(25)) }),
     ];
     let OpenedStore { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(MemoryDisk::new())).unwrap();
@@ -231,7 +238,7 @@ fn a_stamped_row_may_arrive_by_a_move_before_its_transaction_is_resolved() {
 fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
     let commit = |at: u64, keys: std::ops::Range<u32>| {
         let writes = keys.map(|key| write(&format!("k{key:04}"), Some("value"))).collect();
-        logged(at, Command::Commit { txn: id(at), writes })
+        logged(at, Command::Commit { txn: id(at), writes, replaced: None })
     };
     let hold = |at, epochs: &[u64]| {
         let epochs = epochs.iter().copied().map(Timestamp).collect();

@@ -11,6 +11,7 @@ mod ingest;
 mod locks;
 mod predecessors;
 mod pushdown;
+mod replaced;
 mod rules;
 mod staged;
 mod store;

@@ -31,7 +31,7 @@ fn entry(index: u64, at: u64, command: Command) -> AppliedEntry {
 
 fn put(index: u64, at: u64, key: &'static str, value: Option<&'static str>) -> AppliedEntry {
     let writes = vec![LoggedWrite { key: b(key), value: value.map(b) }];
-    entry(index, at, Command::Commit { txn: id(index), writes })
+    entry(index, at, Command::Commit { txn: id(index), writes, replaced: None })
 }
 
 fn apply(element: &ReplicaSet, entries: &[AppliedEntry]) {

@@ -1,0 +1,51 @@
+//! Reads the versions that a commit replaces, for the leader to log with it (rule 35, replaced versions).
+//!
+//! They are read without the mutex, and logged only if none of the keys was committed since. Validation refuses a write
+//! while another write to its key is staged, prepared or in flight, so the versions are still the newest when the
+//! commit is applied.
+
+use bytes::Bytes;
+use quorate_levels::Feature;
+
+use super::ReplicaSet;
+use super::read::leader;
+use super::state::State;
+use crate::clock::Timestamp;
+use crate::protocol::{Failure, Span, Write};
+use crate::store::replaced::ReplacedVersions;
+
+/// Versions that were read when the log was applied at least up to the timestamp `as_of`.
+#[derive(Debug)]
+pub(super) struct ReadVersions {
+    pub(super) as_of: Timestamp,
+    pub(super) versions: ReplacedVersions,
+}
+
+impl ReplicaSet {
+    pub(super) fn read_replaced_versions(&self, writes: &[Write]) -> Result<Option<ReadVersions>, Failure> {
+        let (level, as_of) = {
+            let state = self.state.lock();
+            (state.level, state.max_timestamp)
+        };
+        if level < Feature::ReplacedVersions.level() {
+            return Ok(None);
+        }
+        let versions = self.store.replaced_versions(writes).map_err(|error| self.fatal(error))?;
+        Ok(versions.map(|versions| ReadVersions { as_of, versions }))
+    }
+
+    /// The encoded versions, unless one may be outdated. Must be called under the mutex that has validated `writes`.
+    pub(super) fn versions_to_log(&self, state: &mut State, read: &ReadVersions, writes: &[Write]) -> Option<Bytes> {
+        // A discard removes rows without intents, and is not among the recent commits.
+        if leader(state).discard_proposal > read.as_of {
+            return None;
+        }
+        let commits = &mut state.recent_commits;
+        let is_current = read.as_of == state.max_timestamp
+            || (read.as_of >= commits.floor()
+                && writes
+                    .iter()
+                    .all(|write| commits.changed_since(&Span::key(write.key.clone()), read.as_of).is_none()));
+        (is_current || self.options.faults.log_outdated_versions).then(|| read.versions.encoded.clone())
+    }
+}

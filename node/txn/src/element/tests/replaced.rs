@@ -1,0 +1,87 @@
+//! Tests that commits carry the versions that they replace (rule 35, replaced versions).
+
+use quorate_levels::Feature;
+
+use super::*;
+use crate::apply::Applier;
+use crate::command::{Command, LoggedCommand};
+use crate::store::Store;
+use crate::store::kv::{Batch, Family};
+use crate::store::versions::{ReadAt, RowAt};
+
+async fn set_at(level: u32) -> TestSet {
+    let set = TestSet::new();
+    set.element.raise_level(level);
+    set.advance(1);
+    set.run_until_idle().await;
+    set
+}
+
+fn commits_with_versions(set: &TestSet) -> Vec<bool> {
+    let commands = Vec::from_iter(set.log.inner.lock().entries.iter().flat_map(|entry| entry.commands.clone()));
+    let commands = commands.into_iter().map(|command| LoggedCommand::decode(command).unwrap().command);
+    commands
+        .filter_map(|it| if let Command::Commit { replaced, .. } = it { Some(replaced.is_some()) } else { None })
+        .collect()
+}
+
+/// Apply would fail on the garbage if it read it.
+#[tokio::test]
+async fn a_follower_builds_the_history_without_reading_its_rows() {
+    let set = set_at(Feature::ReplacedVersions.level()).await;
+    let mut expected = Vec::new();
+    for (txn, value) in (1..).zip([Some("a first value"), Some("a first valve, longer"), None, Some("again")]) {
+        let Ok(Reply::Committed(at)) = set.call(commit(1, txn, Timestamp::ZERO, &[], &[("k", value)])).await else {
+            panic!("{txn} has not committed")
+        };
+        expected.push((at, value.map_or(RowAt::Absent, |value| RowAt::Value(b(value)))));
+    }
+    let mut follower = Store::open(&StoreLocation::Memory(MemoryDisk::new())).unwrap();
+    let entries = set.log.inner.lock().entries.clone();
+    for entry in entries.chunks(1) {
+        let (mut garbage, faults) = (Batch::default(), InjectedFaults::default());
+        garbage.put(Family::Rows, "k", "garbage");
+        follower.store.write(garbage).unwrap();
+        Applier::new(&follower.store, &mut follower.replicated, &faults)
+            .run(entry, b("state"), &mut |_, _| {})
+            .unwrap();
+    }
+    for (snapshot, row) in expected {
+        assert_eq!(follower.store.row_at(ReadAt { snapshot, own_txn: None, is_global: false }, b"k").unwrap(), row);
+    }
+}
+
+#[tokio::test]
+async fn versions_are_not_logged_while_older_binaries_may_apply_the_log() {
+    let set = set_at(Feature::ReplacedVersions.level() - 1).await;
+    set.put(1, "k", "v").await;
+    assert_eq!(commits_with_versions(&set), [false]);
+}
+
+#[tokio::test]
+async fn a_version_that_changes_while_the_commit_waits_is_not_logged() {
+    let set = set_at(Feature::ReplacedVersions.level()).await;
+    let first = set.put(1, "k", "first").await;
+    let writes = writes(&[("k", Some("third"))]);
+    let read = set.element.read_replaced_versions(&writes).unwrap().unwrap();
+    let is_logged = || set.element.versions_to_log(&mut set.element.state.lock(), &read, &writes).is_some();
+    set.put(2, "other", "v").await;
+    assert!(is_logged());
+    set.put(3, "k", "second").await;
+    assert!(!is_logged());
+    assert_eq!(set.get_at(first, "k").await, Ok(Some(b("first"))));
+}
+
+#[tokio::test]
+async fn an_insert_is_a_duplicate_only_of_a_live_row() {
+    let set = set_at(Feature::ReplacedVersions.level()).await;
+    let inserting = |txn| {
+        let writes = vec![insert("j", "v"), insert("k", "v")];
+        Operation::Commit { term: 1, txn: id(txn), snapshot: Timestamp::ZERO, reads: Vec::new(), writes }
+    };
+    set.put(1, "k", "v").await;
+    assert_eq!(set.call(inserting(2)).await, Err(Failure::Refused(Refusal::Duplicate { key: b("k") })));
+    set.call(commit(1, 3, Timestamp::ZERO, &[], &[("k", None)])).await.unwrap();
+    assert!(matches!(set.call(inserting(4)).await, Ok(Reply::Committed(_))));
+    assert_eq!(commits_with_versions(&set), [true; 3]);
+}
